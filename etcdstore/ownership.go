@@ -55,7 +55,8 @@ func (o *Ownership) Start() (tenure.Checkpoint, bool, error) {
 	return *o.start, true, nil
 }
 
-// Fence returns an etcd compare that succeeds only while this claim owns the partition, for your own transactions.
+// Fence returns an etcd compare that succeeds only while this claim owns the partition, for your own transactions. Such
+// a transaction needs an operation: a member of etcd answers compares alone from its own copy, which may be outdated.
 func (o *Ownership) Fence() clientv3.Cmp { return txn.Unchanged(o.key, o.revision) }
 
 // Lost returns a channel that is closed when the ownership ends: because the lease can no longer be trusted, which is

@@ -51,7 +51,8 @@ type Held struct {
 func (h *Held) Revision() int64 { return h.revision }
 
 // Fence returns a compare that succeeds only while this process has the key. With it, etcd rejects late transactions of
-// former holders.
+// former holders. Such a transaction needs an operation: a member of etcd answers compares alone from its own copy,
+// which may be outdated.
 func (h *Held) Fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(h.key), "=", h.revision)
 }

@@ -95,6 +95,9 @@ func All() []Defect {
 	if c.orNone {
 `),
 		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
+		{"A claim believes a member of etcd that has been cut off", []build.Edit{
+			edit("internal/txn", "client.go", `	if len(then)+len(otherwise) == 0 && `, `	if false && `),
+		}, Finder{"etcdstore", "TestAnOutdatedMemberConfirmsNoClaim"}},
 		{"A member claims an assigned partition without comparing that it is unowned", []build.Edit{
 			edit("etcdstore", "claim.go", `	if c.orNone {
 `, `	if c.replaces == 0 {

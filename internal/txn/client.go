@@ -71,10 +71,15 @@ func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	return c
 }
 
-// Commit sends a transaction until etcd applies it, rejects it permanently, or ctx ends. In the last case the error
-// wraps ctx's cause and the latest failure. If a copy may have been applied, the error also wraps
+// Commit sends a linearizable transaction until etcd applies it, rejects it permanently, or ctx ends. In the last case
+// the error wraps ctx's cause and the latest failure. If a copy may have been applied, the error also wraps
 // [tenure.ErrOutcomeUnknown].
 func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, otherwise []clientv3.Op) (Result, error) {
+	if len(then)+len(otherwise) == 0 && len(compares) > 0 {
+		// etcd treats a transaction without operations as serializable: a member answers it from its own copy, even if it
+		// has been cut off from the others. A read in either branch makes it linearizable.
+		otherwise = []clientv3.Op{clientv3.OpGet(string(compares[0].KeyBytes()), clientv3.WithCountOnly())}
+	}
 	repeated := false
 	patience := time.Duration(countOps(then)) * timeoutPerOp
 	response, err := retry(ctx, c, patience, func(ctx context.Context) (*clientv3.TxnResponse, error) {
