@@ -1,0 +1,118 @@
+package record
+
+import (
+	"bytes"
+	"time"
+)
+
+// scanner decodes records in the form in which they are encoded here: the fields in their order, without white space,
+// and strings without escapes. It takes a quarter of the time of the general decoder, which decodes all other records.
+// Programs list hundreds of thousands of ownerships, and mirrors follow tens of thousands of checkpoints a second.
+//
+// Each method takes the next field if it has the given name, and otherwise returns the zero value. The names include
+// the quotation marks and the colon.
+type scanner struct {
+	rest    []byte
+	ended   bool // the object is complete
+	unusual bool // the general decoder has to decode this record
+}
+
+// scan starts to decode a record.
+func scan(value []byte) scanner {
+	rest, ok := bytes.CutPrefix(value, []byte("{"))
+	return scanner{rest: rest, unusual: !ok}
+}
+
+// isComplete reports whether all of the record was decoded.
+func (s *scanner) isComplete() bool { return s.ended && !s.unusual }
+
+// value takes the next field if it has this name, and returns its value: a string with its quotation marks, or another
+// value that is neither an array nor an object. It returns nil if there is no such field.
+func (s *scanner) value(name string) []byte {
+	if len(s.rest) <= len(name) || string(s.rest[:len(name)]) != name {
+		return nil
+	}
+	value, i := s.rest[len(name):], 0
+	if value[0] == '"' {
+		for i = 1; i < len(value) && value[i] != '"'; i++ {
+			if c := value[i]; c < ' ' || c > '~' || c == '\\' {
+				s.unusual = true
+				return nil
+			}
+		}
+		i++
+	} else {
+		for i < len(value) && value[i] != ',' && value[i] != '}' {
+			i++
+		}
+	}
+	if i == 0 || i >= len(value) || value[i] != ',' && value[i] != '}' {
+		s.unusual = true
+		return nil
+	}
+	s.ended, s.rest = value[i] == '}', value[i+1:]
+	if s.ended == (len(s.rest) > 0) { // There is more after the object, or it has no end.
+		s.unusual = true
+	}
+	return value[:i]
+}
+
+func (s *scanner) text(name string) string {
+	value := s.value(name)
+	if value == nil {
+		return ""
+	}
+	if value[0] != '"' {
+		s.unusual = true
+		return ""
+	}
+	return string(value[1 : len(value)-1])
+}
+
+func (s *scanner) time(name string) time.Time {
+	const layout = `"2006-01-02T15:04:05.000000000Z"`
+	value := s.value(name)
+	if value == nil {
+		return time.Time{}
+	}
+	// time.Parse also accepts other zones, an hour with one digit, and a comma as the decimal point.
+	if len(value) != len(layout) || value[0] != '"' || value[len(layout)-len(`Z"`)] != 'Z' ||
+		value[len(`"2006-01-02T15`)] != ':' || value[len(`"2006-01-02T15:04:05`)] != '.' {
+		s.unusual = true
+		return time.Time{}
+	}
+	t, err := time.Parse(time.RFC3339, string(value[1:len(value)-1]))
+	s.unusual = s.unusual || err != nil
+	return t
+}
+
+func (s *scanner) flag(name string) bool {
+	value := s.value(name)
+	s.unusual = s.unusual || value != nil && string(value) != "true"
+	return value != nil
+}
+
+// integer returns an integer that is a JSON number. Those that are strings are rare.
+func (s *scanner) integer(name string) *int64 {
+	value := s.value(name)
+	if value == nil {
+		return nil
+	}
+	n, ok := ParseInteger(string(value))
+	s.unusual = s.unusual || !ok || !IsSafe(n)
+	return &n
+}
+
+func (s *scanner) offset(name string) *Offset {
+	value := s.value(name)
+	if value == nil {
+		return nil
+	}
+	offset := Offset(value)
+	if value[0] == '"' {
+		offset = offset[1 : len(offset)-1]
+	} else if !offset.isNumber() {
+		s.unusual = true
+	}
+	return &offset
+}
