@@ -47,7 +47,7 @@ func (w *write) supersedes(earlier *write) bool {
 // are filled in.
 //
 // Concurrent calls share requests. If several checkpoints of a partition wait, the store sends only the newest, which
-// supersedes the others.
+// supersedes the others. One with ops is never superseded, and is applied at most once.
 //
 // ops are etcd operations that are applied in the same transaction, or not at all. They must not access the group's own
 // keys. For compares of your own, pass [clientv3.OpTxn] without an Else: if one of them fails, nothing is written.
@@ -106,12 +106,12 @@ func (w *write) keep(at tenure.Checkpoint) {
 	w.at = at
 }
 
-// SetCheckpoint writes a checkpoint without owning the partition, for tools. The last write wins, and a delayed copy of
-// a write that timed out may replace a newer one. The owner notices with its next checkpoint, see
-// [Ownership.Checkpoint].
+// SetCheckpoint writes a checkpoint without owning the partition, for tools. The checkpoint needs a group, a partition
+// and a position. The last write wins, and a delayed copy of a write that timed out may replace a newer one. The owner
+// notices only with its next checkpoint, see [Ownership.Checkpoint]. To write the checkpoint only if the partition has
+// no owner, claim the partition instead, and pass the checkpoint to [Ownership.Release].
 //
-// ops and errors are as for that method. To write the checkpoint only if something holds, for example that the
-// partition has no owner, pass a transaction without an Else.
+// ops and errors are as for [Ownership.Checkpoint].
 func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
 	var added userOps
 	if err := added.add(ops); err != nil {

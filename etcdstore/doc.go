@@ -20,12 +20,16 @@
 //
 // # Write a balancer
 //
-// Call [Store.Claim] every second or so, with all partitions that the process should have, or none. It also returns
-// those that the process has already, as the same pointers, which costs one read for all. So start a handler for each
-// pointer that you have not seen before, and stop the handler of each one that is no longer returned.
+// Call [Store.Claim] every second or so, with all partitions that the process should have. The list may be empty, and
+// the process keeps partitions that are not in it until it releases them. Claim also returns those that the process has
+// already, as the same pointers, which costs one read for all. So start a handler for each pointer that you have not
+// seen before.
 //
 //   - A handler works while its [Ownership] lasts: its context is [Ownership.Context]. [Ownership.Err] is safer before
-//     each step, because it checks the clock. If the partition comes back, wait until the handler before has returned.
+//     each step, because it checks the clock, and any error of it means stop. If the partition comes back, wait until
+//     the handler before has returned.
+//   - Do not stop a handler because a claim has failed. With an error, Claim leaves out partitions that etcd has not
+//     confirmed, although their ownerships may last.
 //   - To give a partition to others, first wait until its handler has returned, and then call [Ownership.Release]. Pass
 //     the last checkpoint, so that the next owner repeats nothing. Do not take partitions from processes that work
 //     ([ClaimOptions].Take): their handlers notice it later.
@@ -35,17 +39,19 @@
 //   - To know which processes run, have each one own a partition with its own name, in another group. Each process
 //     needs an owner name of its own.
 //
-// The example "Balancer" is a whole one.
+// The example "Balancer", in example_balancer_test.go, is a whole one.
 //
 // # Failures
 //
-//   - The process dies: etcd deletes its ownerships when the lease expires, after [Options].LeaseTTL.
+//   - The process dies: etcd deletes its ownerships when the lease expires, after [Options].LeaseTTL. Until then, other
+//     processes cannot claim its partitions, even with the same owner name.
 //   - The process cannot reach etcd: its ownerships end before others can have the partitions. When etcd can be reached
 //     again, the store keeps the partitions that nobody has claimed. Claim them again, which reads the checkpoint
 //     again, or release them. The store releases them after a minute.
 //   - [tenure.ErrOwnershipLost]: the partition has another owner, was released, or was claimed again. Stop its handler.
 //   - [tenure.ErrCheckpointConflict]: another client has written the checkpoint, such as an operator who wants events
-//     to be repeated. The ownership has ended. The next claim starts from the new checkpoint.
+//     to be repeated. The ownership has ended, but the store keeps the partition. Claim it again, which starts from the
+//     new checkpoint, or release it.
 //   - [tenure.ErrOutcomeUnknown]: the context ended before etcd responded. The checkpoint may have been written. If a
 //     claim succeeds later, the store releases the partition.
 //   - etcd does not respond, has no leader or is out of space: calls retry until their context ends, and log the

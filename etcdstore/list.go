@@ -10,9 +10,9 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// ListOwnership returns the group's ownership records, at most one for each partition. A partition without a record is
-// unowned. So is one whose record has no OwnerID, or no lease, as in a mirrored or restored etcd, because it would
-// never expire: it is listed without an OwnerID.
+// ListOwnership returns the group's ownership records, at most one for each partition, in the order of their keys. A
+// partition without a record is unowned. So is one whose record has no OwnerID, or no lease, as in a mirrored or
+// restored etcd, because it would never expire: it is listed without an OwnerID.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
 // [tenure.ErrCorruptRecord], whose [tenure.RecordError]s contain the keys and etags. Valid records are returned even

@@ -42,8 +42,8 @@ type Ownership struct {
 	expected int64 // ModRevision of the checkpoint that the owner has read or written last
 }
 
-// Record returns the ownership as it is stored. Its ETag is the fence, a number that is higher for each later owner of
-// the partition.
+// Record returns the ownership as it is stored. Its ETag is the fence, a decimal number that is higher for each later
+// Ownership of the partition, also of the same owner.
 func (o *Ownership) Record() tenure.Ownership { return o.record }
 
 // Start returns the checkpoint to resume from, or false if there is none. The claim has read it in its transaction, so
@@ -80,11 +80,13 @@ func (o *Ownership) Err() error {
 func (o *Ownership) Context() context.Context { return o.ctx }
 
 // Release gives the partition up, so that others can claim it at once. If last is not nil, that checkpoint is written
-// in the same transaction, together with ops: see [Ownership.Checkpoint]. Call Release also after the ownership has
-// ended: after a lost lease, the store keeps the partition for its owner for a while.
+// in the same transaction, together with ops: see [Ownership.Checkpoint]. It follows all earlier checkpoints, also
+// those with an unknown outcome. Call Release also after the ownership has ended: after a lost lease, the store keeps
+// the partition for its owner for a while. It never releases a later ownership of the same partition.
 //
-// The partition is released in any case. With an error other than [tenure.ErrOutcomeUnknown], last was not written, and
-// the next owner starts from the checkpoint before it. If etcd does not respond, the store keeps trying.
+// The partition is released also if there is an error. Unless that is [tenure.ErrOutcomeUnknown], last was not written,
+// and the next owner starts from the checkpoint before it. If etcd does not respond, the store keeps trying. Without
+// last, it is no error that the partition was lost before.
 func (o *Ownership) Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error {
 	if last == nil {
 		if len(ops) > 0 {

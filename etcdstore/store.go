@@ -54,8 +54,8 @@ type Store struct {
 }
 
 // New returns a store with a lease of its own, which is how etcd finds out that the process has died. New waits until
-// etcd grants the lease or ctx ends, which does not affect the store afterwards. Close the store, but not the client,
-// when it is no longer used.
+// etcd grants the lease or ctx ends, which does not affect the store afterwards. Close the store before the client,
+// which stays yours. Package lease describes how to configure the client.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrPermissionDenied]; [tenure.ErrUnsupported]; ctx's error, with the
 // reason why there is no lease.
@@ -97,7 +97,7 @@ func checkWritable(ctx context.Context, s *session.Session, key string) error {
 }
 
 // NewWithKeeper returns a store that claims partitions on the keeper's lease. The store owns the keeper, and closes it.
-// Without a keeper, the store can list, and set checkpoints, but claims return an error.
+// With a nil keeper, the store is one for tools: it can list, and set checkpoints, but claims return an error.
 //
 // Errors: [tenure.ErrInvalidArgument]; [lease.ErrInUse] if another store has the keeper.
 func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Options) (*Store, error) {
