@@ -32,8 +32,8 @@ func TestOneSize(t *testing.T) {
 	g.mirror.Close() // It would use as much processor time as several members.
 	heap, before, began := heldHeap(), a.metrics(t), time.Now()
 	g.add(size.Members)
-	awaitEven(t, a.client, size.Partitions, size.Members)
-	cold, after := time.Since(began), a.metrics(t)
+	cold := awaitEven(t, a.client, size.Partitions, size.Members).Sub(began)
+	after := a.metrics(t)
 	awaitRest(t, a.client)
 	heap = (heldHeap() - heap) / float64(size.Members)
 	fmt.Printf("FIGURES %.2f %.2f %.2f %.1f %.2f", cold.Seconds(), after.ours-before.ours,
@@ -42,8 +42,7 @@ func TestOneSize(t *testing.T) {
 	if size.More > 0 {
 		began = time.Now()
 		g.add(size.More)
-		awaitEven(t, a.client, size.Partitions, size.Members+size.More)
-		fmt.Printf(" %.2f", time.Since(began).Seconds())
+		fmt.Printf(" %.2f", awaitEven(t, a.client, size.Partitions, size.Members+size.More).Sub(began).Seconds())
 	}
 	fmt.Println()
 }
@@ -57,12 +56,12 @@ func heldHeap() float64 {
 	return float64(stats.HeapAlloc)
 }
 
-// awaitEven waits until this number of members own all partitions, in shares that differ by at most one. Until all are
-// owned, it only counts them, which costs little.
-func awaitEven(t *testing.T, client *clientv3.Client, partitions, members int) {
+// awaitEven waits until this number of members own all partitions, in shares that differ by at most one, and returns
+// when that was so. Until all are owned, it only counts them, which costs less. The time for their list does not count.
+func awaitEven(t *testing.T, client *clientv3.Client, partitions, members int) time.Time {
 	t.Helper()
 	const prefix = "/tenure/v1/bench.example/scale/bench/ownership/"
-	for range time.Tick(20 * time.Millisecond) {
+	for due := time.Tick(max(20*time.Millisecond, time.Duration(partitions)*time.Microsecond)); ; <-due {
 		owned, err := client.Get(t.Context(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			t.Fatal(err)
@@ -70,7 +69,9 @@ func awaitEven(t *testing.T, client *clientv3.Client, partitions, members int) {
 		if int(owned.Count) < partitions {
 			continue
 		}
-		if owned, err = client.Get(t.Context(), prefix, clientv3.WithPrefix()); err != nil {
+		at := time.Now()
+		owned, err = client.Get(t.Context(), prefix, clientv3.WithPrefix(), clientv3.WithRev(owned.Header.Revision))
+		if err != nil {
 			t.Fatal(err)
 		}
 		counts := make(map[int64]int) // by lease
@@ -82,7 +83,7 @@ func awaitEven(t *testing.T, client *clientv3.Client, partitions, members int) {
 			least, most = min(least, n), max(most, n)
 		}
 		if len(owned.Kvs) == partitions && len(counts) == members && most-least <= 1 {
-			return
+			return at
 		}
 	}
 }
