@@ -119,6 +119,53 @@ func TestMembersAskOnceForThePlanner(t *testing.T) {
 	})
 }
 
+// eventCounter counts the events of a stream's watches.
+type eventCounter struct {
+	grpc.ClientStream
+
+	events *atomic.Int64
+}
+
+func (c eventCounter) RecvMsg(message any) error {
+	err := c.ClientStream.RecvMsg(message)
+	if response, isWatch := message.(*pb.WatchResponse); isWatch {
+		c.events.Add(int64(len(response.GetEvents())))
+	}
+	return err //nolint:wrapcheck // It is the stream's.
+}
+
+// A member that waits to become the planner gets an event when the planner resigns, and none for its writes.
+func TestPlansCostWaitingMembersNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		group := tenure.NewGroup("orders", "billing")
+		client, _ := etcd.Client()
+		planner := becomePlanner(t, startStore(t, client, nil), group, "a")
+		var events atomic.Int64
+		client, _ = etcd.Client(func(cfg *clientv3.Config) {
+			cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(func(
+				ctx context.Context, about *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+				options ...grpc.CallOption,
+			) (grpc.ClientStream, error) {
+				stream, err := open(ctx, about, conn, method, options...)
+				return eventCounter{stream, &events}, err
+			}))
+		})
+		s := startStore(t, client, nil)
+		time.AfterFunc(maxPlannerPause/2, func() {
+			defer planner.Resign(t.Context())
+			_, err := planner.Assignments(t.Context())
+			assert.NoError(t, err)
+			for n := range 5 {
+				assert.NoError(t, planner.Assign(t.Context(), map[string]*Assignment{"a": assignTo(strconv.Itoa(n))}))
+			}
+		})
+		becomePlanner(t, s, group, "b").Resign(t.Context())
+		require.EqualValues(t, 1, events.Load())
+	})
+}
+
 // TestALateAssignmentIsRefused sends a copy of a planner's first write after its second one.
 func TestALateAssignmentIsRefused(t *testing.T) {
 	t.Parallel()

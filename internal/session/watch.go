@@ -45,6 +45,9 @@ type Feed struct {
 	From, To string
 	Reset    func(kvs []*mvccpb.KeyValue, revision int64)
 	Apply    func(events []*clientv3.Event, revision int64)
+
+	// OnlyDeletions makes etcd leave out all other events.
+	OnlyDeletions bool
 }
 
 // Follow keeps a feed up to date until ctx ends. It lists the range again when the watch is lost, for example to a
@@ -96,7 +99,11 @@ func (s *Session) followFrom(ctx, cluster context.Context, f Feed, revision int6
 	defer cancel()
 	defer context.AfterFunc(cluster, cancel)()
 	ctx = clientv3.WithRequireLeader(ctx)
-	for resp := range s.Client.Watch(ctx, f.From, clientv3.WithRange(f.To), clientv3.WithRev(revision+1)) {
+	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}
+	if f.OnlyDeletions {
+		options = append(options, clientv3.WithFilterPut())
+	}
+	for resp := range s.Client.Watch(ctx, f.From, options...) {
 		if err := resp.Err(); err != nil {
 			if etcderr.TokenRefused(err) {
 				s.leaveStream()
