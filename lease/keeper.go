@@ -137,6 +137,9 @@ func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 	}
 }
 
+// TTL returns the TTL that the keeper asks etcd for. etcd may grant a longer one, see [Term.TTL].
+func (k *Keeper) TTL() time.Duration { return k.ttl }
+
 // SetLivenessCheck makes the keeper renew its lease, and grant new ones, only while alive returns true. A process that
 // hangs then loses its lease as if it had crashed. The keeper calls alive before each renewal. alive must not block.
 func (k *Keeper) SetLivenessCheck(alive func() bool) {

@@ -89,6 +89,41 @@ func TestAPlannerThatHangsIsReplaced(t *testing.T) {
 	})
 }
 
+// A planner that was elected while etcd was slow has a long lease. It resigns while it cannot reach etcd, and is
+// replaced as soon as it can.
+func TestAPlannerResignsDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd, group := etcdsim.New(t, 1), tenure.NewGroup("orders", "billing")
+		client, link := etcd.Client()
+		link.Delay(time.Second / 5)
+		first := becomePlanner(t, startStore(t, client, nil), group, "a")
+		began := time.Now()
+		link.Refuse()
+		first.Resign(t.Context())
+		link.Heal()
+		client, _ = etcd.Client()
+		becomePlanner(t, startStore(t, client, nil), group, "b").Resign(t.Context())
+		require.Less(t, time.Since(began), maxPlannerTTL/2)
+	})
+}
+
+// Otherwise the partitions of a planner that dies would be unowned for longer than those of other members.
+func TestThePlannersLeaseIsNoLongerThanItsMembers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 4 * time.Second
+		client, link := etcdsim.New(t, 1).Client()
+		s := startStore(t, client, harness.StartKeeper(t, client, ttl))
+		link.Delay(time.Second / 5)
+		planner := becomePlanner(t, s, tenure.NewGroup("orders", "billing"), "a")
+		granted, err := client.TimeToLive(t.Context(), planner.lease)
+		require.NoError(t, err)
+		require.EqualValues(t, ttl.Seconds(), granted.GrantedTTL)
+		planner.Resign(t.Context())
+	})
+}
+
 // TestMembersAskOnceForThePlanner has a member join a group that has a planner, as nearly all members of a large fleet
 // do when it starts.
 func TestMembersAskOnceForThePlanner(t *testing.T) {
