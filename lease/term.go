@@ -165,7 +165,7 @@ func (t *Term) endLocked(err error) {
 // expiryErr returns the reason that no renewal was confirmed in time. The caller must hold mu.
 func (t *Term) expiryErr() error {
 	if t.lastErr == nil {
-		return fmt.Errorf("%w: no renewal was confirmed in time", tenure.ErrUnreachable)
+		return fmt.Errorf("%w, or this process was paused: no renewal was confirmed in time", tenure.ErrUnreachable)
 	}
 	err := etcderr.Classify(t.lastErr)
 	if !etcderr.IsClassified(err) {
