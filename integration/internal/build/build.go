@@ -4,9 +4,11 @@
 package build
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -171,7 +173,7 @@ func (s sources) overlay(dir string) (string, error) {
 	return list, nil
 }
 
-// modfile copies modules into dir, with the edited files, and returns the path of a go.mod that uses the copies. An
+// modfile copies modules, with the edited files, and returns the path of a go.mod in dir that uses the copies. An
 // overlay would not do, because the go command does not apply it to the module cache.
 func (s sources) modfile(dir string, modules []string) (string, error) {
 	overlaid, err := output("list", "-m", "-f", "{{.GoMod}}")
@@ -190,28 +192,54 @@ func (s sources) modfile(dir string, modules []string) (string, error) {
 			return "", fmt.Errorf("copy %s: %w", filepath.Base(from), err)
 		}
 	}
-	for i, m := range modules {
-		from, err := output("list", "-m", "-f", "{{.Dir}}", m)
+	for _, m := range modules {
+		to, err := s.copyOf(m)
 		if err != nil {
-			return "", err
-		}
-		to := filepath.Join(dir, "module"+strconv.Itoa(i))
-		if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 			return "", fmt.Errorf("copy module %s: %w", m, err)
-		}
-		for file, text := range s {
-			within, err := filepath.Rel(from, file)
-			if err != nil || strings.HasPrefix(within, "..") {
-				continue
-			}
-			changed := filepath.Join(to, within)
-			if err := errors.Join(os.Chmod(changed, 0o600), os.WriteFile(changed, []byte(text), 0o600)); err != nil {
-				return "", fmt.Errorf("write the edited file: %w", err)
-			}
 		}
 		if err := command("go", "mod", "edit", "-replace", m+"="+to, modfile); err != nil {
 			return "", err
 		}
 	}
 	return modfile, nil
+}
+
+// copyOf returns a folder with the edited files of a module, and all its others. The same edits get the same folder in
+// bin. In a new one, the go command would compile the module again, and everything that imports it.
+func (s sources) copyOf(m string) (string, error) {
+	from, err := output("list", "-m", "-f", "{{.Dir}}", m)
+	if err != nil {
+		return "", err
+	}
+	root, err := root()
+	if err != nil {
+		return "", err
+	}
+	modules := filepath.Join(root, "bin", "modules")
+	to := filepath.Join(modules, fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, from, s))))
+	if _, err := os.Stat(to); err == nil {
+		return to, nil
+	}
+	if err := os.MkdirAll(modules, 0o750); err != nil {
+		return "", err
+	}
+	part, err := os.MkdirTemp(modules, "part-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(part) //nolint:errcheck // Usually it was renamed.
+	if err := os.CopyFS(part, os.DirFS(from)); err != nil {
+		return "", err
+	}
+	for file, text := range s {
+		if within, err := filepath.Rel(from, file); err == nil && filepath.IsLocal(within) {
+			if err := os.WriteFile(filepath.Join(part, within), []byte(text), 0o600); err != nil {
+				return "", err
+			}
+		}
+	}
+	if err := os.Rename(part, to); !errors.Is(err, fs.ErrExist) { // Another test may have been faster.
+		return to, err
+	}
+	return to, nil
 }
