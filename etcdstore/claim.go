@@ -262,7 +262,7 @@ func (c *claim) cond(id clientv3.LeaseID) txn.Cond {
 	put := clientv3.OpPut(c.key, string(record.EncodeOwnership(c.wanted, c.id)), clientv3.WithLease(id))
 	readCheckpoint := clientv3.OpGet(c.checkpoint)
 	cond := txn.Cond{
-		If:   []clientv3.Cmp{txn.Unchanged(c.key, c.replaces)},
+		If:   []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(c.key), "=", c.replaces)},
 		Then: []clientv3.Op{put, readCheckpoint},
 		// An earlier copy of this request may have won, and its response was lost. So read whose record it is.
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(c.key), readCheckpoint} },
