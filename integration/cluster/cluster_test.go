@@ -227,6 +227,7 @@ func TestCluster(t *testing.T) {
 		c.awaitProgress()
 		repeated = c.repeated()
 	})
+	printers := startScaling(c) // The monitor needs half a minute to learn that no events arrive. The job runs meanwhile.
 	step("a job runs twice", func(c *cluster) {
 		c.sh("deploy/kubernetes/certificates.sh default invoices | kubectl apply -f -")
 		c.sh("sed s/billing/invoices/g deploy/kubernetes/etcd-user.yaml | kubectl apply -f -")
@@ -243,7 +244,7 @@ func TestCluster(t *testing.T) {
 		}
 		require.Equal(c, repeated, c.repeated())
 	})
-	step("KEDA scales a fleet", scaleWithKEDA)
+	step("KEDA scales a fleet", printers.run)
 	step("a node dies with etcd's leader", func(c *cluster) {
 		leader := c.sh(`for i in 0 1 2; do kubectl exec etcd-$i -- busybox wget -qO- localhost:2381/metrics |
 			grep '^etcd_server_is_leader 1' > /dev/null && kubectl get pod etcd-$i -o jsonpath='{.spec.nodeName}'; done; true`)

@@ -19,7 +19,7 @@ var picture = flag.String("picture", "", "file for the picture of a fleet that K
 
 // printerValues are the values of a fleet that needs 10 ms for each event. The times are shorter than the defaults. The
 // monitor measures arriving events over five minutes, and with activationTargetValue KEDA does not wait for the end of
-// that. The pods have ids like those that OpenShift assigns.
+// that: a stream of 120 events a second needs 1.2 replicas. The pods have ids like those that OpenShift assigns.
 const printerValues = `
 podSecurityContext: { runAsUser: 1000650000, runAsGroup: 0, fsGroup: 1000650000 }
 etcd:
@@ -53,8 +53,12 @@ autoscaling:
   maxReplicas: 8
   pollingInterval: 5
   cooldownPeriod: 10
-  advanced: { horizontalPodAutoscalerConfig: { behavior: { scaleDown: { stabilizationWindowSeconds: 60 } } } }
-  metadata: { activationTargetValue: "0.9" }
+  advanced:
+    horizontalPodAutoscalerConfig:
+      behavior:
+        scaleUp: { policies: [ { type: Pods, value: 8, periodSeconds: 15 } ] }
+        scaleDown: { stabilizationWindowSeconds: 30 }
+  metadata: { activationTargetValue: "1.1" }
 `
 
 // scaling is a fleet that KEDA scales, and its history.
@@ -89,7 +93,6 @@ func startScaling(c *cluster) *scaling {
 	c.sh("kubectl create secret generic printer --from-literal='connection-string=" + s.hub.HubConnectionString() + "'")
 	c.sh("kubectl -n keda rollout status deployment/keda-operator deployment/keda-metrics-apiserver --timeout=10m")
 	c.sh("helm install printer deploy/chart -f printer.yaml && kubectl rollout status deployment/printer-monitor")
-	s.began = time.Now()
 	return s
 }
 
@@ -143,24 +146,24 @@ func (s *scaling) follow(what string, sign int, last time.Duration, condition fu
 	}
 }
 
-// scaleWithKEDA lets KEDA's operator scale a fleet: from none to enough for a backlog, down to what a steady stream
-// needs, to none when nothing comes, and up again.
-func scaleWithKEDA(c *cluster) {
-	s := startScaling(c)
+// run lets KEDA's operator scale the fleet: from none to enough for a backlog, down to what a steady stream needs, to
+// none when nothing comes, and up again.
+func (s *scaling) run(c *cluster) {
+	s.cluster, s.began = c, time.Now()
 	if *picture != "" {
 		defer func() { require.NoError(c, os.WriteFile(*picture, []byte(draw(s.samples)), 0o600)) }()
 	}
 	s.follow("no replica", -1, 0, func(now sample) bool { return now.replicas == 0 })
 	// With more events, their average over five minutes would need a third replica besides the stream.
-	s.hub.Append("", 20_000)
+	s.hub.Append("", 12_000)
 	s.rate = 120 // A replica handles 100, and fewer on a busy machine.
 	s.follow("a replica for each partition", 1, 0, func(now sample) bool { return now.replicas == 8 })
-	s.follow("two replicas for a minute", -1, time.Minute, func(now sample) bool {
+	s.follow("two replicas for half a minute", -1, 30*time.Second, func(now sample) bool {
 		return now.replicas == 2 && now.lag < 2_000
 	})
 	s.rate = 0
 	s.follow("no replica and no lag", -1, 0, func(now sample) bool { return now.replicas == 0 && now.lag == 0 })
-	s.hub.Append("", 10_000)
+	s.hub.Append("", 5_000)
 	s.follow("replicas again, and no lag", 1, 0, func(now sample) bool { return now.replicas > 1 && now.lag == 0 })
 	c.sh("helm uninstall printer --wait")
 }

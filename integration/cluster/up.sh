@@ -20,6 +20,10 @@ export PATH=$folder/bin:$programs:$PATH KUBECONFIG=$state/kubeconfig TENURE_CLUS
 # With sudo, git refuses to tell the version of a repository that belongs to somebody else.
 export GOFLAGS="${GOFLAGS:-} -buildvcs=false"
 
+# Nobody debugs these programs, and most of them have little to do. Without optimizations they compile much sooner.
+stripped=(-ldflags '-s -w' -gcflags 'all=-dwarf=false')
+unoptimized=(-ldflags '-s -w' -gcflags 'all=-dwarf=false -N -l')
+
 packages() {
 	local package missing=()
 	for package; do
@@ -54,7 +58,7 @@ binaries() {
 			go.etcd.io/etcd/server/v3 v3.7.2
 		)
 	END
-	go build -mod=mod -o "$folder/bin/" -ldflags "-s -w" \
+	go build -mod=mod -o "$folder/bin/" "${stripped[@]}" \
 		github.com/containerd/containerd/v2/cmd/{containerd,ctr,containerd-shim-runc-v2} \
 		go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 ./dns
 	mv "$folder/bin/server" "$folder/bin/etcd"
@@ -94,8 +98,8 @@ kedaModule() { go mod download -json github.com/kedacore/keda/v2@v2.20.2 | sed -
 keda() {
 	local module
 	module=$(kedaModule)
-	go build -C "$module" -o "$folder/bin/keda" -ldflags "-s -w" ./cmd/operator
-	go build -C "$module" -o "$folder/bin/keda-adapter" -ldflags "-s -w" ./cmd/adapter
+	go build -C "$module" -o "$folder/bin/keda" "${unoptimized[@]}" ./cmd/operator
+	go build -C "$module" -o "$folder/bin/keda-adapter" "${unoptimized[@]}" ./cmd/adapter
 }
 
 # image FILE CONFIG NAME...: packs the folder files in the format of "docker save".
@@ -175,7 +179,7 @@ plane() {
 	until kubectl get --raw /readyz > /dev/null 2>&1; do sleep 0.2; done
 	kubectl create -f "$folder/images/keda.sh_scaledobjects.yaml" > /dev/null
 	start controllers kube-controller-manager --kubeconfig=kubeconfig --service-account-private-key-file=accounts.key \
-		--root-ca-file=certificates/apiserver.crt --leader-elect=false
+		--root-ca-file=certificates/apiserver.crt --leader-elect=false --horizontal-pod-autoscaler-sync-period=5s
 	start scheduler kube-scheduler --kubeconfig=kubeconfig --leader-elect=false
 	start dns dns -conf Corefile
 	for n in 1 2 3; do
@@ -272,7 +276,7 @@ case $1 in
 	[[ -x $folder/bin/etcd ]] || (binaries)
 	[[ -e $programs ]] || (kubernetes)
 	[[ -x $folder/bin/kube-router ]] ||
-		GOBIN=$folder/bin go install -ldflags "-s -w" github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.10.0
+		GOBIN=$folder/bin go install "${unoptimized[@]}" github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.10.0
 	[[ -x $folder/bin/keda-adapter ]] || (keda)
 	(images)
 	# The cluster has no route to where the command's own modules and packages are.
