@@ -47,7 +47,7 @@ test-tools: ## Build what the tests of "make ci" start: other versions of etcd, 
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	cd integration/deploy && go list -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
-	cd integration/deploy && go test -run '^TestTheChartIsWellFormed$$' .
+	cd integration/deploy && go test -vet=off -run '^TestTheChartIsWellFormed$$' .
 	go test -run '^TestAPausedMemberResumes$$' ./integration
 	go test -run '^TestASeedReplays$$' ./integration/simulation
 
@@ -66,10 +66,10 @@ SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/ex
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
-# Most tests wait most of the time, and so more of them run at once than there are processors. But leases and members'
-# processes are held to limits of time, so nothing runs beside those of ./integration, nor beside the balancer's tests on a
-# real etcd. With the race detector, those run on a simulated one. "make lint" does what -vet=off leaves out. The cache does
-# not notice changes of deploy/, which is outside of the module that tests it.
+# Most tests wait most of the time, and so more of them run at once than there are processors. But the race detector keeps
+# two processors busy, and the leases of ./integration expire if more than four of its tests run, or anything beside them.
+# The balancer's tests run on a simulated etcd with the detector, and on a real one without it. "make lint" does what
+# -vet=off leaves out. The cache does not notice changes of deploy/, which is outside of the module that tests it.
 .PHONY: test-all
 test-all: export TENURE_CI := yes
 test-all: export GORACE := atexit_sleep_ms=100
@@ -77,11 +77,18 @@ test-all: test-tools ## Run all tests, those of concurrent code under the race d
 	go test $(SEQUENTIAL)
 	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
 	go test -race -vet=off -timeout 20m -parallel 4 ./integration
-	go test -timeout 20m ./balancer
-	go test -timeout 20m ./integration/simulation
-	cd integration/compare && go test ./...
-	cd integration/deploy && go test -count 1 ./... & deploy=$$!; \
-		go test -timeout 20m -p 2 -parallel 4 $(PROGRAMS); programs=$$?; wait $$deploy && exit $$programs
+	go test -vet=off -timeout 20m ./integration/simulation
+	cd integration/compare && go test -vet=off ./...
+	$(MAKE) --no-print-directory -j 3 test-balancer test-programs test-deploy
+
+# These leave the processors idle most of the time, so test-all runs them together.
+.PHONY: test-balancer test-programs test-deploy
+test-balancer:
+	go test -vet=off -timeout 20m -parallel 16 ./balancer
+test-programs:
+	go test -vet=off -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
+test-deploy:
+	cd integration/deploy && go test -vet=off -count 1 ./...
 
 .PHONY: cluster
 cluster: ## Try deploy/ in a real Kubernetes (10 min after the first build); needs root on Debian. NEWEST=1 builds the newest from source (an hour), as without micromamba
@@ -215,7 +222,7 @@ defects: ## Put each of the seeded defects into the code and see that it is foun
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
 .PHONY: ci
-ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (20 min)
+ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (12 min, 20 the first time)
 	@set -e; for step in lint build vulnerabilities build-others test-all; do \
 		began=$$(date +%s); printf '\n--- %s\n' "$$step"; \
 		$(MAKE) --no-print-directory $$step; \

@@ -195,8 +195,9 @@ func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
 		const limit = 20 * time.Second
 		var began, latest atomic.Int64
 		began.Store(time.Now().UnixNano())
-		b := &backlog{t: t, events: 1_000_000, key: func(n int64) string { return strconv.FormatInt(n%100, 10) }}
-		b.options.Concurrency, b.options.Balancer.StallLimit = 8, limit
+		// The events last for a minute.
+		b := &backlog{t: t, events: 50_000, key: func(n int64) string { return strconv.FormatInt(n%100, 10) }}
+		b.options.Concurrency, b.options.BatchSize, b.options.Balancer.StallLimit = 8, 1, limit
 		b.handler = func(ctx context.Context, _ Partition, events []*azeventhubs.ReceivedEventData) error {
 			if events[0].SequenceNumber == 0 {
 				<-ctx.Done()

@@ -33,7 +33,7 @@ func SkipUnlessLong(tb testing.TB) {
 	}
 }
 
-// Trials returns how many of n random trials a test runs: all, but only a quarter under the race detector, which makes
+// Trials returns how many of n trials a test runs: all, but only a quarter under the race detector, which makes
 // each take ten times as long. `go test ./...` runs all of them without it.
 func Trials(n int) int {
 	if UnderRace {

@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/golden"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // sampleFrame is a group of 30 partitions and three members, of which one is being drained.
@@ -109,7 +110,8 @@ func TestFramesFit(t *testing.T) {
 		for _, open := range []*detail{nil, details(sampleFrame().at)} {
 			f := sampleFrame()
 			f.tab, f.detail, f.chosen = v, open, 20
-			for width := range 130 {
+			const widths = 130
+			for width := 0; width < widths; width += widths / testenv.Trials(widths) {
 				for _, height := range []int{0, 1, 5, 12, 24, 60} {
 					plain := f.render(width, height, screen.Ink{})
 					lines := strings.Split(plain, "\n")
