@@ -46,6 +46,12 @@ type members struct {
 // newMembers chooses the addresses of the members. They use the Secrets in this folder.
 func newMembers(t *testing.T, secrets string) *members {
 	t.Helper()
+	return newMembersAt(t, secrets, "127.0.0.1")
+}
+
+// newMembersAt is newMembers with the address at which the members listen.
+func newMembersAt(t *testing.T, secrets, host string) *members {
+	t.Helper()
 	m := &members{T: t, secrets: secrets, program: filepath.Join(t.TempDir(), "etcd")}
 	out, err := exec.Command("go", "build", "-o", m.program, "go.etcd.io/etcd/server/v3").CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -62,8 +68,8 @@ func newMembers(t *testing.T, secrets string) *members {
 		client, peer, metrics := freePort(t), freePort(t), freePort(t)
 		addresses = append(addresses, fmt.Sprintf("etcd-%d.etcd:2380", i), "localhost:"+peer,
 			fmt.Sprintf("etcd-%d.etcd:2379", i), "localhost:"+client)
-		own = append(own, []string{"0.0.0.0:2380", "127.0.0.1:" + peer, "0.0.0.0:2379", "127.0.0.1:" + client,
-			"0.0.0.0:2381", "127.0.0.1:" + metrics, "/var/lib/etcd", t.TempDir()})
+		own = append(own, []string{"0.0.0.0:2380", host + ":" + peer, "0.0.0.0:2379", host + ":" + client,
+			"0.0.0.0:2381", host + ":" + metrics, "/var/lib/etcd", t.TempDir()})
 		m.clients = append(m.clients, "https://localhost:"+client)
 		m.peers = append(m.peers, "https://localhost:"+peer)
 		m.health = append(m.health, "http://127.0.0.1:"+metrics)
