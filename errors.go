@@ -13,8 +13,8 @@ var (
 	ErrOwnershipLost = errors.New("ownership lost")
 
 	// ErrCheckpointConflict means that another client has written the checkpoint without a fence. Nothing was written,
-	// unless the error is also an [ErrOutcomeUnknown]. The partition has no other owner. To continue, the caller must claim
-	// it again and resume from the new checkpoint.
+	// unless the error is also an [ErrOutcomeUnknown]. The partition has no other owner. To continue, the caller must
+	// claim it again and resume from the new checkpoint.
 	ErrCheckpointConflict = errors.New("checkpoint changed by another writer")
 
 	// ErrCompareFailed means that a compare among the caller's own operations does not hold. Nothing was written, neither

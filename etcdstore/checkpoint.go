@@ -235,7 +235,8 @@ func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 	defer cancel()
 	defer context.AfterFunc(s.session.Context(), cancel)()
 	result, applied := s.session.Txn.Try(ctx, w.cond(&s.session.Txn.Limits))
-	if w.repeated = result.Repeated; !applied {
+	w.repeated = result.Repeated
+	if !applied {
 		return false, nil
 	}
 	return true, w.complete(result)

@@ -255,8 +255,8 @@ func TestCheckpointsOfOnePartition(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
 }
 
-// TestListOfOwnerships measures the processor time and the time to list the owners of 1,024 partitions, as each processor
-// of an SDK does all the time.
+// TestListOfOwnerships measures the processor time and the time to list the owners of 1,024 partitions, as each
+// processor of an SDK does all the time.
 func TestListOfOwnerships(t *testing.T) {
 	commandToMeasure(t) // as above
 	const partitions, times = 1024, 200

@@ -49,7 +49,8 @@ func (p *Pulse) Follow(ctx context.Context) {
 			return
 		}
 		p.note(asked, now)
-		if pause = pulseInterval; now.Silent != nil {
+		pause = pulseInterval
+		if now.Silent != nil {
 			pause /= 10
 		}
 	}
@@ -65,7 +66,8 @@ func (p *Pulse) note(asked time.Time, now inspect.Etcd) {
 		now.Last = before.Last
 	}
 	if is := trouble(now); is != trouble(before) {
-		if now.Since = asked; is == "" {
+		now.Since = asked
+		if is == "" {
 			now.Since = time.Time{}
 			p.Log.Warn("etcd works again")
 		} else {

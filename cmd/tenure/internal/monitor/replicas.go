@@ -41,7 +41,8 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 		}
 		return n
 	}
-	if s.lag = number("lagPerReplica", "events"); err == nil && query.Has("loadPerReplica") {
+	s.lag = number("lagPerReplica", "events")
+	if err == nil && query.Has("loadPerReplica") {
 		s.load = number("loadPerReplica", "events per minute")
 	}
 	return s, err

@@ -282,7 +282,8 @@ func (s *sink) write(worker int64, line []byte) {
 	if s.open != 0 && s.open != worker {
 		line = slices.Concat([]byte("\n"), line)
 	}
-	if s.open = worker; bytes.HasSuffix(line, []byte("\n")) {
+	s.open = worker
+	if bytes.HasSuffix(line, []byte("\n")) {
 		s.open = 0
 	}
 	if _, err := s.w.Write(line); err != nil {
