@@ -160,7 +160,7 @@ func TestCluster(t *testing.T) {
 	for _, block := range blocks {
 		if block[1] == "yaml" {
 			// Three nodes on one machine are slow, and must not lose leases for that.
-			values := strings.Replace(block[2], "--partitions=64]", "--partitions=12]\n  ttlSeconds: 30", 1)
+			values := strings.Replace(block[2], "--partitions=64]", "--partitions=12]\n  ttlSeconds: 15", 1)
 			require.NoError(t, os.WriteFile(filepath.Join(c.folder, "my-values.yaml"), []byte(values), 0o600))
 		}
 	}
