@@ -36,6 +36,9 @@ run() { # build, test, title; adds a line to the results
 		sed -n 's/^.*FIGURES //p' >>"$folder/$1.$3"
 }
 median() { cut -sd' ' -f$column "$folder/$1" | sort -g | awk 'NF { v[++n] = $1 } END { print v[int((n + 1) / 2)] }'; }
+isWorse() { # before, now; 1 more in the last digit is not, because processor times count in steps of 0.01 s
+	awk -v b="$1" -v a="$2" 'BEGIN { split(a, part, "."); exit !(b > 0 && b < 0.9 * a && a - b > 1.5 / 10 ^ length(part[2])) }'
+}
 compare() { # title, build; prints a table of this build beside that one
 	printf '\n| %s | %s | now | ratio |\n|---|--:|--:|--:|\n' "$1" "$2"
 	for ((column = 1; column <= ${#names[@]}; column++)); do
@@ -43,7 +46,7 @@ compare() { # title, build; prints a table of this build beside that one
 		[ -n "$before$now" ] || continue # Only some sizes have this figure.
 		ratio=$(awk -v b="${before:-0}" -v a="${now:-0}" 'BEGIN { if (b > 0 && a > 0) printf "%.2f", b / a }')
 		printf '| %s | %s | %s | %s |\n' "$name" "${before:-not done in 5 minutes}" "${now:-not done in 5 minutes}" "$ratio"
-		if [ "$2" = before ] && { [ -z "$now" ] || awk -v r="${ratio:-1}" 'BEGIN { exit r >= 0.9 }'; }; then
+		if [ "$2" = before ] && { [ -z "$now" ] || isWorse "${before:-$now}" "$now"; }; then
 			slower+=("$1: $name")
 		fi
 	done
