@@ -119,7 +119,7 @@ func TestThePlannersLeaseIsNoLongerThanItsMembers(t *testing.T) {
 		planner := becomePlanner(t, s, tenure.NewGroup("orders", "billing"), "a")
 		granted, err := client.TimeToLive(t.Context(), planner.lease)
 		require.NoError(t, err)
-		require.EqualValues(t, ttl.Seconds(), granted.GrantedTTL)
+		require.Equal(t, ttl, time.Duration(granted.GrantedTTL)*time.Second)
 		planner.Resign(t.Context())
 	})
 }
@@ -166,7 +166,7 @@ func (c eventCounter) RecvMsg(message any) error {
 	if response, isWatch := message.(*pb.WatchResponse); isWatch {
 		c.events.Add(int64(len(response.GetEvents())))
 	}
-	return err //nolint:wrapcheck // It is the stream's.
+	return err
 }
 
 // A member that waits to become the planner gets an event when the planner resigns, and none for its writes.
@@ -191,10 +191,10 @@ func TestPlansCostWaitingMembersNothing(t *testing.T) {
 		time.AfterFunc(maxPlannerPause/2, func() {
 			defer planner.Resign(t.Context())
 			_, err := planner.Assignments(t.Context())
-			assert.NoError(t, err)
-			for n := range 5 {
-				assert.NoError(t, planner.Assign(t.Context(), map[string]*Assignment{"a": assignTo(strconv.Itoa(n))}))
+			for n := 0; n < 5 && err == nil; n++ {
+				err = planner.Assign(t.Context(), map[string]*Assignment{"a": assignTo(strconv.Itoa(n))})
 			}
+			assert.NoError(t, err)
 		})
 		becomePlanner(t, s, group, "b").Resign(t.Context())
 		require.EqualValues(t, 1, events.Load())
