@@ -67,7 +67,7 @@ SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/ex
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
 # Most tests wait most of the time, and so more of them run at once than there are processors. But the race detector keeps
-# two processors busy, and the leases of ./integration expire if more than four of its tests run, or anything beside them.
+# two processors busy, and the leases of ./integration expire if more than three of its tests run, or anything beside them.
 # The balancer's tests run on a simulated etcd with the detector, and on a real one without it. "make lint" does what
 # -vet=off leaves out. The cache does not notice changes of deploy/, which is outside of the module that tests it.
 .PHONY: test-all
@@ -76,7 +76,7 @@ test-all: export GORACE := atexit_sleep_ms=100
 test-all: test-tools ## Run all tests, those of concurrent code under the race detector; needs also Node 20, Python 3, Postgres, PgBouncer and Chromium
 	go test $(SEQUENTIAL)
 	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
-	go test -race -vet=off -timeout 20m -parallel 4 ./integration
+	go test -race -vet=off -timeout 20m -parallel 3 ./integration
 	go test -vet=off -timeout 20m ./integration/simulation
 	cd integration/compare && go test -vet=off ./...
 	$(MAKE) --no-print-directory -j 3 test-balancer test-programs test-deploy
@@ -222,7 +222,7 @@ defects: ## Put each of the seeded defects into the code and see that it is foun
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
 .PHONY: ci
-ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (12 min, 20 the first time)
+ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (15 min, 25 the first time)
 	@set -e; for step in lint build vulnerabilities build-others test-all; do \
 		began=$$(date +%s); printf '\n--- %s\n' "$$step"; \
 		$(MAKE) --no-print-directory $$step; \

@@ -17,8 +17,9 @@ import (
 func TestConsumersJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	eachStream(t, func(t *testing.T, newStream func(*testing.T) stream) {
-		// On a busy machine, a shorter lease may expire, and events would be repeated.
-		f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", "10s")
+		// On a busy machine, a shorter lease may expire, and this process may need longer than the default drain timeout to
+		// read what a consumer has printed. Either would repeat events.
+		f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", "10s", "--drain-timeout", "1m")
 		f.start("a", "b", "c")
 		f.awaitShared("a", "b", "c")
 		f.start("d")

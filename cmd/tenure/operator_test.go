@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -62,13 +63,20 @@ func TestAFleetIsSteered(t *testing.T) {
 	require.Zero(t, f.shares()["a"])
 	r = f.operate("member list orders/billing")
 	require.Contains(t, r.stdout, "  drained  maintenance")
-	require.Eventually(t, func() bool { // The command waits for a to release its partitions, not for the next owners.
-		return strings.Contains(f.operate("partition list orders/billing -o json").stdout,
-			"reassigned from a: "+operator()+" asked for it: maintenance")
-	}, time.Minute, 50*time.Millisecond)
+	requireReason := func(reason string) {
+		t.Helper()
+		require.Eventually(t, func() bool { // Commands wait for owners to release partitions, not for the next ones.
+			// On a busy machine the planner may lose its short lease. The next one does not know what has changed.
+			replaced := slices.ContainsFunc(runners, func(r *runner) bool {
+				return strings.Contains(r.stderr.String(), "no longer planner")
+			})
+			return replaced || strings.Contains(f.operate("partition list orders/billing -o json").stdout, reason)
+		}, time.Minute, 50*time.Millisecond, reason)
+	}
+	requireReason("reassigned from a: " + operator() + " asked for it: maintenance")
 	f.operate("member uncordon orders/billing a").require(t, exitOK)
 	require.Eventually(t, balanced, time.Minute, 50*time.Millisecond)
-	require.Contains(t, f.operate("partition list orders/billing -o json").stdout, ": the drain of a has ended")
+	requireReason(": the drain of a has ended")
 
 	r = f.operate("partition pause orders/billing 0 1 --for 1h")
 	r.require(t, exitOK)

@@ -64,6 +64,21 @@ func requireProblem(t *testing.T, err error, kind problem.Kind, words ...string)
 	}
 }
 
+// requireDiagnosis requires that connecting fails with an error that has all the words. Connect keeps trying until
+// its timeout, so that starts short. On a busy machine, etcd may not have answered by then.
+func requireDiagnosis(t *testing.T, settings cluster.Settings, words ...string) {
+	t.Helper()
+	var err error
+	for settings.DialTimeout = time.Second; settings.DialTimeout < time.Minute; settings.DialTimeout *= 2 {
+		_, err = connect(t, settings)
+		require.Error(t, err)
+		if strings.Contains(err.Error(), words[0]) {
+			break
+		}
+	}
+	requireProblem(t, err, problem.Etcd, words...)
+}
+
 func TestInvalidSettings(t *testing.T) {
 	t.Parallel()
 	_, err := connect(t, cluster.Settings{})
@@ -111,8 +126,7 @@ func TestPlainEtcd(t *testing.T) {
 	}
 	t.Run("https endpoint", func(t *testing.T) {
 		t.Parallel()
-		_, err := connect(t, cluster.Settings{Endpoints: []string{"https://" + bare}, DialTimeout: time.Second})
-		requireProblem(t, err, problem.Etcd, "does not speak TLS", "http://"+bare)
+		requireDiagnosis(t, cluster.Settings{Endpoints: []string{"https://" + bare}}, "does not speak TLS", "http://"+bare)
 	})
 	t.Run("user without authentication", func(t *testing.T) {
 		t.Parallel()
@@ -270,20 +284,17 @@ func TestTLS(t *testing.T) {
 	_, err = connect(t, cluster.Settings{Endpoints: []string{endpoint}, InsecureSkipVerify: true})
 	require.NoError(t, err)
 
-	const short = time.Second
-	_, err = connect(t, cluster.Settings{Endpoints: []string{bare}, DialTimeout: short})
-	requireProblem(t, err, problem.Etcd, "requires TLS", endpoint, "--cacert")
-	_, err = connect(t, cluster.Settings{Endpoints: []string{endpoint}, DialTimeout: short})
-	requireProblem(t, err, problem.Etcd, "unknown authority", "--cacert")
-	_, err = connect(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: foreign, DialTimeout: short})
-	requireProblem(t, err, problem.Etcd, "unknown authority", "--cacert")
+	requireDiagnosis(t, cluster.Settings{Endpoints: []string{bare}}, "requires TLS", endpoint, "--cacert")
+	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}}, "unknown authority", "--cacert")
+	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: foreign},
+		"unknown authority", "--cacert")
 	byName := []string{"https://localhost" + port}
-	_, err = connect(t, cluster.Settings{Endpoints: byName, CACert: cert, DialTimeout: short})
-	requireProblem(t, err, problem.Etcd, "for another name", "localhost", "Write the endpoint with a name")
+	requireDiagnosis(t, cluster.Settings{Endpoints: byName, CACert: cert},
+		"for another name", "localhost", "Write the endpoint with a name")
 
 	expire(t, dir)
-	_, err = connect(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: cert, DialTimeout: short})
-	requireProblem(t, err, problem.Etcd, "expired", "Renew it, and check this machine's clock")
+	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: cert},
+		"expired", "Renew it, and check this machine's clock")
 }
 
 // expire replaces the self-signed certificate in a folder by one that has expired. etcd reads it for each connection.
@@ -340,8 +351,7 @@ func TestClientCertificate(t *testing.T) {
 
 	_, err := connect(t, cluster.Settings{Endpoints: endpoints, CACert: cert, Cert: cert, Key: key})
 	require.NoError(t, err)
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, CACert: cert, DialTimeout: time.Second})
-	requireProblem(t, err, problem.Etcd, "certificate", "--cert and --key")
+	requireDiagnosis(t, cluster.Settings{Endpoints: endpoints, CACert: cert}, "certificate", "--cert and --key")
 }
 
 func TestUsersAndPermissions(t *testing.T) {
