@@ -46,7 +46,7 @@
 //   - The process dies: etcd deletes its ownerships when the lease expires, after [Options].LeaseTTL. Until then, other
 //     processes cannot claim its partitions, even with the same owner name.
 //   - The process cannot reach etcd: its ownerships end before others can have the partitions. When etcd can be reached
-//     again, the store keeps the partitions that nobody has claimed, also if their records have expired. Claim them
+//     again, the store keeps the partitions that have no other owner, also if their records have expired. Claim them
 //     again, which reads the checkpoint again, or release them. The store releases them after a minute.
 //   - [tenure.ErrOwnershipLost]: the partition has another owner, was released, or was claimed again. Stop its handler.
 //   - [tenure.ErrCheckpointConflict]: another client has written the checkpoint, such as an operator who wants events

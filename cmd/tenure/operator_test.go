@@ -66,7 +66,7 @@ func TestAFleetIsSteered(t *testing.T) {
 	requireReason := func(reason string) {
 		t.Helper()
 		require.Eventually(t, func() bool { // Commands wait for owners to release partitions, not for the next ones.
-			// On a busy machine the planner may lose its short lease. The next one does not know what has changed.
+			// On a busy machine the planner may lose its short lease. Its successor does not know the reason.
 			replaced := slices.ContainsFunc(runners, func(r *runner) bool {
 				return strings.Contains(r.stderr.String(), "no longer planner")
 			})
