@@ -83,6 +83,9 @@ func isNumber(s string) bool {
 }
 
 func foldASCII(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
+		return s // as most names, and it needs no copy
+	}
 	folded := []byte(s)
 	for i, c := range folded {
 		if 'A' <= c && c <= 'Z' {

@@ -217,7 +217,8 @@ class Connection:
             if self.error:
                 raise self.error
             self._id += 1
-            line = json.dumps({"jsonrpc": "2.0", "id": self._id, "method": method, "params": params}).encode() + b"\n"
+            request = {"jsonrpc": "2.0", "id": self._id, "method": method, "params": params}
+            line = json.dumps(request, separators=(",", ":")).encode() + b"\n"  # The service reads this form fastest.
             if len(line) > _MAX_LINE:
                 raise TenureError("invalid_params", f"the call of {method} has more than {_MAX_LINE} bytes", False)
             self._pending[self._id] = future

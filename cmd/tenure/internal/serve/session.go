@@ -62,7 +62,7 @@ type session struct {
 	unsent []byte // lines that the call which wrote the first of them will send; protected by mu
 
 	calls       *workers
-	held        []func()                    // checkpoints that wait for the next ones that the client has sent already
+	held        []*update                   // wait for the next ones that the client has sent already
 	lastUpdates map[partition]chan struct{} // closed when the last checkpoint of the partition has been stored or rejected
 }
 
@@ -191,10 +191,10 @@ func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
 // handleCalls reads and handles calls until ctx ends or the connection fails. It returns nil after a goodbye. The calls
 // run with callCtx.
 func (s *session) handleCalls(ctx, callCtx context.Context) error {
-	defer s.startHeld()
+	defer s.startHeld(callCtx)
 	for {
 		if !s.hasLine() {
-			s.startHeld()
+			s.startHeld(callCtx)
 		}
 		line, err := s.readLine(ctx, maxLine)
 		switch {
@@ -210,13 +210,17 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 				return failed
 			}
 		}
+		if id, p, isUpdate := scanUpdate(line); isUpdate {
+			s.hold(id, p)
+			continue
+		}
 		call, failed := parse(line)
 		if failed != nil {
 			s.respond(call.ID, nil, failed)
 			continue
 		}
 		if call.Method == methodGoodbye {
-			s.startHeld()
+			s.startHeld(callCtx)
 			s.client.close(ctx, s.log)
 			s.respond(call.ID, empty{}, nil)
 			return nil
@@ -229,16 +233,6 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 func (s *session) hasLine() bool {
 	buffered, _ := s.lines.Peek(s.lines.Buffered()) // This many bytes are always there.
 	return bytes.IndexByte(buffered, '\n') >= 0
-}
-
-// startHeld writes the checkpoints that the client has sent together. The store then needs few requests for them: the
-// first ones would otherwise be on their way to etcd before the last ones are decoded.
-func (s *session) startHeld() {
-	for _, call := range s.held {
-		s.calls.start(call)
-	}
-	clear(s.held)
-	s.held = s.held[:0]
 }
 
 // parse decodes a request without its parameters.
@@ -297,7 +291,8 @@ func (s *session) dispatch(ctx context.Context, call request) {
 	case methodUpdate:
 		var p updateParams
 		if err = decodeStrictly(call.Params, &p); err == nil {
-			work = s.updateInOrder(p)
+			s.hold(call.ID, p)
+			return
 		}
 	default:
 		s.respond(call.ID, nil, unknownMethod.failf("there is no method %q", call.Method))
@@ -307,41 +302,21 @@ func (s *session) dispatch(ctx context.Context, call request) {
 		s.respond(call.ID, nil, invalidParams.failf("the parameters of %s: %v", call.Method, err))
 		return
 	}
-	s.held = append(s.held, func() {
-		var result any
-		err := background.Contain(s.log, func() (err error) {
-			result, err = work(ctx)
-			return err
-		})
-		s.respond(call.ID, result, err)
-	})
-	if call.Method != methodUpdate {
-		s.startHeld()
-	}
+	s.startHeld(ctx)
+	s.calls.start(func() { s.answer(call.ID, func() (any, error) { return work(ctx) }) })
 	if call.Method == methodResume {
 		s.calls.wait() // The calls after it depend on it.
 	}
 }
 
-// updateInOrder returns a function that writes a checkpoint after all earlier ones of the partition have been stored or
-// rejected.
-func (s *session) updateInOrder(p updateParams) func(context.Context) (any, error) {
-	at := partition{s.client.group(p.Checkpoint.group), p.Checkpoint.PartitionID}
-	previous, done := s.lastUpdates[at], make(chan struct{})
-	s.lastUpdates[at] = done
-	return func(ctx context.Context) (any, error) {
-		defer close(done)
-		ctx, cancel := context.WithTimeout(ctx, p.duration())
-		defer cancel()
-		if previous != nil {
-			select {
-			case <-previous:
-			case <-ctx.Done():
-				return nil, unavailable.failf("an earlier checkpoint of the partition is still being written")
-			}
-		}
-		return empty{}, s.client.update(ctx, p.Checkpoint)
-	}
+// answer makes a call and sends its response.
+func (s *session) answer(id jsontext.Value, call func() (any, error)) {
+	var result any
+	err := background.Contain(s.log, func() (err error) {
+		result, err = call()
+		return err
+	})
+	s.respond(id, result, err)
 }
 
 // respond sends the response to a call. id is nil if the request's id could not be read.

@@ -1,0 +1,77 @@
+package serve
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/tenure-go/tenure"
+)
+
+// update is a call of methodUpdate.
+type update struct {
+	id      jsontext.Value
+	at      tenure.Checkpoint
+	timeout time.Duration
+
+	previous <-chan struct{} // done of the partition's update before this one; nil for its first
+	done     chan struct{}   // closed when the checkpoint has been stored or rejected
+}
+
+// hold keeps a checkpoint until [session.startHeld].
+func (s *session) hold(id jsontext.Value, p updateParams) {
+	c := p.Checkpoint
+	at := partition{s.client.group(c.group), c.PartitionID}
+	u := &update{
+		id: id, timeout: p.duration(), previous: s.lastUpdates[at], done: make(chan struct{}),
+		at: tenure.Checkpoint{
+			Group: at.group, PartitionID: at.id, SequenceNumber: (*int64)(c.SequenceNumber), Offset: c.Offset,
+		},
+	}
+	s.lastUpdates[at], s.held = u.done, append(s.held, u)
+}
+
+// startHeld writes the checkpoints that the client has sent together. The store then needs few requests for them: the
+// first ones would otherwise be on their way to etcd before the last ones are decoded.
+func (s *session) startHeld(ctx context.Context) {
+	for rest := s.held; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].timeout == rest[0].timeout {
+			n++
+		}
+		s.startUpdates(ctx, rest[:n])
+		rest = rest[n:]
+	}
+	clear(s.held)
+	s.held = s.held[:0]
+}
+
+// startUpdates starts calls with the same timeout. They share a timer, which costs a tenth of the time of a call.
+func (s *session) startUpdates(ctx context.Context, updates []*update) {
+	ctx, cancel := context.WithTimeout(ctx, updates[0].timeout)
+	var left atomic.Int64
+	left.Store(int64(len(updates)))
+	for _, u := range updates {
+		s.calls.start(func() {
+			s.answer(u.id, func() (any, error) { return empty{}, s.updateInOrder(ctx, u) })
+			if left.Add(-1) == 0 {
+				cancel()
+			}
+		})
+	}
+}
+
+// updateInOrder writes a checkpoint after all earlier ones of the partition have been stored or rejected.
+func (s *session) updateInOrder(ctx context.Context, u *update) error {
+	defer close(u.done)
+	if u.previous != nil {
+		select {
+		case <-u.previous:
+		case <-ctx.Done():
+			return unavailable.failf("an earlier checkpoint of the partition is still being written")
+		}
+	}
+	return s.client.update(ctx, u.at)
+}
