@@ -16,8 +16,10 @@ const MaxBytes = 256 << 10
 
 // Problems collects everything that is wrong with the arguments of one call, as [tenure.ArgumentError]s.
 type Problems struct {
-	path string // the current argument
-	all  []error
+	path      string // the current argument
+	isElement bool   // the problems refer to the argument's element with this index
+	index     int
+	all       []error
 }
 
 // Validate returns Problems that start with those of a group.
@@ -32,18 +34,22 @@ func (p *Problems) Err() error { return errors.Join(p.all...) }
 
 // At makes the following problems refer to the given argument.
 func (p *Problems) At(path string) *Problems {
-	p.path = path
+	p.path, p.isElement = path, false
 	return p
 }
 
 // Element makes the following problems refer to an element of the given argument.
 func (p *Problems) Element(path string, i int) *Problems {
-	return p.At(path + "[" + strconv.Itoa(i) + "]")
+	p.path, p.isElement, p.index = path, true, i
+	return p
 }
 
 // Add adds a problem with a field of the current argument, or with the argument itself if field is empty.
 func (p *Problems) Add(field, value, want string) {
 	path := p.path
+	if p.isElement {
+		path += "[" + strconv.Itoa(p.index) + "]"
+	}
 	if field != "" {
 		path += "." + field
 	}
