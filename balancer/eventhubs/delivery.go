@@ -47,8 +47,9 @@ type delivery struct {
 	ended      chan struct{} // signals that a caller has ended
 	due        chan struct{} // signals that enough events are handled for the next checkpoint
 
-	reported  atomic.Bool // the member knows of failing events
-	reporting sync.Mutex  // held while reporting failing events, so that the reports are in order
+	reported   atomic.Bool    // the member knows of failing events
+	reporting  sync.Mutex     // held while reporting failing events, so that the reports are in order
+	lastReport *failureReport // nil before the first one; protected by reporting
 
 	writing *semaphore.Weighted // held while writing a checkpoint
 	unsure  atomic.Bool         // a checkpoint by a call has failed
@@ -281,6 +282,12 @@ func (d *delivery) handle(ctx context.Context, call *schedule.Call) error {
 	return nil
 }
 
+// failureReport says how often an event has failed.
+type failureReport struct {
+	event    int64
+	failures int
+}
+
 // reportFailing tells the member about the events that keep failing while others are handled.
 func (d *delivery) reportFailing() {
 	d.reporting.Lock()
@@ -288,6 +295,11 @@ func (d *delivery) reportFailing() {
 	d.buffer.mu.Lock()
 	event, failures, err := d.buffer.Failing()
 	d.buffer.mu.Unlock()
+	report := failureReport{event, failures}
+	if d.lastReport != nil && *d.lastReport == report {
+		return // as after most calls for other keys. The member would search each reason for secrets.
+	}
+	d.lastReport = new(report)
 	d.reported.Store(failures > 0)
 	d.partition.SetFailing(failures, fmt.Sprintf("event %d, while other keys continue: %v", event, err))
 }
