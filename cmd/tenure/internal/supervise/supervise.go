@@ -67,11 +67,16 @@ func FilesFor(workers int) int {
 	return 64 + 6*workers // one end of descriptors 1 to 4, and some of the others until the worker has them
 }
 
+// maxOrdered is how many workers may wait in the guard. It has four descriptors for each, which every process that it
+// starts has to close. The others wait without any.
+const maxOrdered = 16
+
 // Supervisor runs workers.
 type Supervisor struct {
 	options Options
 	guard   *guard.Guard
 	secrets *redact.Environment
+	ordered chan struct{} // has an element for each worker that waits in the guard
 }
 
 // New returns a supervisor. Call [Supervisor.Close] after all calls of [Supervisor.Handle] have returned, or their
@@ -86,6 +91,7 @@ func New(options Options) *Supervisor {
 		guard: guard.New(options.GuardPath, slices.Concat(options.GuardArgs, []string{options.Path}, options.Args),
 			inherited, options.Lock),
 		secrets: redact.NewEnvironment(slices.Concat(inherited, options.Secrets)),
+		ordered: make(chan struct{}, maxOrdered),
 	}
 }
 
@@ -99,13 +105,28 @@ func (s *Supervisor) Close() { s.guard.Close() }
 // worker exited after SIGTERM because the partition is draining. If ctx ends, it returns ctx's cause. Otherwise the
 // error says how the worker failed.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
-	log := s.options.Log.With(zap.String("partition", p.ID()))
-	w, err := s.start(p, log)
+	select {
+	case s.ordered <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-p.Draining():
+		if s.options.Finishes {
+			return errStopped
+		}
+		return nil
+	}
+	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.ID())))
 	if err != nil {
+		<-s.ordered
 		return err
 	}
 	defer w.close()
 	w.startRelay(ctx)
+	w.running.Go(func() {
+		w.awaitStart()
+		<-s.ordered
+		w.endUnusedAnswers()
+	})
 	drained := w.awaitExit(ctx)
 	w.awaitCheckpoints()
 	return w.conclude(ctx, drained)

@@ -118,21 +118,26 @@ func (w *worker) startRelay(ctx context.Context) {
 		w.relay.saveCheckpoints(ctx, w.partition)
 	})
 	w.running.Go(func() { w.relay.writeAnswers(w.answers.ours, w.process.Done()) })
-	w.running.Go(w.endUnusedAnswers)
 }
 
-// endUnusedAnswers ends descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them to
-// the end would never exit.
-func (w *worker) endUnusedAnswers() {
+// awaitStart returns when the worker has started, or will not.
+func (w *worker) awaitStart() {
 	select {
 	case <-w.process.Started():
 		start, _ := w.partition.Start()
 		w.log.Debug("worker started", zap.Stringer("position", balancer.PositionOf(start)), zap.Int("pid", w.process.Pid()))
 	case <-w.process.Done():
 	}
+}
+
+// endUnusedAnswers ends descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them to
+// the end would never exit.
+func (w *worker) endUnusedAnswers() {
 	for before := 0; ; {
+		// All workers are checked at the same moments, because waking the process takes longer than a check.
+		now := guard.Now()
 		select {
-		case <-time.After(unusedInterval):
+		case <-time.After((now + unusedInterval).Round(unusedInterval) - now):
 		case <-w.process.Done():
 			return
 		}

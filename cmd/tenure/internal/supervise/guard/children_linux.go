@@ -138,13 +138,43 @@ func reapGroup(group int) {
 
 // isBusy reports whether a thread of a process or of one of its descendants is runnable.
 func isBusy(pid int) bool {
+	// Most workers have one thread and no children when they start. Listing them takes three times as long as this.
+	id := strconv.Itoa(pid)
+	first := "/proc/" + id + "/task/" + id
+	runnable, threads := stateOf(first)
+	if runnable || threads == "1" && len(readStart(first+"/children")) == 0 {
+		return runnable
+	}
 	for thread := range Threads(pid) {
-		stat, _ := os.ReadFile(thread + "/stat") //nolint:gosec // In /proc.
-		if bytes.HasPrefix(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" R")) {
+		if runnable, _ := stateOf(thread); runnable {
 			return true
 		}
 	}
 	return false
+}
+
+// stateOf returns whether the thread with this folder in /proc is runnable, and the number of its process's threads.
+func stateOf(thread string) (runnable bool, threads string) {
+	const state, numThreads = 0, 17 // among the fields after the name, see proc_pid_stat(5)
+	stat := readStart(thread + "/stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= numThreads {
+		return false, "" // It has ended.
+	}
+	return fields[state] == "R", fields[numThreads]
+}
+
+// readStart returns the start of a file, or "" if it cannot be read. It needs a third of the system calls of
+// [os.ReadFile].
+func readStart(path string) string {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return ""
+	}
+	defer unix.Close(fd) //nolint:errcheck // It was only read.
+	var start [512]byte
+	n, _ := unix.Read(fd, start[:])
+	return string(start[:max(n, 0)])
 }
 
 // Threads iterates over the folders in /proc of the threads of a process and of all its descendants. It misses

@@ -39,8 +39,9 @@ garbage collector would have to wait for the blocked thread, so the guard disabl
 starts. The guard enforces deadlines while the thread is blocked.
 
 A worker has started up when it first waits for something. At most as many workers start up at once as there are
-processors, because the supervisor needs processor time to renew its lease. The guard does not start a worker when less
-than half of the time is left that its deadline allowed when it was ordered.
+processors, because the supervisor needs processor time to renew its lease. If the program starts up within
+milliseconds, four times as many do. The guard does not start a worker when less than half of the time is left that its
+deadline allowed when it was ordered, or that of a worker which was waiting then.
 
 # Failures
 

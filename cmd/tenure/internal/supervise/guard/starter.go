@@ -2,7 +2,6 @@ package guard
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -27,6 +26,11 @@ const (
 
 	// startTimeLimit is when a worker counts as started up even if it has not waited for anything yet.
 	startTimeLimit = 3 * time.Second
+
+	// After a worker that has started up within quickStartup, quickFactor times as many may start up at once. The
+	// processors would otherwise be idle between the checks.
+	quickStartup = 25 * time.Millisecond
+	quickFactor  = 4
 )
 
 // starter starts workers one after the other on a thread that lives as long as the guard, because the kernel kills a
@@ -65,16 +69,14 @@ func newStarter(program []string) *starter {
 func (s *starter) run(atOnce int) {
 	runtime.LockOSThread()
 	setThreadName()
-	starting := make(map[int]time.Duration) // when each worker was started, by process id
-	for gc := time.NewTicker(gcInterval); ; {
-		// Most programs start up within a millisecond or two, so that one often has while the next one was loaded.
-		for pause := minStartPause; len(starting) >= atOnce; pause = min(pause+pause/4, maxStartPause) {
-			maps.DeleteFunc(starting, func(pid int, since time.Duration) bool {
-				return Now()-since >= startTimeLimit || !isBusy(pid)
-			})
-			if len(starting) >= atOnce {
-				<-time.After(pause)
+	var starting []startup // oldest first
+	for gc, limit := time.NewTicker(gcInterval), atOnce; ; {
+		for len(starting) >= limit {
+			i := awaitStartup(starting)
+			if limit = atOnce; Now()-starting[i].began < quickStartup {
+				limit *= quickFactor
 			}
+			starting = slices.Delete(starting, i, i+1)
 		}
 		select {
 		case <-gc.C:
@@ -82,10 +84,28 @@ func (s *starter) run(atOnce int) {
 		case w := <-s.starts:
 			r := startResult{worker: w}
 			if r.pid, r.release, r.err = s.start(w); r.err == nil {
-				starting[r.pid] = Now()
+				starting = append(starting, startup{r.pid, Now()})
 			}
 			s.done <- r
 		}
+	}
+}
+
+// startup is the time from a worker's start until it first waits for something.
+type startup struct {
+	pid   int
+	began time.Duration
+}
+
+func (s startup) isOver() bool { return Now()-s.began >= startTimeLimit || !isBusy(s.pid) }
+
+// awaitStartup waits until one of the workers has started up, and returns its index.
+func awaitStartup(starting []startup) int {
+	for pause := minStartPause; ; pause = min(pause+pause/4, maxStartPause) {
+		if i := slices.IndexFunc(starting, startup.isOver); i >= 0 {
+			return i
+		}
+		sleepUntil(Now() + pause) // Go's timers would take a millisecond.
 	}
 }
 

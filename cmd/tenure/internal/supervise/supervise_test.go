@@ -1,0 +1,71 @@
+package supervise
+
+import (
+	"context"
+	"io"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// newSupervisor returns a supervisor whose workers run a program, and print nothing.
+func newSupervisor(t *testing.T, change func(*Options), path string, args ...string) *Supervisor {
+	t.Helper()
+	output := NewRawOutput(io.Discard, io.Discard, func(err error) { panic(err) })
+	t.Cleanup(output.Close)
+	o := options(t, output, path, args...)
+	change(&o)
+	s := New(o)
+	t.Cleanup(s.Close)
+	return s
+}
+
+// Each worker makes room in the guard for the next one, whether it starts or not.
+func TestMoreWorkersThanWaitInTheGuard(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change  func(*Options)
+		failure string
+	}{
+		"they start":             {change: func(*Options) {}},
+		"the program is missing": {func(o *Options) { o.Path = "/no/such/program" }, "start /no/such/program"},
+		"the guard is missing":   {func(o *Options) { o.GuardPath = "/no/such/guard" }, "start tenure-guard"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const workers = 3 * maxOrdered
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			s, results := newSupervisor(t, c.change, "/bin/sh", "-c", ":"), make(chan error, workers)
+			for i := range workers {
+				go func() { results <- s.Handle(ctx, newFakePartition(strconv.Itoa(i))) }()
+			}
+			for range workers {
+				if c.failure == "" {
+					require.NoError(t, <-results)
+				} else {
+					require.ErrorContains(t, <-results, c.failure)
+				}
+			}
+		})
+	}
+}
+
+// A worker that waits for room in the guard does not delay a move, and its part does not count as finished.
+func TestAWorkerThatWaitsIsStopped(t *testing.T) {
+	t.Parallel()
+	for finishes, want := range map[bool]error{false: nil, true: errStopped} {
+		s := newSupervisor(t, func(o *Options) { o.Finishes = finishes }, "/bin/sh", "-c", ":")
+		for range maxOrdered {
+			s.ordered <- struct{}{}
+		}
+		drained := newFakePartition("0")
+		drained.drain()
+		require.ErrorIs(t, s.Handle(t.Context(), drained), want)
+
+		ctx, lose := context.WithCancelCause(t.Context())
+		lose(errLost)
+		require.ErrorIs(t, s.Handle(ctx, newFakePartition("1")), errLost)
+	}
+}
