@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"sync"
 	"testing"
 	"time"
 
@@ -56,17 +57,22 @@ func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
 		}
 		resumed := make(chan struct{})
 		var group errgroup.Group
+		var preparing sync.WaitGroup
+		preparing.Add(each)
 		for i := range each {
 			silence := time.Duration(random.IntN(300)) * time.Millisecond
 			group.Go(func() error {
 				key := fmt.Sprintf("trial/%d/%d", round, i)
-				lead, err := pausedLeaderTrial(t, direct, leader.Host, key, ttl, zap.New(core), resumed, silence)
+				prepared := sync.OnceFunc(preparing.Done)
+				defer prepared()
+				lead, err := pausedLeaderTrial(t, direct, leader.Host, key, ttl, zap.New(core), prepared, resumed, silence)
 				if err == nil {
 					result.add(lead)
 				}
 				return err
 			})
 		}
+		preparing.Wait()
 		pause(t.Context(), ttl/2+part(random, ttl/renewDivisor)) // all have been renewed
 		etcd.Pause(paused)
 		pause(t.Context(), pausedFor)
@@ -88,7 +94,7 @@ func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
 
 func pausedLeaderTrial(
 	t *testing.T, direct *clientv3.Client, leader, key string, ttl time.Duration, log *zap.Logger,
-	resumed <-chan struct{}, silence time.Duration,
+	prepared func(), resumed <-chan struct{}, silence time.Duration,
 ) (time.Duration, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), trialPatience)
@@ -112,6 +118,7 @@ func pausedLeaderTrial(
 	if err != nil {
 		return 0, err
 	}
+	prepared()
 	var group errgroup.Group
 	group.Go(func() error {
 		<-resumed

@@ -104,8 +104,9 @@ func TestAFleetIsSteered(t *testing.T) {
 	require.Contains(t, r.stdout, "partition 3: "+before+" -> ")
 	require.NotEqual(t, before, f.owners()["3"])
 
-	f.operate("member cordon orders/billing b --for 2s").require(t, exitOK)
+	f.operate("member cordon orders/billing b --for 1h").require(t, exitOK)
 	require.Contains(t, f.operate("member show orders/billing b").stdout, "cordoned")
+	f.operate("member cordon orders/billing b --for 2s").require(t, exitOK)
 	require.Eventually(t, func() bool {
 		return !strings.Contains(f.operate("member show orders/billing b").stdout, "cordoned")
 	}, time.Minute, 50*time.Millisecond, "it ends automatically")
