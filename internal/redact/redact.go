@@ -53,6 +53,9 @@ func Short(text string, most int) string {
 
 // find returns where the secrets in a text begin and end.
 func find(text string) (all [][2]int) {
+	if !strings.ContainsAny(text, "=@") && !strings.Contains(text, "-----") {
+		return nil // Each form has one of these, and the search is slow.
+	}
 	for _, match := range forms.FindAllStringSubmatchIndex(text, -1) {
 		for i := 2; i < len(match); i += 2 {
 			if match[i] >= 0 {
