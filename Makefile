@@ -43,13 +43,12 @@ test: ## Run the tests that need only Go (a few minutes)
 # Building these takes minutes the first time, which would count as the time of the tests that start them. "go list -export"
 # compiles packages and links nothing. Each of the named tests builds a program that its package's other tests use too.
 .PHONY: test-tools
-test-tools: ## Build what the tests of "make ci" start: other versions of etcd, Helm, changed builds of the tests themselves
+test-tools: build ## Build what the tests of "make ci" start: other versions of etcd, Helm, a changed build of the members
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	cd integration/deploy && go list -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
 	cd integration/deploy && go test -vet=off -run '^TestTheChartIsWellFormed$$' .
-	go test -run '^TestAPausedMemberResumes$$' ./integration
-	go test -run '^TestASeedReplays$$' ./integration/simulation
+	go test -vet=off -run '^TestAPausedMemberResumes$$' ./integration
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
@@ -66,29 +65,36 @@ SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/ex
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
-# Most tests wait most of the time, and so more of them run at once than there are processors. But the race detector keeps
-# two processors busy, and the leases of ./integration expire if more than three of its tests run, or anything beside them.
+# In these files of ./integration, members run only in other processes, which are built without the race detector. The
+# conformance tests in servers_test.go are the exception, and etcdstore/eventhubs runs them with the detector.
+PROCESS_FILES := auth balance chaos dev files linkage members outage readme restore servers throughput upgrade
+PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS_FILES:%=integration/%_test.go) | paste -sd '|' -))$$
+
+# Most tests wait most of the time, and so more of them run at once than there are processors. The race detector keeps two
+# processors busy all the same. ./integration does not, but its leases expire if it has to wait for them. So the other tests
+# run beside it with a lower priority.
+#
 # The balancer's tests run on a simulated etcd with the detector, and on a real one without it. "make lint" does what
-# -vet=off leaves out. The cache does not notice changes of deploy/, which is outside of the module that tests it.
+# -vet=off leaves out. Tests that build a program need -count 1, because the cache does not notice changes of its source.
 .PHONY: test-all
 test-all: export TENURE_CI := yes
 test-all: export GORACE := atexit_sleep_ms=100
 test-all: test-tools ## Run all tests, those of concurrent code under the race detector; needs also Node 20, Python 3, Postgres, PgBouncer and Chromium
-	go test $(SEQUENTIAL)
 	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
-	go test -race -vet=off -timeout 20m -parallel 3 ./integration
-	go test -vet=off -timeout 20m ./integration/simulation
-	cd integration/compare && go test -vet=off ./...
-	$(MAKE) --no-print-directory -j 3 test-balancer test-programs test-deploy
+	$(MAKE) --no-print-directory -j test-integration test-programs test-others
 
-# These leave the processors idle most of the time, so test-all runs them together.
-.PHONY: test-balancer test-programs test-deploy
-test-balancer:
-	go test -vet=off -timeout 20m -parallel 16 ./balancer
+.PHONY: test-integration test-programs test-others
+test-integration:
+	@echo "./integration: the tests with processes, and then the others under the race detector"
+	@go test -vet=off -count 1 -timeout 20m -parallel 5 -run '$(PROCESS_TESTS)' ./integration
+	@go test -race -vet=off -count 1 -timeout 20m -parallel 4 -skip '$(PROCESS_TESTS)' ./integration
 test-programs:
-	go test -vet=off -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
-test-deploy:
-	cd integration/deploy && go test -vet=off -count 1 ./...
+	nice go test -vet=off -count 1 -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
+	cd integration/deploy && nice go test -vet=off -count 1 ./...
+test-others:
+	nice go test -vet=off -timeout 20m -parallel 16 ./balancer
+	nice go test -vet=off -timeout 20m -p 1 $(SEQUENTIAL) ./integration/simulation
+	cd integration/compare && nice go test -vet=off -count 1 ./...
 
 .PHONY: cluster
 cluster: ## Try deploy/ in a real Kubernetes (10 min after the first build); needs root on Debian. NEWEST=1 builds the newest from source (an hour), as without micromamba
@@ -221,10 +227,13 @@ simulate: ## Run simulated groups for DURATION (10m), or the one with SEED
 defects: ## Put each of the seeded defects into the code and see that it is found (5 min); needs Postgres and PgBouncer
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
-.PHONY: ci
-ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (15 min, 25 the first time)
-	@set -e; for step in lint build vulnerabilities build-others test-all; do \
-		began=$$(date +%s); printf '\n--- %s\n' "$$step"; \
-		$(MAKE) --no-print-directory $$step; \
-		printf -- '--- %s: done in %d s\n' "$$step" "$$(($$(date +%s) - began))"; \
+.PHONY: ci ci-checks
+ci: build ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (10 min, 20 the first time)
+	@began=$$(date +%s); $(MAKE) --no-print-directory -j ci-checks test-all && \
+		printf -- '--- make ci: done in %d s\n' "$$(($$(date +%s) - began))"
+
+# These wait for nothing, so they take the processor time that the tests leave.
+ci-checks:
+	@set -e; for check in lint vulnerabilities build-others; do \
+		nice -n 19 $(MAKE) --no-print-directory $$check; printf -- '--- %s: done\n' "$$check"; \
 	done

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
@@ -36,18 +37,13 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// binaryFolder has the commands while the tests run. The first test that needs a command creates it.
+// binaryFolder has the edited command for members while the tests run. The first test that needs it creates it.
 var binaryFolder string
-
-var makeFolder = sync.OnceValue(func() (err error) {
-	binaryFolder, err = os.MkdirTemp("", "tenure-integration-")
-	return err
-})
 
 // tenureBinary returns the path of the tenure command, built from this tree.
 func tenureBinary(t *testing.T) string {
 	t.Helper()
-	return binaryOf(t, buildCommand)
+	return tenuretest.Command(t)
 }
 
 // memberBinary returns the path of a command that runs members of a group and of etcd. `go test ./...` uses this
@@ -63,25 +59,14 @@ func memberBinary(t *testing.T) string {
 	return binaryOf(t, buildMember)
 }
 
-var (
-	buildCommand = sync.OnceValues(builder("cmd/tenure"))
-	buildMember  = sync.OnceValues(builder(memberCommand, slowDiskEdits()...))
-)
-
 const memberCommand = "integration/internal/member/cast"
 
-func builder(command string, edits ...build.Edit) func() (string, error) {
-	return func() (string, error) {
-		if err := makeFolder(); err != nil {
-			return "", err
-		}
-		dir, err := os.MkdirTemp(binaryFolder, "")
-		if err != nil {
-			return "", err
-		}
-		return build.Command(dir, command, edits...)
+var buildMember = sync.OnceValues(func() (binary string, err error) {
+	if binaryFolder, err = os.MkdirTemp("", "tenure-integration-"); err != nil {
+		return "", err
 	}
-}
+	return build.Command(binaryFolder, memberCommand, slowDiskEdits()...)
+})
 
 func binaryOf(t *testing.T, build func() (string, error)) string {
 	t.Helper()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -21,10 +22,8 @@ import (
 // lost, and handlers do not overlap.
 func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	t.Parallel()
-	tool := filepath.Join(t.TempDir(), "etcdutl")
-	build := exec.Command("go", "build", "-C", "servers/etcdutl", "-o", tool, "go.etcd.io/etcd/etcdutl/v3")
-	built, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", built)
+	tool, err := build.Program("etcdutl", "integration/servers/etcdutl", "go.etcd.io/etcd/etcdutl/v3")
+	require.NoError(t, err)
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
 	for range 4 { // Each start has a higher raft term. The restored etcd begins with a low one again.
 		etcd.Kill(0)

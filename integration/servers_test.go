@@ -2,8 +2,6 @@ package integration_test
 
 import (
 	"math/rand/v2"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
@@ -49,9 +48,8 @@ func TestOtherEtcdVersions(t *testing.T) {
 // etcdBinary builds the etcd server in a folder of servers.
 func etcdBinary(t *testing.T, version string) string {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), version)
-	built, err := exec.Command("go", "build", "-C", filepath.Join("servers", version), "-o", binary, ".").CombinedOutput()
-	require.NoError(t, err, "%s", built)
+	binary, err := build.Program(version, "integration/servers/"+version, ".")
+	require.NoError(t, err)
 	return binary
 }
 

@@ -116,9 +116,7 @@ func monitorUser(t *testing.T) []object {
 // The commands in the documentation and in the manifests enable authentication, and limit each fleet to its own prefix.
 // A reader, such as the monitor, cannot write there.
 func TestFleetsAreKeptApart(t *testing.T) {
-	tool, tenure := filepath.Join(t.TempDir(), "etcdctl"), build(t)
-	out, err := exec.Command("go", "build", "-o", tool, "go.etcd.io/etcd/etcdctl/v3").CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	tool, tenure := program(t, "deploy/etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3"), build(t)
 
 	var documented [][]string
 	text, err := os.ReadFile("../../docs/operations.md")

@@ -52,9 +52,7 @@ func newMembers(t *testing.T, secrets string) *members {
 // newMembersAt is newMembers with the address at which the members listen.
 func newMembersAt(t *testing.T, secrets, host string) *members {
 	t.Helper()
-	m := &members{T: t, secrets: secrets, program: filepath.Join(t.TempDir(), "etcd")}
-	out, err := exec.Command("go", "build", "-o", m.program, "go.etcd.io/etcd/server/v3").CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	m := &members{T: t, secrets: secrets, program: program(t, "deploy/etcd", ".", "go.etcd.io/etcd/server/v3")}
 	for _, o := range manifests(t) {
 		if o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" {
 			m.set = decode[apps.StatefulSet](t, o)

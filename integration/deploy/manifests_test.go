@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -430,9 +431,21 @@ func TestTheCommandTakesTheArguments(t *testing.T) {
 // build builds the command like "make build", and returns its path.
 func build(t *testing.T) string {
 	t.Helper()
-	path, err := filepath.Abs("../../bin/tenure")
+	return program(t, "tenure", "../..", "./cmd/tenure")
+}
+
+// building is held while a program is built, because another test may need the same one.
+var building sync.Mutex
+
+// program builds a package as the module in dir requires it, and returns the path of the binary, bin/name. The go
+// command links it again only after a change.
+func program(t *testing.T, name, dir, pkg string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("../../bin", name))
 	require.NoError(t, err)
-	out, err := exec.Command("go", "build", "-C", "../..", "-o", path, "./cmd/tenure").CombinedOutput()
+	building.Lock()
+	defer building.Unlock()
+	out, err := exec.Command("go", "build", "-C", dir, "-o", path, pkg).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return path
 }

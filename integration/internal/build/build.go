@@ -17,6 +17,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/gofrs/flock"
 )
 
 const module = "github.com/tenure-go/tenure/"
@@ -31,6 +33,26 @@ type Edit struct {
 	File    string
 	Old     string // must occur exactly once
 	New     string
+}
+
+// Program builds a package without edits, in the version that the module in a folder of the repository requires. It
+// returns the path of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go command
+// does that again only after a change.
+func Program(name, folder, pkg string) (string, error) {
+	root, err := root()
+	if err != nil {
+		return "", err
+	}
+	binary := filepath.Join(root, "bin", name)
+	if err := os.MkdirAll(filepath.Dir(binary), 0o755); err != nil { //nolint:gosec // Tests run it as other users too.
+		return "", fmt.Errorf("build %s: %w", name, err)
+	}
+	lock := flock.New(binary + ".lock") // The tests of other packages may build it now.
+	if err := lock.Lock(); err != nil {
+		return "", fmt.Errorf("build %s: %w", name, err)
+	}
+	defer lock.Close() //nolint:errcheck // Nothing was written.
+	return binary, command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
 }
 
 // Command builds a command of this module with edits, and returns the path of the binary in dir. The working directory

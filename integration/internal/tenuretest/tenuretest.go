@@ -2,8 +2,6 @@
 package tenuretest
 
 import (
-	"fmt"
-	"os"
 	"sync"
 	"testing"
 
@@ -14,31 +12,13 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// folder returns the folder for the command, which [Main] deletes.
-var folder = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "tenure-test-") })
-
-var command = sync.OnceValues(func() (string, error) {
-	dir, err := folder()
-	if err != nil {
-		return "", err
-	}
-	return build.Command(dir, "cmd/tenure")
-})
+var command = sync.OnceValues(func() (string, error) { return build.Program("tenure", ".", "./cmd/tenure") })
 
 // Main is the TestMain of packages that use [Command]. It runs the tests like [etcdtest.Main], but only in continuous
 // integration or if -run names them, because they take long and need more than Go.
 func Main(m *testing.M) {
 	testenv.RunOnly("")
-	status := etcdtest.Run(m)
-	dir, err := folder()
-	if err == nil {
-		err = os.RemoveAll(dir)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		status = max(status, 1)
-	}
-	os.Exit(status)
+	etcdtest.Main(m)
 }
 
 // Command returns the path of the tenure command, built from this tree. The first call builds it.
