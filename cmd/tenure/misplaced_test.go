@@ -14,15 +14,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
-
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // No command shows a secret that was given in the place of a file or an address, by any flag or variable. The error
 // says which setting must be a file.
 func TestMisplacedSecretsAreNotShown(t *testing.T) {
 	t.Parallel()
-	testenv.SkipUnderRace(t) // It runs thousands of commands.
 	folder := t.TempDir()
 	_, err := transport.SelfCert(zap.NewNop(), folder, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
 	require.NoError(t, err)

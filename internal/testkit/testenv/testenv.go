@@ -43,11 +43,11 @@ func Trials(n int) int {
 }
 
 // SkipUnderRace leaves a test to the run without the race detector. The detector makes etcd so slow that the times that
-// the test is about mean nothing, or the test takes long and only repeats what others do concurrently.
+// the test is about mean nothing.
 func SkipUnderRace(tb testing.TB) {
 	tb.Helper()
 	if UnderRace {
-		tb.Skip("continuous integration runs this test without the race detector")
+		tb.Skip("make ci also runs this test without the race detector")
 	}
 }
 

@@ -1,6 +1,8 @@
 package serve
 
 import (
+	"bufio"
+	"context"
 	"net"
 	"os"
 	"testing"
@@ -24,5 +26,30 @@ func TestResponsesDoNotWaitForAClientThatHangs(t *testing.T) {
 		require.Equal(t, time.Minute, time.Since(began))
 		require.ErrorIs(t, reason, os.ErrDeadlineExceeded)
 		require.NoError(t, client.Close())
+	})
+}
+
+// A checkpoint times out while it waits for an earlier one. The one after it has to wait for that too.
+func TestACheckpointThatTimesOutKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, conn := net.Pipe()
+		defer client.Close() //nolint:errcheck // It was only read.
+		s, first := &session{conn: conn, timeout: time.Minute}, make(chan struct{})
+		second := &update{previous: first, done: make(chan struct{})}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		go s.updateInOrder(ctx, second)
+		line, err := bufio.NewReader(client).ReadString('\n')
+		require.NoError(t, err)
+		require.Contains(t, line, "an earlier checkpoint of the partition is still being written")
+		synctest.Wait()
+		select {
+		case <-second.done:
+			t.Error("the third checkpoint may be written before the first")
+		default:
+		}
+		close(first)
+		<-second.done
 	})
 }

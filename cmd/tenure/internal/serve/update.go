@@ -17,7 +17,7 @@ type update struct {
 	timeout time.Duration
 
 	previous <-chan struct{} // done of the partition's update before this one; nil for its first
-	done     chan struct{}   // closed when the checkpoint has been stored or rejected
+	done     chan struct{}   // closed when this checkpoint and all earlier ones have been stored or rejected
 }
 
 // hold keeps a checkpoint until [session.startHeld].
@@ -48,30 +48,41 @@ func (s *session) startHeld(ctx context.Context) {
 	s.held = s.held[:0]
 }
 
-// startUpdates starts calls with the same timeout. They share a timer, which costs a tenth of the time of a call.
+// sharedTimeout is the timeout of several calls. One timer for each would cost a tenth of the time of a call.
+type sharedTimeout struct {
+	calls  atomic.Int64 // that have not ended
+	cancel context.CancelFunc
+}
+
+// startUpdates starts calls with the same timeout.
 func (s *session) startUpdates(ctx context.Context, updates []*update) {
-	ctx, cancel := context.WithTimeout(ctx, updates[0].timeout)
-	var left atomic.Int64
-	left.Store(int64(len(updates)))
+	var timeout sharedTimeout
+	timeout.calls.Store(int64(len(updates)))
+	ctx, timeout.cancel = context.WithTimeout(ctx, updates[0].timeout)
 	for _, u := range updates {
 		s.calls.start(func() {
-			s.answer(u.id, func() (any, error) { return empty{}, s.updateInOrder(ctx, u) })
-			if left.Add(-1) == 0 {
-				cancel()
+			s.updateInOrder(ctx, u)
+			if timeout.calls.Add(-1) == 0 {
+				timeout.cancel()
 			}
 		})
 	}
 }
 
-// updateInOrder writes a checkpoint after all earlier ones of the partition have been stored or rejected.
-func (s *session) updateInOrder(ctx context.Context, u *update) error {
-	defer close(u.done)
+// updateInOrder writes a checkpoint after all earlier ones of the partition have been stored or rejected, and responds.
+func (s *session) updateInOrder(ctx context.Context, u *update) {
 	if u.previous != nil {
 		select {
 		case <-u.previous:
 		case <-ctx.Done():
-			return unavailable.failf("an earlier checkpoint of the partition is still being written")
+			s.respond(u.id, nil, unavailable.failf("an earlier checkpoint of the partition is still being written"))
+			<-u.previous // The next checkpoint must not overtake that one either.
+			close(u.done)
+			return
 		}
 	}
-	return s.client.update(ctx, u.at)
+	s.answer(u.id, func() (any, error) {
+		defer close(u.done)
+		return empty{}, s.client.update(ctx, u.at)
+	})
 }
