@@ -40,8 +40,8 @@ starts. The guard enforces deadlines while the thread is blocked.
 
 A worker has started up when it first waits for something. At most as many workers start up at once as there are
 processors, because the supervisor needs processor time to renew its lease. If the program starts up within
-milliseconds, four times as many do. The guard does not start a worker when less than half of the time is left that its
-deadline allowed when it was ordered, or that of a worker which was waiting then.
+milliseconds, up to four times as many do. The guard does not start a worker when less than half of the time is left
+that its deadline allowed when the first worker with that deadline was ordered.
 
 # Failures
 

@@ -11,14 +11,17 @@ import (
 func TestNoWorkerStartsWhileRenewalsAreOverdue(t *testing.T) {
 	t.Parallel()
 	g := &guard{starter: &starter{}, workers: make(map[int]*worker)}
-	renewed, overdue := Now()+time.Hour, Now()+10*time.Minute
-	g.handleOrder(message{Type: orderStart, Worker: 1, Deadline: renewed})
-	g.handleOrder(message{Type: orderDeadlines, Deadlines: map[int]time.Duration{1: overdue}})
-	g.handleOrder(message{Type: orderStart, Worker: 2, Deadline: overdue})
+	deadline := Now() + time.Second
+	g.handleOrder(message{Type: orderStart, Worker: 1, Deadline: deadline})
+	g.dequeue(g.workers[1]) // It has started.
+	for Now() <= deadline-g.workers[1].minRemaining {
+		sleepUntil(Now() + clockInterval)
+	}
+	g.handleOrder(message{Type: orderStart, Worker: 2, Deadline: deadline + time.Microsecond})
 	next, _ := g.nextStart()
 	require.Nil(t, next)
 
-	g.handleOrder(message{Type: orderDeadlines, Deadlines: map[int]time.Duration{1: renewed, 2: renewed}})
+	g.handleOrder(message{Type: orderDeadlines, Deadlines: map[int]time.Duration{2: Now() + time.Hour}})
 	next, _ = g.nextStart()
-	require.Equal(t, 1, next.id)
+	require.Equal(t, 2, next.id)
 }

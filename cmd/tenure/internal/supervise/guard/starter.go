@@ -27,8 +27,8 @@ const (
 	// startTimeLimit is when a worker counts as started up even if it has not waited for anything yet.
 	startTimeLimit = 3 * time.Second
 
-	// After a worker that has started up within quickStartup, quickFactor times as many may start up at once. The
-	// processors would otherwise be idle between the checks.
+	// With each worker in a row that has started up within quickStartup, one more may start up at once, up to quickFactor
+	// times as many as usual. The processors would otherwise be idle between the checks.
 	quickStartup = 25 * time.Millisecond
 	quickFactor  = 4
 )
@@ -73,8 +73,10 @@ func (s *starter) run(atOnce int) {
 	for gc, limit := time.NewTicker(gcInterval), atOnce; ; {
 		for len(starting) >= limit {
 			i := awaitStartup(starting)
-			if limit = atOnce; Now()-starting[i].began < quickStartup {
-				limit *= quickFactor
+			if Now()-starting[i].began < quickStartup {
+				limit = min(limit+1, quickFactor*atOnce)
+			} else {
+				limit = atOnce
 			}
 			starting = slices.Delete(starting, i, i+1)
 		}
