@@ -506,6 +506,27 @@ func TestFailuresArePublishedAfterAMove(t *testing.T) {
 	})
 }
 
+// The same holds for an event that fails while others are handled, also if its last retry was long before the move.
+func TestAFailingEventIsPublishedAfterAMove(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		const restartLast = 2 * time.Second
+		m := f.make("a", listOf(f.ids...), func(ctx context.Context, p *Partition) error {
+			p.SetFailing(minPublishedFailures, "event 7 is broken")
+			return idleHandler(ctx, p)
+		})
+		m.timing.restartLast = restartLast
+		m.run()
+		f.await("the failure is published", func(s *groups.Snapshot) bool { return s.Failures["0"].Count > 0 })
+		f.start("b", idleHandler)
+		<-time.After(restartLast)
+		pinned := time.Now()
+		f.put("control", "pin/0", `{"owner_id":"b"}`)
+		f.await("the published failure is deleted", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
+		require.GreaterOrEqual(t, time.Since(pinned), restartLast)
+	})
+}
+
 // A partition that fails on two members comes back to the first one. It counts as failing all the time, although the
 // members have replaced each other's record, and the second one deletes its own later.
 func TestFailuresArePublishedWithoutAGap(t *testing.T) {
