@@ -68,6 +68,7 @@ names=("processor time beside the same transaction without the store, µs" "time
 rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestCheckpointsOfOneCaller
 names=("processor time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestCheckpointsOfOnePartition
+names+=("times as long as the Go store")
 rounds=${ROUNDS:-9} measure "a checkpoint through tenure serve, 64 callers" TestCallsOfServe
 names=("processor time, ms" "time, ms")
 rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestListOfOwnerships
@@ -88,8 +89,31 @@ names=("cold start, s" "members' processor time for it, s" "etcd's, s" "etcd has
 TENURE_SIZE='{"Partitions":128,"Members":8,"TTL":10}' measure "128 partitions, 8 members" TestOneSize
 TENURE_SIZE='{"Partitions":10000,"Members":200,"TTL":10}' measure "10,000 partitions, 200 members" TestOneSize
 TENURE_SIZE='{"Partitions":10000,"Members":100,"More":100,"TTL":10}' measure "10,000 partitions, 100 members, and 100 more" TestOneSize
-rounds=1
 TENURE_SIZE='{"Partitions":100000,"Members":1000,"TTL":60}' measure "100,000 partitions, 1,000 members" TestOneSize
+
+cat <<END
+
+### Targets for these paths
+
+Times depend on the machine, so a missed target does not fail this comparison.
+
+| | at most | now | |
+|---|--:|--:|---|
+END
+target() { # title, column, limit, what the figure is
+	now=$(column=$2 median "now.$1")
+	verdict=$(awk -v now="$now" -v limit="$3" 'BEGIN { print now != "" && now <= limit ? "met" : "**missed**" }')
+	printf '| %s: %s | %s | %s | %s |\n' "$1" "$4" "$3" "$now" "$verdict"
+}
+target "a line of a file, by tenure consume" 1 0.4 "processor time, µs"
+target "a line of a file, by tenure consume" 2 0.333 "time, µs (3 million a second)"
+target "start of 1,000 workers, by tenure run" 2 1.4 "times as long as fork and exec"
+target "a checkpoint, one caller" 1 5 "processor time, µs"
+target "a checkpoint, one caller" 2 1.053 "times as long as the transaction (0.95 of its rate)"
+target "a checkpoint, 64 callers on one partition" 2 11.1 "time, µs (90,000 a second)"
+target "a checkpoint through tenure serve, 64 callers" 1 25 "processor time, µs"
+target "a checkpoint through tenure serve, 64 callers" 3 1.25 "times as long as the Go store (0.8 of its rate)"
+target "100,000 partitions, 1,000 members" 1 9 "cold start, s"
 
 if [ ${#slower[@]} -gt 0 ]; then
 	printf '\nThis build needs more than the earlier one for:\n\n'

@@ -270,9 +270,9 @@ func TestListOfOwnerships(t *testing.T) {
 }
 
 // TestCallsOfServe measures the processor time that tenure serve needs for a checkpoint, and the time, if 64 callers of
-// one client write.
+// one client write. It compares the time with that of the Go store in this process.
 func TestCallsOfServe(t *testing.T) {
-	const callers, times = 64, 500
+	const callers, times, turns = 64, 125, 4
 	a := newApart(t)
 	service := exec.CommandContext(t.Context(), commandToMeasure(t), "serve", "--log-level", "error",
 		"--endpoints", strings.Join(a.endpoints, ","))
@@ -296,8 +296,13 @@ func TestCallsOfServe(t *testing.T) {
 		return client.call(t.Context(), "update_checkpoint", `{"checkpoint":{`, names[caller], `,"sequence_number":`,
 			strconv.FormatInt(n, 10), `,"offset":"123456789"}}`)
 	}
-	before := cpuTimeOf(t, service.Process.Pid)
-	took := timeWrites(t, callers, times, served)
+	direct, before := startStore(t, a.client, callers), cpuTimeOf(t, service.Process.Pid)
+	var took, tookDirect time.Duration
+	for range turns {
+		took += timeWrites(t, callers, times, served)
+		tookDirect += timeWrites(t, callers, times, direct)
+	}
 	used := cpuTimeOf(t, service.Process.Pid) - before
-	fmt.Printf("FIGURES %.1f %.1f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
+	fmt.Printf("FIGURES %.1f %.1f %.2f\n", used.Seconds()*1e6/callers/times/turns, took.Seconds()*1e6/turns,
+		took.Seconds()/tookDirect.Seconds())
 }
