@@ -70,9 +70,9 @@ OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SL
 PROCESS_FILES := auth balance chaos dev files linkage members outage readme restore servers throughput upgrade
 PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS_FILES:%=integration/%_test.go) | paste -sd '|' -))$$
 
-# Most tests wait most of the time, and so more of them run at once than there are processors. The race detector keeps two
-# processors busy all the same. ./integration does not, but its leases expire if it has to wait for them. So the other tests
-# run beside it with a lower priority.
+# Most tests wait most of the time, and so more of them run at once than there are processors. But the tests with processes
+# have time limits, and nothing may run beside them. Other tests with short leases must not get a lower priority either:
+# beside ./integration, their leases expire.
 #
 # The balancer's tests run on a simulated etcd with the detector, and on a real one without it. "make lint" does what
 # -vet=off leaves out. Tests that build a program need -count 1, because the cache does not notice changes of its source.
@@ -80,21 +80,24 @@ PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS
 test-all: export TENURE_CI := yes
 test-all: export GORACE := atexit_sleep_ms=100
 test-all: test-tools ## Run all tests, those of concurrent code under the race detector; needs also Node 20, Python 3, Postgres, PgBouncer and Chromium
-	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
-	$(MAKE) --no-print-directory -j test-integration test-programs test-others
-
-.PHONY: test-integration test-programs test-others
-test-integration:
-	@echo "./integration: the tests with processes, and then the others under the race detector"
+	@echo "go test ./integration: the tests with processes"
 	@go test -vet=off -count 1 -timeout 20m -parallel 5 -run '$(PROCESS_TESTS)' ./integration
+	$(MAKE) --no-print-directory -j test-rest $(MEANWHILE)
+
+.PHONY: test-rest test-balancer test-programs test-deploy
+test-rest:
+	@echo "go test -race ./integration: the other tests"
 	@go test -race -vet=off -count 1 -timeout 20m -parallel 4 -skip '$(PROCESS_TESTS)' ./integration
+	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
+	go test -vet=off -timeout 20m $(SEQUENTIAL) ./integration/simulation
+	$(MAKE) --no-print-directory -j test-balancer test-programs test-deploy
+test-balancer:
+	go test -vet=off -timeout 20m -parallel 16 ./balancer
 test-programs:
-	nice go test -vet=off -count 1 -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
-	cd integration/deploy && nice go test -vet=off -count 1 ./...
-test-others:
-	nice go test -vet=off -timeout 20m -parallel 16 ./balancer
-	nice go test -vet=off -timeout 20m -p 1 $(SEQUENTIAL) ./integration/simulation
-	cd integration/compare && nice go test -vet=off -count 1 ./...
+	go test -vet=off -count 1 -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
+test-deploy:
+	cd integration/deploy && go test -vet=off -count 1 ./...
+	cd integration/compare && go test -vet=off -count 1 ./...
 
 .PHONY: cluster
 cluster: ## Try deploy/ in a real Kubernetes (10 min after the first build); needs root on Debian. NEWEST=1 builds the newest from source (an hour), as without micromamba
@@ -228,8 +231,8 @@ defects: ## Put each of the seeded defects into the code and see that it is foun
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
 .PHONY: ci ci-checks
-ci: build ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (10 min, 20 the first time)
-	@began=$$(date +%s); $(MAKE) --no-print-directory -j ci-checks test-all && \
+ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (10 min, 20 the first time)
+	@began=$$(date +%s); $(MAKE) --no-print-directory test-all MEANWHILE=ci-checks && \
 		printf -- '--- make ci: done in %d s\n' "$$(($$(date +%s) - began))"
 
 # These wait for nothing, so they take the processor time that the tests leave.

@@ -36,8 +36,8 @@ type Edit struct {
 }
 
 // Program builds a package without edits, in the version that the module in a folder of the repository requires. It
-// returns the path of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go command
-// does that again only after a change.
+// returns the path of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go
+// command does that again only after a change.
 func Program(name, folder, pkg string) (string, error) {
 	root, err := root()
 	if err != nil {
