@@ -106,12 +106,17 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
 	a := s.join("a", consumer{})
-	s.await("a reads one partition", func() bool {
-		return slices.Contains(slices.Collect(maps.Values(s.readers())), "a")
+	// A processor goes on reading a partition that it has lost, until it writes a checkpoint. So wait for all three.
+	var held map[string]string
+	s.await("a, x and y read partitions", func() bool {
+		held = s.readers()
+		return len(slices.Compact(slices.Sorted(maps.Values(held)))) == 3
 	})
-	held := s.partitionsOf("a", "x", "y")
 	s.awaitMoreEvents(1000) // The processors balance five times meanwhile, and nobody takes a partition back.
-	require.Equal(t, held, s.partitionsOf("a", "x", "y"))
+	s.mu.Lock()
+	readers := s.readers()
+	s.mu.Unlock()
+	require.Equal(t, held, readers)
 
 	x.stop()
 	s.awaitShares(map[string]int{"a": 2, "y": 2})
@@ -177,22 +182,6 @@ func (s *hubTest) eventsOf(name string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.events[name])
-}
-
-// partitionsOf returns the partitions that each of the consumers reads.
-func (s *hubTest) partitionsOf(names ...string) map[string][]string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	partitions := make(map[string][]string)
-	for partition, reader := range s.readers() {
-		if slices.Contains(names, reader) {
-			partitions[reader] = append(partitions[reader], partition)
-		}
-	}
-	for _, held := range partitions {
-		slices.Sort(held)
-	}
-	return partitions
 }
 
 // awaitMoreEvents waits until this many more events have been handled.
