@@ -55,7 +55,7 @@ func TestExamplesMatchTheSchema(t *testing.T) {
 	text, err := os.ReadFile("../../../../docs/serve-protocol.md")
 	require.NoError(t, err)
 	examples := regexp.MustCompile(`(?m)^(→|←) (.*)$`).FindAllSubmatch(text, -1)
-	require.Len(t, examples, 6)
+	require.Len(t, examples, 8)
 	for _, example := range examples {
 		definition := map[string]string{"→": "request", "←": "response"}[string(example[1])]
 		s.require(t, definition, example[2])
