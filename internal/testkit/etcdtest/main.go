@@ -2,25 +2,19 @@ package etcdtest
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"os"
-	"runtime"
-	"strconv"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-const (
-	// leakTimeout is how long findLeaks waits for goroutines to end. Connections between members in the same process
-	// outlive them by some seconds.
-	leakTimeout = 15 * time.Second
-
-	// testsPerProcessor is how many parallel tests run for each processor. Most of them wait most of the time.
-	testsPerProcessor = 4
-)
+// leakTimeout is how long findLeaks waits for goroutines to end. Connections between members in the same process
+// outlive them by some seconds.
+const leakTimeout = 15 * time.Second
 
 // Main is the TestMain of packages that use this one. It calls [Run] and exits.
 func Main(m *testing.M) { os.Exit(Run(m)) }
@@ -30,10 +24,9 @@ func Main(m *testing.M) { os.Exit(Run(m)) }
 // goleak.VerifyTestMain, it waits long enough for goroutines that etcd leaves for some seconds.
 func Run(m *testing.M, options ...goleak.Option) int {
 	RunMember()
-	flag.Parse()
-	err := setParallel()
+	testenv.RunManyAtOnce()
 	code := m.Run()
-	err = errors.Join(err, shared.stop())
+	err := shared.stop()
 	if code == 0 {
 		err = errors.Join(err, findLeaks(options))
 	}
@@ -42,17 +35,6 @@ func Run(m *testing.M, options ...goleak.Option) int {
 		code = max(code, 1)
 	}
 	return code
-}
-
-// setParallel sets how many parallel tests run at once, unless the command line has -parallel.
-func setParallel() error {
-	const name = "test.parallel"
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
-	if given {
-		return nil
-	}
-	return flag.Set(name, strconv.Itoa(testsPerProcessor*runtime.GOMAXPROCS(0)))
 }
 
 func findLeaks(options []goleak.Option) error {

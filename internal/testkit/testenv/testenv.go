@@ -6,6 +6,8 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
+	"strconv"
 	"sync"
 	"testing"
 )
@@ -60,6 +62,21 @@ func RunOnly(tests string) {
 	}
 	if err := flag.Set(runFlag, "^("+tests+")$"); err != nil {
 		panic(fmt.Sprintf("testenv: select tests: %v", err))
+	}
+}
+
+// RunManyAtOnce runs four parallel tests for each processor, unless the command line has -parallel. A package whose
+// tests wait most of the time calls it in TestMain.
+func RunManyAtOnce() {
+	const name, perProcessor = "test.parallel", 4
+	flag.Parse()
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
+	if given {
+		return
+	}
+	if err := flag.Set(name, strconv.Itoa(perProcessor*runtime.GOMAXPROCS(0))); err != nil {
+		panic(fmt.Sprintf("testenv: set %s: %v", name, err))
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // patience is how long a test waits for events, even on a busy machine.
@@ -41,6 +42,7 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 		panic(err)
 	}
+	testenv.RunManyAtOnce()
 	goleak.VerifyTestMain(m)
 }
 

@@ -58,6 +58,7 @@ print('{"sequence_number":1}', file=reports)`},
 
 // A worker that does something else than read its answers gets them all.
 func TestAnswersDoNotEndEarly(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; read line <&4
 		echo "$line"; sleep 1.5; done`)
 	require.NoError(t, w.result())

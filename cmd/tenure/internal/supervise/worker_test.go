@@ -52,6 +52,7 @@ func TestEnvironment(t *testing.T) {
 }
 
 func TestCheckpointsAndAnswers(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		echo '{"sequence_number":1,"offset":"x"}' >&3; read line <&4; echo "$line"
 		echo 'checkpoint 2' >&3; read line <&4; echo "$line"
@@ -65,6 +66,7 @@ func TestCheckpointsAndAnswers(t *testing.T) {
 }
 
 func TestFailedWorkers(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; exit 3`)
 	require.EqualError(t, w.result(), "the worker failed: exit status 3")
 	require.Equal(t, []string{"@1"}, w.written)
@@ -92,6 +94,7 @@ func TestFailedWorkers(t *testing.T) {
 // What a failed worker has written is stored without the secrets that it has got, also if lines break or cut them. The
 // rest stays. The log has no secrets that the worker writes to descriptor 3 by mistake.
 func TestFailedWorkersKeepSecrets(t *testing.T) {
+	t.Parallel()
 	const key, password = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=", "open-sesame" // made up
 	core, logs := observer.New(zap.WarnLevel)
 	w := runScript(t, newFakePartition("0"), `
@@ -114,6 +117,7 @@ func TestFailedWorkersKeepSecrets(t *testing.T) {
 }
 
 func TestCheckpointsWhileDraining(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		trap 'echo draining
 			echo "{\"offset\":\"1\"}" >&3; read line <&4; echo "$line"; echo "{\"offset\":\"2\"}" >&3; exit' TERM
@@ -127,6 +131,7 @@ func TestCheckpointsWhileDraining(t *testing.T) {
 }
 
 func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{
 		`echo ready; exec sleep 1000`, // SIGTERM ends it
 		`echo ready; kill -STOP $$`,
@@ -144,6 +149,7 @@ func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
 // Reading from a terminal, for example to ask for a password, would stop a worker forever, because it is in the
 // background.
 func TestWorkersHaveNoTerminal(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("reads /proc")
 	}
@@ -155,6 +161,7 @@ func TestWorkersHaveNoTerminal(t *testing.T) {
 
 // A shell exits on SIGTERM without passing it on. Its child gets SIGTERM then, and can still write checkpoints.
 func TestChildrenDrain(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		(trap 'echo "{\"offset\":\"1\"}" >&3; read line <&4; echo "child: $line"; echo "{\"offset\":\"2\"}" >&3; exit' TERM
 			echo ready; while :; do sleep 0.1; done) &
@@ -168,6 +175,7 @@ func TestChildrenDrain(t *testing.T) {
 
 // Many launchers close descriptors 3 and 4, and exit on SIGTERM before their program does.
 func TestProgramOfALauncherDrains(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		sh -c 'trap "draining=yes" TERM; echo ready; while [ -z "$draining" ]; do sleep 0.1; done
 			sleep 2 # longer than leftoverTimeout
@@ -186,6 +194,7 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 }
 
 func TestChildrenDoNotDelayTheResult(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `(trap '' TERM; while :; do sleep 1000; done) & exit 1`)
 	require.ErrorContains(t, w.result(), "exit status 1")
 	// A process that has left the group is not killed, and Handle does not wait for it.
@@ -208,6 +217,7 @@ func endDaemon(t *testing.T, path string) {
 }
 
 func TestWorkerThatDoesNotDrain(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done`)
 	w.awaitLine("ready")
 	w.drain()
@@ -217,6 +227,7 @@ func TestWorkerThatDoesNotDrain(t *testing.T) {
 }
 
 func TestWorkerOfALostPartition(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `trap 'echo asked; exit' TERM; echo ready; while :; do sleep 0.1; done`)
 	w.awaitLine("ready")
 	w.lose(errLost)
@@ -231,6 +242,7 @@ func TestWorkerOfALostPartition(t *testing.T) {
 }
 
 func TestRejectedCheckpoint(t *testing.T) {
+	t.Parallel()
 	p := newFakePartition("0")
 	p.onCheckpoint = func(context.Context, position) error {
 		p.lose(tenure.ErrOwnershipLost)
@@ -245,6 +257,7 @@ func TestRejectedCheckpoint(t *testing.T) {
 
 // All checkpoints count even if the worker never reads its answers and the pipe is full.
 func TestWorkersNeedNotReadTheirAnswers(t *testing.T) {
+	t.Parallel()
 	const lines = 20_000
 	w := runScript(t, newFakePartition("0"), fmt.Sprintf(
 		`i=0; while [ $i -lt %d ]; do i=$((i+1)); echo "{\"sequence_number\":$i}"; done >&3`, lines))
@@ -268,6 +281,7 @@ func TestTrust(t *testing.T) {
 }
 
 func TestPartitionThatIsAlreadyDraining(t *testing.T) {
+	t.Parallel()
 	p := newFakePartition("0")
 	p.drain()
 	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), errStopped)
@@ -275,6 +289,7 @@ func TestPartitionThatIsAlreadyDraining(t *testing.T) {
 
 // The checkpoints of a worker that closes descriptor 3 and keeps running are still stored and answered.
 func TestWorkersMayCloseDescriptor3(t *testing.T) {
+	t.Parallel()
 	p, closed := newFakePartition("0"), make(chan struct{})
 	p.onCheckpoint = func(context.Context, position) error {
 		<-closed
@@ -290,6 +305,7 @@ func TestWorkersMayCloseDescriptor3(t *testing.T) {
 
 // A worker that has closed descriptor 3 gets all its answers, and then the end of descriptor 4.
 func TestAnswersEnd(t *testing.T) {
+	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; done; exec 3>&-
 		while read line <&4; do echo "$line"; done; echo end`)
 	require.NoError(t, w.result())
@@ -298,6 +314,7 @@ func TestAnswersEnd(t *testing.T) {
 
 // A launcher has closed descriptors 3 and 4. Its program opens them for each checkpoint.
 func TestDescriptorsAreOpenedAgain(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has paths for descriptors 3 and 4")
 	}
@@ -311,6 +328,7 @@ func TestDescriptorsAreOpenedAgain(t *testing.T) {
 
 // A daemon that has left the worker's group, and has its descriptors open, does not delay the release.
 func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "pid")
 	w := runScript(t, newFakePartition("0"), `trap 'echo "{\"offset\":\"1\"}" >&3; exit' TERM
 		`+os.Args[0]+" daemon > "+path+` & until [ -s `+path+` ]; do sleep 0.1; done
