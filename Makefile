@@ -231,7 +231,7 @@ defects: ## Put each of the seeded defects into the code and see that it is foun
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
 .PHONY: ci ci-checks
-ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (10 min, 20 the first time)
+ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (13 min, 27 the first time)
 	@began=$$(date +%s); $(MAKE) --no-print-directory test-all MEANWHILE=ci-checks && \
 		printf -- '--- make ci: done in %d s\n' "$$(($$(date +%s) - began))"
 

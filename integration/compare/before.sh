@@ -95,7 +95,8 @@ cat <<END
 
 ### Targets for these paths
 
-Times depend on the machine, so a missed target does not fail this comparison.
+Times depend on the machine, so a missed target does not fail this comparison. The target for 64 callers on one
+partition is a ratio: 1.5 times the rate of commit 4d065a4.
 
 | | at most | now | |
 |---|--:|--:|---|
@@ -110,7 +111,6 @@ target "a line of a file, by tenure consume" 2 0.333 "time, µs (3 million a sec
 target "start of 1,000 workers, by tenure run" 2 1.4 "times as long as fork and exec"
 target "a checkpoint, one caller" 1 5 "processor time, µs"
 target "a checkpoint, one caller" 2 1.053 "times as long as the transaction (0.95 of its rate)"
-target "a checkpoint, 64 callers on one partition" 2 11.1 "time, µs (90,000 a second)"
 target "a checkpoint through tenure serve, 64 callers" 1 25 "processor time, µs"
 target "a checkpoint through tenure serve, 64 callers" 3 1.25 "times as long as the Go store (0.8 of its rate)"
 target "100,000 partitions, 1,000 members" 1 9 "cold start, s"
