@@ -44,7 +44,7 @@ func Program(name, folder, pkg string) (string, error) {
 		return "", err
 	}
 	binary := filepath.Join(root, "bin", name)
-	if err := os.MkdirAll(filepath.Dir(binary), 0o755); err != nil { //nolint:gosec // Tests run it as other users too.
+	if err := os.MkdirAll(filepath.Dir(binary), 0o750); err != nil {
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
 	lock := flock.New(binary + ".lock") // The tests of other packages may build it now.

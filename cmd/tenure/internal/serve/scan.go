@@ -8,7 +8,7 @@ import (
 )
 
 // scanUpdate decodes a call of methodUpdate in the form in which the packages for Python and JavaScript send it: the
-// fields in their order, without white space, and strings without escapes. That takes an eighth of the time of [parse]
+// fields in their order, without white space, and strings without escapes. That takes a sixth of the time of [parse]
 // and [decodeStrictly], which decode all other lines. A client can send tens of thousands of checkpoints a second.
 func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	s := scanner{rest: string(line)}

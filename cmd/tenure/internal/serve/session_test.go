@@ -34,7 +34,6 @@ func TestACheckpointThatTimesOutKeepsTheOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, conn := net.Pipe()
-		defer client.Close() //nolint:errcheck // It was only read.
 		s, first := &session{conn: conn, timeout: time.Minute}, make(chan struct{})
 		second := &update{previous: first, done: make(chan struct{})}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -51,5 +50,6 @@ func TestACheckpointThatTimesOutKeepsTheOrder(t *testing.T) {
 		}
 		close(first)
 		<-second.done
+		require.NoError(t, client.Close())
 	})
 }

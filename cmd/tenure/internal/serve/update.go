@@ -48,7 +48,7 @@ func (s *session) startHeld(ctx context.Context) {
 	s.held = s.held[:0]
 }
 
-// sharedTimeout is the timeout of several calls. One timer for each would cost a tenth of the time of a call.
+// sharedTimeout is the timeout of several calls. One timer for each would cost 5 % of the time of a call.
 type sharedTimeout struct {
 	calls  atomic.Int64 // that have not ended
 	cancel context.CancelFunc

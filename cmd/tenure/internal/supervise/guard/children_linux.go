@@ -138,7 +138,7 @@ func reapGroup(group int) {
 
 // isBusy reports whether a thread of a process or of one of its descendants is runnable.
 func isBusy(pid int) bool {
-	// Most workers have one thread and no children when they start. Listing them takes three times as long as this.
+	// Most workers have one thread and no children when they start. Listing them would delay each start.
 	id := strconv.Itoa(pid)
 	first := "/proc/" + id + "/task/" + id
 	runnable, threads := stateOf(first)
@@ -164,7 +164,7 @@ func stateOf(thread string) (runnable bool, threads string) {
 	return fields[state] == "R", fields[numThreads]
 }
 
-// readStart returns the start of a file, or "" if it cannot be read. It needs a third of the system calls of
+// readStart returns the start of a file, or "" if it cannot be read. It needs fewer system calls than
 // [os.ReadFile].
 func readStart(path string) string {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
