@@ -14,6 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/internal/groups"
@@ -53,6 +55,20 @@ func TestAssignmentsDoNotGrow(t *testing.T) {
 			// It may list the 50 partitions that a has just gained, but none of earlier rounds.
 			require.Less(t, size(), 2*first)
 		}
+	})
+}
+
+// A plan has a reason, and that is not an earlier change, which has moved nothing.
+func TestPlansHaveTheirOwnReasons(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		core, logs := observer.New(zap.InfoLevel)
+		f.start("a", idleHandler, func(o *Options) { o.Logger = zap.New(core) })
+		f.awaitBalanced(1)
+		logs.TakeAll()
+		f.put("control", "cordon/nobody", `{}`)
+		f.put("assignment", "a", `{}`) // The planner notices this only after compareEvery.
+		require.Eventually(t, func() bool { return logs.FilterMessage("planned").Len() > 0 }, longEnough, 10*time.Millisecond)
+		require.Equal(t, otherChange, logs.FilterMessage("planned").All()[0].ContextMap()["reason"])
 	})
 }
 
