@@ -101,9 +101,9 @@ autoscaling:
   maxReplicas: 32
   pollingInterval: 30
   cooldownPeriod: 300
-  # The number of pods while the lag is unknown or the monitor cannot be reached, as {failureThreshold: 3, replicas: 4}. By
-  # default, the number does not change.
-  fallback: {}
+  # While the lag is unknown or the monitor cannot be reached, the pods keep running, and there are at least these. Without a
+  # fallback, KEDA 2.20 may stop all pods if the monitor does not respond for the cooldownPeriod.
+  fallback: { failureThreshold: 3, replicas: 1, behavior: currentReplicasIfHigher }
   # Further options of KEDA: for the autoscaler, and for the trigger of type metrics-api.
   advanced: {}
   metadata: {}

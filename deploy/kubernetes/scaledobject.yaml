@@ -13,6 +13,9 @@ spec:
     name: orders-printer
   minReplicaCount: 0
   maxReplicaCount: 32
+  # While the lag is unknown, the pods keep running, and there is at least one. Without a fallback, KEDA 2.20 may stop all pods
+  # if the monitor does not respond for five minutes.
+  fallback: { failureThreshold: 3, replicas: 1, behavior: currentReplicasIfHigher }
   triggers:
     - type: metrics-api
       metadata:
