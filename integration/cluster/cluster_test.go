@@ -126,6 +126,14 @@ func requirePageFrom(c *cluster, allowed string) {
 	c.sh("kubectl delete namespace --wait=false " + allowed + " " + other)
 }
 
+// requirePrivateRegistry fails unless the registry refuses its image to a pod without a password.
+func requirePrivateRegistry(c *cluster) {
+	c.Helper()
+	c.sh("kubectl run stranger --image=localhost:5000/tenure:0.1.0 -n kube-public")
+	c.await("true", "kubectl get events -n kube-public | grep 'no basic auth' > /dev/null && echo true || true")
+	c.sh("kubectl delete pod stranger --wait=false -n kube-public")
+}
+
 // TestCluster does what deploy/README.md says, and then what happens to a fleet in its first days.
 func TestCluster(t *testing.T) {
 	state := os.Getenv("TENURE_CLUSTER")
@@ -227,7 +235,9 @@ func TestCluster(t *testing.T) {
 		c.awaitProgress()
 		repeated = c.repeated()
 	})
+	step("the registry is private", requirePrivateRegistry)
 	printers := startScaling(c) // The monitor needs half a minute to learn that no events arrive. The job runs meanwhile.
+	requirePods := silenceMonitor(c)
 	step("a job runs twice", func(c *cluster) {
 		c.sh("deploy/kubernetes/certificates.sh default invoices | kubectl apply -f -")
 		c.sh("sed s/billing/invoices/g deploy/kubernetes/etcd-user.yaml | kubectl apply -f -")
@@ -245,6 +255,7 @@ func TestCluster(t *testing.T) {
 		require.Equal(c, repeated, c.repeated())
 	})
 	step("KEDA scales a fleet", printers.run)
+	step("a monitor is silent", requirePods)
 	step("a node dies with etcd's leader", func(c *cluster) {
 		leader := c.sh(`for i in 0 1 2; do kubectl exec etcd-$i -- busybox wget -qO- localhost:2381/metrics |
 			grep '^etcd_server_is_leader 1' > /dev/null && kubectl get pod etcd-$i -o jsonpath='{.spec.nodeName}'; done; true`)

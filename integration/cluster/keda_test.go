@@ -3,11 +3,16 @@ package cluster
 import (
 	"flag"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -19,8 +24,11 @@ var picture = flag.String("picture", "", "file for the picture of a fleet that K
 
 // printerValues are the values of a fleet that needs 10 ms for each event. The times are shorter than the defaults. The
 // monitor measures arriving events over five minutes, and with activationTargetValue KEDA does not wait for the end of
-// that: a stream of 120 events a second needs 1.2 replicas. The pods have ids like those that OpenShift assigns.
+// that: a stream of 120 events a second needs 1.2 replicas. The pods have ids like those that OpenShift assigns,
+// and their image is in a private registry.
 const printerValues = `
+image: { repository: localhost:5000/tenure }
+imagePullSecrets: [{ name: registry }]
 podSecurityContext: { runAsUser: 1000650000, runAsGroup: 0, fsGroup: 1000650000 }
 etcd:
   endpoints: [https://etcd.default:2379]
@@ -47,7 +55,7 @@ monitor:
 networkPolicy: { enabled: true }
 autoscaling:
   enabled: true
-  group: %s
+  group: "%s"
   lagPerReplica: 500
   loadPerReplica: 6000
   maxReplicas: 8
@@ -83,17 +91,56 @@ type sample struct {
 func startScaling(c *cluster) *scaling {
 	c.Helper()
 	c.sh("kubectl apply --server-side --force-conflicts -f " + filepath.Join(c.state, "../images/keda.yaml"))
-	s := &scaling{cluster: c, hub: standin.Start(c.T, standin.Options{Host: "198.18.0.1", Port: 5671, Partitions: 8})}
+	hub := standin.Options{Host: os.Getenv("TENURE_CLUSTER_GATEWAY"), Port: 5671, Partitions: 8}
+	s := &scaling{cluster: c, hub: standin.Start(c.T, hub)}
 	s.group = s.hub.Address() + "/" + s.hub.Hub() + "/printer"
 	values := fmt.Sprintf(printerValues, s.group)
 	require.NoError(c, os.WriteFile(filepath.Join(c.folder, "printer.yaml"), []byte(values), 0o600))
 	c.sh("deploy/kubernetes/certificates.sh default printer | kubectl apply -f -")
 	c.sh("sed s/billing/printer/g deploy/kubernetes/etcd-user.yaml | kubectl apply -f -")
 	c.sh("kubectl wait --for=condition=complete job/printer-etcd-user --timeout=2m")
+	c.sh("kubectl create secret docker-registry registry --docker-server=localhost:5000 " +
+		"--docker-username=cluster --docker-password=secret")
 	c.sh("kubectl create secret generic printer --from-literal='connection-string=" + s.hub.HubConnectionString() + "'")
 	c.sh("kubectl -n keda rollout status deployment/keda-operator deployment/keda-metrics-apiserver --timeout=10m")
 	c.sh("helm install printer deploy/chart -f printer.yaml && kubectl rollout status deployment/printer-monitor")
 	return s
+}
+
+// silenceMonitor gives the chart's ScaledObject a fleet of two pods, and a monitor that then no longer responds. The
+// function that it returns fails unless the pods still run after two cooldowns. Without a fallback, they do not: see
+// decision 34.
+func silenceMonitor(c *cluster) (requirePods func(*cluster)) {
+	c.Helper()
+	var silent atomic.Bool
+	monitor := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if silent.Load() {
+			<-r.Context().Done()
+			return
+		}
+		_, _ = io.WriteString(w, `{"replicas":2}`) // KEDA asks again.
+	}))
+	require.NoError(c, monitor.Listener.Close())
+	var err error
+	monitor.Listener, err = net.Listen("tcp", net.JoinHostPort(os.Getenv("TENURE_CLUSTER_GATEWAY"), "0"))
+	require.NoError(c, err)
+	monitor.Start()
+	c.Cleanup(monitor.Close)
+	c.Cleanup(monitor.CloseClientConnections)
+
+	const cooldown = 150 * time.Second // The fallback begins after four failures, each of which takes up to 40 s.
+	c.sh("kubectl create deployment silent-fleet --image=cluster.local/pause:1 --replicas=2 -n kube-public")
+	c.sh(fmt.Sprintf("helm template silent deploy/chart -s templates/scaledobject.yaml "+
+		"--set autoscaling.enabled=true,autoscaling.pollingInterval=5,autoscaling.cooldownPeriod=%.0f | "+
+		"sed 's,http://[^/]*,%s,' | kubectl create -n kube-public -f -", cooldown.Seconds(), monitor.URL))
+	c.sh("kubectl wait --for=condition=Active scaledobject/silent-fleet --timeout=2m -n kube-public")
+	silent.Store(true)
+	over := time.After(2 * cooldown)
+	return func(c *cluster) {
+		<-over
+		require.Equal(c, "2", c.sh("kubectl get deployment/silent-fleet -o jsonpath={.spec.replicas} -n kube-public"))
+		c.sh("kubectl delete scaledobject/silent-fleet -n kube-public")
+	}
 }
 
 var checkpointed = regexp.MustCompile(`"sequence_number": *(\d+)`)
@@ -113,8 +160,8 @@ func (s *scaling) observe() sample {
 		now.lag += int(partition.LastSequenceNumber + 1)
 	}
 	// The group does not exist until its first member has joined.
-	partitions := s.sh("kubectl exec deployment/printer-monitor -- tenure partition list " + s.group +
-		" -o json 2> /dev/null || true")
+	partitions := s.sh("kubectl exec deployment/printer-monitor -- tenure partition list '" + s.group +
+		"' -o json 2> /dev/null || true")
 	for _, last := range checkpointed.FindAllStringSubmatch(partitions, -1) {
 		now.lag -= number(last[1]) + 1
 	}

@@ -7,7 +7,8 @@
 # kept in bin/cluster. If a build is interrupted, it continues where it was. Then the cluster starts within half a minute.
 #
 # The cluster has network, process and mount namespaces of its own, and no route to the outside. All pods are on one bridge,
-# where kube-router enforces network policies.
+# where kube-router enforces network policies. With IPV6=1, nodes, pods and services have only IPv6. A registry at
+# localhost:5000 has the image tenure:0.1.0, for the user "cluster" with the password "secret".
 set -euo pipefail
 source "$(dirname "$0")/../node.sh"
 newest=1.37.2 # of Kubernetes, also in deploy/README.md
@@ -19,6 +20,19 @@ if [[ ${NEWEST:-} ]]; then programs=$folder/kubernetes-$newest; else programs=$(
 export PATH=$folder/bin:$programs:$PATH KUBECONFIG=$state/kubeconfig TENURE_CLUSTER=$state
 # With sudo, git refuses to tell the version of a repository that belongs to somebody else.
 export GOFLAGS="${GOFLAGS:-} -buildvcs=false"
+
+# address NODE N prints the address of a node's Nth pod. With NODE 0, it is that of the control plane, or of node N - 1.
+if [[ ${IPV6:-} ]]; then
+	network=fd18::/64 services=fd19::/112 anywhere=::/0 ipv4=false ipv6=true
+	address() { echo "fd18::$(($1 + 1)):$2"; }
+	apiserver=[$(address 0 1)]:6443
+else
+	network=198.18.0.0/16 services=198.19.0.0/16 anywhere=0.0.0.0/0 ipv4=true ipv6=false
+	address() { echo "198.18.$1.$2"; }
+	apiserver=$(address 0 1):6443
+fi
+gateway=$(address 0 1)
+export TENURE_CLUSTER_GATEWAY=$gateway # where pods reach the command
 
 # Nobody debugs these programs, and most of them have little to do. Without optimizations they compile much sooner.
 stripped=(-ldflags '-s -w' -gcflags 'all=-dwarf=false')
@@ -92,6 +106,15 @@ kubernetes() {
 	mv "$programs.part" "$programs"
 }
 
+# If the package were installed, it would start a registry for the whole machine.
+registry() {
+	cd "$folder/src"
+	apt-get update -qq
+	apt-get download -qq -o APT::Sandbox::User=root docker-registry
+	dpkg-deb --fsys-tarfile docker-registry_*.deb | tar -x -C "$folder/bin" --strip-components=3 ./usr/bin/docker-registry
+	rm docker-registry_*.deb
+}
+
 # KEDA needs older releases of the parts of Kubernetes, so it is built in its own module.
 kedaModule() { go mod download -json github.com/kedacore/keda/v2@v2.20.2 | sed -n 's/.*"Dir": "\(.*\)".*/\1/p'; }
 
@@ -145,18 +168,19 @@ plane() {
 	mkdir -p "$state"/{logs,disks,pods}
 	cd "$state"
 	ip link set lo up
-	ip link add pods0 type bridge
-	for ((n = 0; n <= 3; n++)); do ip address add "198.18.0.$((n + 1))/16" dev pods0; done
+	# Otherwise the bridge takes the lowest address of its ports. When that changes, pods with IPv6 lose their gateway for a while.
+	ip link add pods0 address 02:00:00:00:00:01 type bridge
+	for ((n = 0; n <= 3; n++)); do ip address add "$(address 0 $((n + 1)))/${network#*/}" dev pods0 ${IPV6:+nodad}; done
 	ip link set pods0 up
-	ip route add 198.19.0.0/16 dev pods0 # to services; without a route, the API server's packets never reach kube-proxy's rules
-	sysctl -qw net.ipv4.ip_forward=1
+	ip route add "$services" dev pods0 # to services; without a route, the API server's packets never reach kube-proxy's rules
+	sysctl -qw net.ipv4.ip_forward=1 ${IPV6:+net.ipv6.conf.all.forwarding=1}
 	openssl genrsa -out accounts.key 2048 2> /dev/null
 	openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=proxy -keyout proxy.key -out proxy.crt 2> /dev/null
 	echo 'admin,admin,admin,"system:masters"' > tokens
 	cat > kubeconfig <<-END
 		apiVersion: v1
 		kind: Config
-		clusters: [{name: here, cluster: {server: "https://198.18.0.1:6443", insecure-skip-tls-verify: true}}]
+		clusters: [{name: here, cluster: {server: "https://$apiserver", insecure-skip-tls-verify: true}}]
 		users: [{name: admin, user: {token: admin}}]
 		contexts: [{name: here, context: {cluster: here, user: admin}}]
 		current-context: here
@@ -170,9 +194,17 @@ plane() {
 			}
 		}
 	END
+	echo "cluster:$(perl -e 'print crypt "secret", q($2b$04$) . "." x 22')" > registry.users # only bcrypt will do
+	cat > registry.yaml <<-END
+		version: 0.1
+		http: {addr: "localhost:5000"}
+		storage: {filesystem: {rootdirectory: "$state/registry"}}
+		auth: {htpasswd: {realm: cluster, path: "$state/registry.users"}}
+	END
+	start registry docker-registry serve registry.yaml
 	start etcd etcd --data-dir="$state/etcd"
-	start apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address=198.18.0.1 --cert-dir="$state/certificates" \
-		--service-cluster-ip-range=198.19.0.0/16 --token-auth-file=tokens --authorization-mode=RBAC --allow-privileged --kubelet-preferred-address-types=InternalIP \
+	start apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address="$gateway" --cert-dir="$state/certificates" \
+		--service-cluster-ip-range="$services" --token-auth-file=tokens --authorization-mode=RBAC --allow-privileged --kubelet-preferred-address-types=InternalIP \
 		--service-account-issuer=https://kubernetes --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key \
 		--proxy-client-cert-file=proxy.crt --proxy-client-key-file=proxy.key --requestheader-client-ca-file=proxy.crt \
 		--requestheader-username-headers=X-Remote-User --requestheader-group-headers=X-Remote-Group --requestheader-extra-headers-prefix=X-Remote-Extra-
@@ -206,22 +238,23 @@ plane() {
 		kind: Node
 		metadata: {name: bridge}
 		spec: {unschedulable: true}
-		status: {addresses: [{type: InternalIP, address: 198.18.0.2}, {type: InternalIP, address: 198.18.0.3}, {type: InternalIP, address: 198.18.0.4}]}
+		status: {addresses: [$(for n in 2 3 4; do printf '{type: InternalIP, address: "%s"},' "$(address 0 $n)"; done)]}
 	END
 	start policies kube-router --kubeconfig=kubeconfig --hostname-override=bridge --run-router=false --run-service-proxy=false \
-		--service-cluster-ip-range=198.19.0.0/16
+		--service-cluster-ip-range="$services" --enable-ipv4=$ipv4 --enable-ipv6=$ipv6
 }
 
 node() { # is process 1 of a node: when it is killed, the pods and mounts of the node go with it
-	local name=node$1 own=$state/node$1
+	local name=node$1 own=$state/node$1 ip
+	ip=$(address 0 $(($1 + 1)))
 	mount --make-rshared /
 	mkdir -p "$own"/{lib,cni}
 	mount -t tmpfs tmpfs /run
 	mount --bind "$own/lib" /var/lib
 	cat > "$own/cni/pods.conflist" <<-END
 		{"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "pods0", "hairpinMode": true, "ipam": {
-			"type": "host-local", "routes": [{"dst": "0.0.0.0/0"}],
-			"ranges": [[{"subnet": "198.18.0.0/16", "rangeStart": "198.18.$1.1", "rangeEnd": "198.18.$1.254", "gateway": "198.18.0.1"}]]}}]}
+			"type": "host-local", "routes": [{"dst": "$anywhere"}],
+			"ranges": [[{"subnet": "$network", "rangeStart": "$(address "$1" 1)", "rangeEnd": "$(address "$1" 254)", "gateway": "$gateway"}]]}}]}
 	END
 	cat > "$own/containerd.toml" <<-END
 		version = 3
@@ -236,14 +269,14 @@ node() { # is process 1 of a node: when it is killed, the pods and mounts of the
 	cat > "$own/kubelet.yaml" <<-END
 		apiVersion: kubelet.config.k8s.io/v1beta1
 		kind: KubeletConfiguration
-		address: 198.18.0.$(($1 + 1))
+		address: "$ip"
 		containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 		authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 		authorization: {mode: AlwaysAllow}
 		healthzPort: 0
 		podLogsDir: $state/pods/$name
 		clusterDomain: cluster.local
-		clusterDNS: [198.18.0.1]
+		clusterDNS: ["$gateway"]
 		resolvConf: ""
 		failSwapOn: false
 		# Otherwise the kubelet deletes images and stops pods if the machine's disk is nearly full.
@@ -260,7 +293,9 @@ node() { # is process 1 of a node: when it is killed, the pods and mounts of the
 	for file in "$folder"/images/*.tar; do ctr -n k8s.io images import "$file"; done
 	sed -n 's/.*image: \(.*\):\(.*\)@\(.*\)/\1:\2 \1@\3/p' "$repository"/deploy/kubernetes/*.yaml | sort -u |
 		while read -r name digest; do ctr -n k8s.io images tag "$name" "$digest"; done
-	kubelet --config="$own/kubelet.yaml" --kubeconfig="$KUBECONFIG" --hostname-override="$name" --node-ip="198.18.0.$(($1 + 1))"
+	[[ $1 != 1 ]] ||
+		ctr -n k8s.io images push --local --plain-http --user cluster:secret {localhost:5000,registry.example.com}/tenure:0.1.0
+	kubelet --config="$own/kubelet.yaml" --kubeconfig="$KUBECONFIG" --hostname-override="$name" --node-ip="$ip"
 }
 
 case $1 in
@@ -274,6 +309,7 @@ case $1 in
 	packages runc containernetworking-plugins ipset iptables nftables iproute2 busybox-static openssl procps
 	export CGO_ENABLED=0
 	[[ -x $folder/bin/etcd ]] || (binaries)
+	[[ -x $folder/bin/docker-registry ]] || (registry)
 	[[ -e $programs ]] || (kubernetes)
 	[[ -x $folder/bin/kube-router ]] ||
 		GOBIN=$folder/bin go install "${unoptimized[@]}" github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.10.0

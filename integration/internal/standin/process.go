@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -125,7 +126,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 func (s *Server) Hub() string { return s.hub }
 
 // Address is the host and port that the server listens on.
-func (s *Server) Address() string { return s.host + ":" + strconv.Itoa(s.port) }
+func (s *Server) Address() string { return net.JoinHostPort(s.host, strconv.Itoa(s.port)) }
 
 // TLSHost is the host whose port 5671 speaks TLS, or "" if no certificate was given.
 func (s *Server) TLSHost() string { return s.tlsHost }
