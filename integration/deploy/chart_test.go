@@ -22,10 +22,14 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// helmVersion is the version of Helm that the tests build. This takes a minute or two the first time.
+// helmVersion is the version of Helm that the tests build if they cannot install one. This takes two minutes, once.
 const helmVersion = "helm.sh/helm/v3/cmd/helm@v3.22.2"
 
+// installHelm returns the path of a Helm 3. "make cluster" tries Helm 4.
 var installHelm = sync.OnceValues(func() (string, error) {
+	if bin, err := exec.Command("../conda-forge.sh", "helm-3.19.0", "kubernetes-helm=3.19.0").Output(); err == nil {
+		return filepath.Join(strings.TrimSpace(string(bin)), "helm"), nil
+	}
 	folder, err := filepath.Abs("../../bin")
 	if err != nil {
 		return "", err
