@@ -17,6 +17,7 @@ NESTED := integration/compare integration/servers/etcd35 integration/servers/etc
 	integration/deploy integration/typecheck
 
 .DEFAULT_GOAL := help
+MAKEFLAGS += --no-print-directory
 
 .PHONY: help
 help: ## List the targets
@@ -40,15 +41,14 @@ demo: ## Share partitions on an etcd of its own while processes join, leave, die
 test: ## Run the tests that need only Go (a few minutes)
 	go test ./...
 
-# Building these takes minutes the first time, which would count as the time of the tests that start them. "go list -export"
-# compiles packages and links nothing. Each of the named tests builds a program that its package's other tests use too.
+# Building these takes minutes the first time, and tests with time limits cannot run beside that. "go list -export" compiles
+# packages and links nothing.
 .PHONY: test-tools
-test-tools: build ## Build what the tests of "make ci" start: other versions of etcd, Helm, a changed build of the members
+test-tools: build ## Build what "make ci" needs first: the command, other versions of etcd, and libraries for the race detector
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	cd integration/deploy && go list -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
-	cd integration/deploy && go test -vet=off -run '^TestTheChartIsWellFormed$$' .
-	go test -vet=off -run '^TestAPausedMemberResumes$$' ./integration
+	go list -race -export -test ./integration >/dev/null
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
@@ -61,53 +61,68 @@ PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./in
 	./integration/services
 
 # These begin first, because they take the longest.
-SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/exactlyonce
+SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/exactlyonce \
+	./etcdstore ./etcdstore/eventhubs ./internal/groups ./balancer/exactlyonce ./cmd/tenure/internal/supervise
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
 # In these files of ./integration, members run only in other processes, which are built without the race detector. The
 # conformance tests in servers_test.go are the exception, and etcdstore/eventhubs runs them with the detector.
-PROCESS_FILES := auth balance chaos dev files linkage members outage readme restore servers throughput upgrade
+PROCESS_FILES := auth balance dev files linkage members outage readme restore servers throughput upgrade
 PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS_FILES:%=integration/%_test.go) | paste -sd '|' -))$$
 
-# Most tests wait most of the time, and so more of them run at once than there are processors. But the tests with processes
-# have time limits, and nothing may run beside them. Other tests with short leases must not get a lower priority either:
-# beside ./integration, their leases expire.
+# Most tests wait most of the time, and so more of them run at once than there are processors. Each line of test-in-turn
+# keeps about two processors busy. With more beside it, or with a lower priority, short leases expire. test-meanwhile has
+# no time limits, and takes the processor time that these tests leave.
 #
 # The balancer's tests run on a simulated etcd with the detector, and on a real one without it. "make lint" does what
 # -vet=off leaves out. Tests that build a program need -count 1, because the cache does not notice changes of its source.
+TEST := go test -vet=off -timeout 20m
+
 .PHONY: test-all
 test-all: export TENURE_CI := yes
 test-all: export GORACE := atexit_sleep_ms=100
 test-all: test-tools ## Run all tests, those of concurrent code under the race detector; needs also Node 20, Python 3, Postgres, PgBouncer and Chromium
-	@echo "go test ./integration: the tests with processes"
-	@go test -vet=off -count 1 -timeout 20m -parallel 5 -run '$(PROCESS_TESTS)' ./integration
-	$(MAKE) --no-print-directory -j test-rest $(MEANWHILE)
+	@$(MAKE) -j test-in-turn test-meanwhile
 
-.PHONY: test-rest test-balancer test-programs test-deploy
-test-rest:
+.PHONY: test-in-turn test-meanwhile test-processes test-chaos test-integration test-race test-balancer test-programs \
+	test-modules test-sequential
+test-in-turn:
+	$(TEST) ./integration/simulation
+	@$(MAKE) test-processes
+	@$(MAKE) -j test-integration test-race
+	@$(MAKE) -j test-balancer test-programs test-modules
+test-meanwhile:
+	@set -e; for target in $(MEANWHILE) test-sequential; do nice -n 19 $(MAKE) $$target; done
+
+test-processes:
+	@echo "go test ./integration: the tests with processes"
+	@$(TEST) -count 1 -parallel 5 -run '$(PROCESS_TESTS)' ./integration
+test-chaos:
+	$(TEST) -count 1 -run '^TestChaos$$' ./integration
+test-integration:
 	@echo "go test -race ./integration: the other tests"
-	@go test -race -vet=off -count 1 -timeout 20m -parallel 4 -skip '$(PROCESS_TESTS)' ./integration
-	go test -race -vet=off -timeout 20m -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
-	go test -vet=off -timeout 20m $(SEQUENTIAL) ./integration/simulation
-	$(MAKE) --no-print-directory -j test-balancer test-programs test-deploy
+	@$(TEST) -race -count 1 -parallel 4 -skip '$(PROCESS_TESTS)|^TestChaos$$' ./integration
+test-race: test-chaos
+	$(TEST) -race -p 3 -parallel 4 $(SLOWEST) $(OTHERS)
 test-balancer:
-	go test -vet=off -timeout 20m -parallel 16 ./balancer
+	$(TEST) -parallel 16 ./balancer
 test-programs:
-	go test -vet=off -count 1 -timeout 20m -p 2 -parallel 4 $(PROGRAMS)
-test-deploy:
-	cd integration/deploy && go test -vet=off -count 1 ./...
-	cd integration/compare && go test -vet=off -count 1 ./...
+	$(TEST) -count 1 -p 2 -parallel 4 $(PROGRAMS)
+test-modules:
+	cd integration/compare && $(TEST) -count 1 ./...
+	cd integration/deploy && $(TEST) -count 1 ./...
+test-sequential:
+	$(TEST) $(SEQUENTIAL)
 
 .PHONY: cluster
-cluster: ## Try deploy/ in a real Kubernetes (10 min after the first build); needs root on Debian. NEWEST=1 builds the newest from source (an hour), as without micromamba
+cluster: ## Try deploy/ in a real Kubernetes (10 min after the first build); needs root on Debian. IPV6=1 gives it only IPv6. NEWEST=1 builds the newest from source (an hour), as without micromamba
 	integration/cluster/up.sh go test -count 1 -v -timeout 1h ./integration/cluster
 
 .PHONY: lint
-lint: tools ## Check the format, vet, and run golangci-lint
+lint: tools ## Check the format, and run golangci-lint, which includes go vet; other modules get only go vet
 	@files=$$(git ls-files '*.go') && unformatted=$$(gofmt -l $$files) || exit 1; \
 		if [ -n "$$unformatted" ]; then echo "gofmt is needed on:"; echo "$$unformatted"; exit 1; fi
-	go vet ./...
 	@set -e; for module in $(NESTED); do echo "go vet in $$module"; (cd $$module && go vet ./...); done
 	$(GOLANGCI_LINT) run ./...
 
@@ -230,13 +245,7 @@ simulate: ## Run simulated groups for DURATION (10m), or the one with SEED
 defects: ## Put each of the seeded defects into the code and see that it is found (5 min); needs Postgres and PgBouncer
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
-.PHONY: ci ci-checks
+.PHONY: ci
 ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (13 min, 27 the first time)
-	@began=$$(date +%s); $(MAKE) --no-print-directory test-all MEANWHILE=ci-checks && \
+	@began=$$(date +%s); $(MAKE) test-all MEANWHILE='lint vulnerabilities build-others' && \
 		printf -- '--- make ci: done in %d s\n' "$$(($$(date +%s) - began))"
-
-# These wait for nothing, so they take the processor time that the tests leave.
-ci-checks:
-	@set -e; for check in lint vulnerabilities build-others; do \
-		nice -n 19 $(MAKE) --no-print-directory $$check; printf -- '--- %s: done\n' "$$check"; \
-	done

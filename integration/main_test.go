@@ -30,15 +30,8 @@ func TestMain(m *testing.M) {
 	// azeventhubs/v2 v2.0.2 does not stop the token renewal of a client's management link when the client is closed.
 	status := etcdtest.Run(m, goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/"+
 		"internal.(*Namespace).startNegotiateClaimRenewer.func3"))
-	if err := os.RemoveAll(binaryFolder); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		status = max(status, 1)
-	}
 	os.Exit(status)
 }
-
-// binaryFolder has the edited command for members while the tests run. The first test that needs it creates it.
-var binaryFolder string
 
 // tenureBinary returns the path of the tenure command, built from this tree.
 func tenureBinary(t *testing.T) string {
@@ -59,13 +52,8 @@ func memberBinary(t *testing.T) string {
 	return binaryOf(t, buildMember)
 }
 
-const memberCommand = "integration/internal/member/cast"
-
-var buildMember = sync.OnceValues(func() (binary string, err error) {
-	if binaryFolder, err = os.MkdirTemp("", "tenure-integration-"); err != nil {
-		return "", err
-	}
-	return build.Command(binaryFolder, memberCommand, slowDiskEdits()...)
+var buildMember = sync.OnceValues(func() (string, error) {
+	return build.Command("integration/internal/member/cast", slowDiskEdits()...)
 })
 
 func binaryOf(t *testing.T, build func() (string, error)) string {

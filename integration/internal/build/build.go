@@ -35,10 +35,30 @@ type Edit struct {
 	New     string
 }
 
-// Program builds a package without edits, in the version that the module in a folder of the repository requires. It
-// returns the path of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go
-// command does that again only after a change.
+// Program builds a package, in the version that the module in a folder of the repository requires. It returns the path
+// of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go command does that again
+// only after a change.
 func Program(name, folder, pkg string) (string, error) {
+	return inBin(name, func(root, binary string) error {
+		return command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
+	})
+}
+
+// Command builds a command of this module with edits, and keeps it as [Program] does. The working directory must be in
+// the module.
+func Command(command string, edits ...Edit) (string, error) {
+	return inBin(path.Base(command), func(_, binary string) error {
+		dir, err := os.MkdirTemp("", "tenure-edits-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir) //nolint:errcheck // The system deletes old temporary files.
+		return run(dir, edits, "build", "-o", binary, module+command)
+	})
+}
+
+// inBin calls a function that builds bin/name, and returns that path.
+func inBin(name string, build func(root, binary string) error) (string, error) {
 	root, err := root()
 	if err != nil {
 		return "", err
@@ -52,20 +72,10 @@ func Program(name, folder, pkg string) (string, error) {
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
 	defer lock.Close() //nolint:errcheck // Nothing was written.
-	return binary, command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
+	return binary, build(root, binary)
 }
 
-// Command builds a command of this module with edits, and returns the path of the binary in dir. The working directory
-// must be in the module.
-func Command(dir, command string, edits ...Edit) (string, error) {
-	binary := filepath.Join(dir, path.Base(command))
-	if err := run(dir, edits, "build", "-o", binary, module+command); err != nil {
-		return "", fmt.Errorf("build %s: %w", command, err)
-	}
-	return binary, nil
-}
-
-// Test builds the tests of a package as [Command] builds a command.
+// Test builds the tests of a package of this module with edits, and returns the path of the binary in dir.
 func Test(dir, pkg string, edits ...Edit) (string, error) {
 	binary := filepath.Join(dir, path.Base(pkg)+".test")
 	if err := run(dir, edits, "test", "-c", "-o", binary, module+pkg); err != nil {
