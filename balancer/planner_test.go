@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -55,6 +56,33 @@ func TestAssignmentsDoNotGrow(t *testing.T) {
 			// It may list the 50 partitions that a has just gained, but none of earlier rounds.
 			require.Less(t, size(), 2*first)
 		}
+	})
+}
+
+// An outage while a member joins lasts longer than the lease that etcd has just granted for its grace.
+func TestLeaseOfAGraceExpiresWhileJoining(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var expire sync.Once
+		client := f.connect(func(c *clientv3.Config) {
+			c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(func(
+				ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, call grpc.UnaryInvoker,
+				options ...grpc.CallOption,
+			) error {
+				request, _ := req.(*pb.TxnRequest)
+				for _, op := range request.GetSuccess() {
+					if put := op.GetRequestPut(); string(put.GetKey()) == f.key("grace", "a") {
+						expire.Do(func() {
+							_, err := f.client.Revoke(soon(t), clientv3.LeaseID(put.Lease))
+							assert.NoError(t, err)
+						})
+					}
+				}
+				return call(ctx, method, req, reply, conn, options...)
+			}))
+		})
+		f.makeWith(client, "a", listOf(f.ids...), idleHandler, func(o *Options) { o.Grace = 5 * time.Second }).run()
+		f.awaitBalanced(1)
+		f.await("the member has a grace", func(s *groups.Snapshot) bool { return s.Graces["a"] })
 	})
 }
 

@@ -45,7 +45,11 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, ownerID strin
 		store: s, key: s.Keys.Key(group, record.KindGrace, ownerID),
 		seconds: int64((term.TTL() + grace) / time.Second), // The grace starts when the member's lease expires.
 	}
-	if err := r.put(entered); err != nil {
+	err = r.put(entered)
+	for errors.Is(err, tenure.ErrLeaseGone) { // etcd was away for longer than the new lease lasts.
+		err = r.put(entered)
+	}
+	if err != nil {
 		return err
 	}
 	interval := term.TTL() / graceRenewalsPerTTL
