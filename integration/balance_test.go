@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
@@ -40,14 +41,17 @@ func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
 	})
 }
 
-// Members of four groups are killed one after another, 20 in total. Each time, all partitions of the member have a new
-// owner within the TTL and a second.
+// Members of four groups are killed one after another, 20 in total, or 8 in `go test ./...`. Each time, all partitions
+// of the member have a new owner within the TTL and a second.
 func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 	const (
 		groups = 4
-		kills  = 20 / groups
 		limit  = ttl + time.Second
 	)
+	kills := 8 / groups
+	if testenv.Long() {
+		kills = 20 / groups
+	}
 	endpoints := etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints()
 	t.Run("groups", func(t *testing.T) {
 		for i := range groups {

@@ -68,14 +68,20 @@ func RunOnly(tests string) {
 // RunManyAtOnce runs four parallel tests for each processor, unless the command line has -parallel. A package whose
 // tests wait most of the time calls it in TestMain.
 func RunManyAtOnce() {
-	const name, perProcessor = "test.parallel", 4
+	const perProcessor = 4
+	RunAtOnce(perProcessor * runtime.GOMAXPROCS(0))
+}
+
+// RunAtOnce runs n parallel tests, unless the command line has -parallel, or an earlier call has set it.
+func RunAtOnce(n int) {
+	const name = "test.parallel"
 	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
 	if given {
 		return
 	}
-	if err := flag.Set(name, strconv.Itoa(perProcessor*runtime.GOMAXPROCS(0))); err != nil {
+	if err := flag.Set(name, strconv.Itoa(n)); err != nil {
 		panic(fmt.Sprintf("testenv: set %s: %v", name, err))
 	}
 }

@@ -57,6 +57,7 @@ func TestKernelKillsWorkersWithTheGuard(t *testing.T) {
 
 // The kernel continues a stopped guard when its supervisor dies, and the guard kills the workers at the deadline.
 func TestSupervisorDiesWhileTheGuardIsStopped(t *testing.T) {
+	t.Parallel()
 	signal, p, guard := superviseWithGuard(t, withChild)
 	p.awaitLine("ready")
 	require.NoError(t, unix.Kill(guard, unix.SIGSTOP))
@@ -112,6 +113,7 @@ func (p *program) awaitDaemon() {
 
 // The guard gives up on a killed worker that does not exit, and the other workers keep running.
 func TestZombieWhoseParentIsOutsideTheGroup(t *testing.T) {
+	t.Parallel()
 	g := shell(t)
 	other := g.run(t, "read line <&4; exit 4", Now()+long)
 	p := g.run(t, leaveZombie+"wait", Now()+long)

@@ -203,6 +203,7 @@ func TestDeadlineKillsTheProcessGroup(t *testing.T) {
 }
 
 func TestDeadlineChanges(t *testing.T) {
+	t.Parallel()
 	p := start(t, "sleep 1000 & wait", Now()+long)
 	deadline := Now() + soon
 	p.setDeadline(deadline)
@@ -239,6 +240,7 @@ func (p *program) awaitLines(one, other string) {
 }
 
 func TestKillProcessGroup(t *testing.T) {
+	t.Parallel()
 	p := start(t, "trap '' TERM; sleep 1000 & exit 5", Now()+long)
 	p.awaitEnd()
 	require.EqualError(t, p.result(), "exit status 5")
@@ -364,12 +366,14 @@ func supervise(t *testing.T, length time.Duration, order, script string) (*exec.
 const stubborn = `trap 'echo asked >&3' TERM; sleep 1000 & echo ready >&3; while :; do wait; done`
 
 func TestStoppedSupervisor(t *testing.T) {
+	t.Parallel()
 	cmd, p, deadline := supervise(t, 2*soon, "", stubborn)
 	require.NoError(t, cmd.Process.Signal(unix.SIGSTOP))
 	require.GreaterOrEqual(t, p.awaitEnd(), deadline)
 }
 
 func TestKilledSupervisor(t *testing.T) {
+	t.Parallel()
 	cmd, p, deadline := supervise(t, 2*soon, "", stubborn)
 	require.NoError(t, cmd.Process.Kill())
 	p.awaitLine("asked")
