@@ -225,7 +225,12 @@ func TestConnectWaits(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	etcd.Member(0).Stop()
-	time.AfterFunc(500*time.Millisecond, etcd.Member(0).Restart)
+	restarted := make(chan struct{})
+	time.AfterFunc(500*time.Millisecond, func() {
+		defer close(restarted)
+		etcd.Member(0).Restart()
+	})
+	defer func() { <-restarted }() // etcd responds before Restart returns.
 	settings := cluster.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 100 * time.Millisecond, Wait: true}
 	_, err := connect(t, settings)
 	require.NoError(t, err)
