@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/linger"
 )
 
 // Backoff between attempts to grant a lease.
@@ -30,9 +31,6 @@ const (
 	minAttemptTimeout = time.Second
 	maxAttemptTimeout = 8 * time.Second
 )
-
-// lateCloseTimeout is how long Close tries to revoke the lease although its context has ended.
-const lateCloseTimeout = 2 * time.Second
 
 // Keeper grants an etcd lease, renews it, tracks how long it can be trusted, and replaces it when it is lost. Its
 // methods are safe for concurrent use.
@@ -186,16 +184,17 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // nothing if the keeper is already closed.
 //
 // If ctx is canceled, before the call or during it, Close still tries for up to 2 s. So "defer keeper.Close(ctx)" also
-// deletes the keys if ctx ends with a signal. After a deadline, Close does not try any longer.
+// deletes the keys after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
+// always honored.
 func (k *Keeper) Close(ctx context.Context) error {
-	if errors.Is(ctx.Err(), context.Canceled) {
-		late, cancel := context.WithTimeout(context.WithoutCancel(ctx), lateCloseTimeout)
-		defer cancel()
-		ctx = late
+	late, cancel := linger.Context(ctx)
+	defer cancel()
+	if ctx.Err() != nil {
+		ctx = late // Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
 	}
-	// Close stops everything that does not need etcd even if ctx has ended.
-	if !k.closes.TryAcquire(1) && k.closes.Acquire(ctx, 1) != nil {
-		return fmt.Errorf("lease: close: %w", ctx.Err())
+	// Close stops everything that does not need etcd even if it has no time left.
+	if !k.closes.TryAcquire(1) && k.closes.Acquire(late, 1) != nil {
+		return fmt.Errorf("lease: close: %w", context.Cause(late))
 	}
 	defer k.closes.Release(1)
 	k.mu.Lock()
@@ -208,30 +207,15 @@ func (k *Keeper) Close(ctx context.Context) error {
 		k.mu.Unlock()
 	}
 
-	ctx, cancel := outlast(ctx)
-	defer cancel()
 	k.stop()
 	select {
 	case <-k.stopped:
-	case <-ctx.Done():
-		return fmt.Errorf("lease: close: %w", ctx.Err())
+	case <-late.Done():
+		return fmt.Errorf("lease: close: %w", context.Cause(late))
 	}
-	bounded, cancel := context.WithTimeout(ctx, k.ttl) // The leases expire by then.
+	bounded, cancel := context.WithTimeout(late, k.ttl) // The leases expire by then.
 	defer cancel()
 	return k.revokeAll(bounded, clientv3.NoLease)
-}
-
-// outlast returns a context that ends lateCloseTimeout after ctx was canceled, or at the deadline of ctx.
-func outlast(ctx context.Context) (context.Context, context.CancelFunc) {
-	late, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	if end, bounded := ctx.Deadline(); bounded {
-		late, cancel = context.WithDeadline(context.WithoutCancel(ctx), end)
-	}
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lateCloseTimeout, cancel) })
-	return late, func() {
-		stop()
-		cancel()
-	}
 }
 
 // run keeps a lease alive, and replaces it when it is lost, until ctx ends.

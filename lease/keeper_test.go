@@ -192,6 +192,26 @@ func TestASignalDuringClose(t *testing.T) {
 	})
 }
 
+// The context of Close has ended, as it has when Close is deferred after work that has timed out.
+func TestCloseAfterADeadline(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
+		t.Helper()
+		k := fakeKeeper(t, f, clock.now)
+		term := currentTerm(t, k)
+		f.set(func() { f.silent = true })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for _, want := range []time.Duration{time.Second, 2 * time.Second} { // The first call uses up the context.
+			began := time.Now()
+			require.ErrorIs(t, k.Close(ctx), context.DeadlineExceeded)
+			require.Equal(t, want, time.Since(began))
+		}
+		f.set(func() { f.silent = false })
+		require.NoError(t, k.Close(ctx))
+		require.False(t, f.alive(term.ID()))
+	})
+}
+
 func TestCloseStopsTheHolderThenEndsTheTermThenRevokes(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
