@@ -1,31 +1,37 @@
 /*
-Package lease runs a function in one process of many, and keeps etcd leases whose loss is noticed in time.
+Package lease keeps etcd leases alive, notices their loss in time, and builds locks and leader election on them.
 
-# A lock, or a leader
+# Locks
 
-[Lock] waits until this process has a key of etcd, and calls a function. The function's context ends before another
-process can have the key. When the function returns, the next process gets it:
+[WithLock] waits for a lock, calls a function, and releases the lock. The function's context is canceled before the
+lock's lease can expire:
 
-	err := lease.Lock(ctx, client, "/labels/printer", func(ctx context.Context, held *lease.Held) error {
-		return printLabels(ctx) // only one process prints
-	}, nil)
-
-Each process that calls Lock runs the function, one after another. If only one of them should do the work, such as a
-report each minute, its function loops until the context ends, and the others wait. A leader that was cut off from etcd
-waits for its next turn:
-
-	for {
-		err := lease.Lock(ctx, client, "/reports/leader", writeReports, nil)
-		if !errors.Is(err, lease.ErrKeyLost) { // ctx has ended, or writeReports has failed
-			return err
-		}
+	err := lease.WithLock(ctx, client, "/labels/printer", func(ctx context.Context, _ *lease.Lock) error {
+		return printLabels(ctx) // one process at a time
+	}, &lease.LockOptions{MaxWait: 5 * time.Second})
+	if errors.Is(err, lease.ErrLocked) {
+		// The printer was busy for 5 s.
 	}
 
-[TryLock] does not wait, and [Holder] says who has the key. The key can be any, and the client's user needs the
-permissions to read and write the keys that begin with it and a slash.
+Every caller runs the function, one after another. A lock does not remember that work was done: if several processes
+send the same daily report, the function must check a mark of its own, and write it with [Lock.Fence].
 
-A process can be paused at any point of the function, and continue when another one has the key. If that must not do
-harm, protect each write with [Held.Fence] in etcd, or with [Held.Revision] in another system.
+# Leaders
+
+[Lead] keeps one process of many in charge. It calls a function for each term as leader, and campaigns again after an
+outage or a lost lock:
+
+	err := lease.Lead(ctx, client, "/reports/leader", func(ctx context.Context, _ *lease.Lock) error {
+		return writeReports(ctx) // loops until ctx is canceled
+	}, nil)
+	if ctx.Err() == nil {
+		// writeReports has returned err, or the configuration is wrong.
+	}
+
+[Holder] returns the name of the current holder or leader.
+
+A process can be paused at any point of the function, and continue after another one has acquired the lock. If that
+could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.FencingToken] in another system.
 
 # The client
 
@@ -75,6 +81,9 @@ becomes valid again. Anything derived from it, such as a fence, must be checked 
 
 Each renewal reads [Options].ReadKey, so the client's user must be allowed to read it. It must also be allowed to write
 all keys on the lease.
+
+The keepers and locks of one client share its gRPC streams: at most four stay open for renewals, however many leases
+there are. Watches share one more, or a few if the client has a password.
 
 A store that puts its keys on the keeper's lease attaches itself as the keeper's [Dependent]. A keeper has at most one
 dependent, because the lease identifies the owner. The read that confirms each renewal can also bring the dependent what

@@ -47,7 +47,8 @@ func checkVersion(ctx context.Context, client *clientv3.Client) error {
 
 // checkRenewable returns an error if a lease with this TTL cannot be kept alive through the client's endpoints. It
 // returns nil if it cannot determine that.
-func checkRenewable(ctx context.Context, client *clientv3.Client, ttl time.Duration) error {
+func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error {
+	client := r.client
 	if ttl >= minProxyTTL && client.Username == "" {
 		return nil // works through a proxy, too
 	}
@@ -66,6 +67,7 @@ func checkRenewable(ctx context.Context, client *clientv3.Client, ttl time.Durat
 	}
 	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
 	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
+		r.viaProxy.Store(true) // It only responds to renewals on a stream.
 		return nil
 	}
 	return errProxyWithUsers

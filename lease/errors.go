@@ -2,7 +2,7 @@ package lease
 
 import "errors"
 
-// Further reasons why a term ended, or why there is none, beside those of package tenure and [tenure.ErrLeaseGone].
+// Errors of keepers and locks, in addition to those of package tenure.
 var (
 	// ErrClusterChanged means that the endpoints lead to another cluster, or to one restored from an older state. Keys
 	// and revisions read earlier are no longer valid.
@@ -14,8 +14,11 @@ var (
 	// ErrInUse means that the keeper already has a dependent.
 	ErrInUse = errors.New("the lease keeper is already in use by another store")
 
-	// ErrKeyLost means that the function of a [Lock] could no longer rely on having the key.
-	ErrKeyLost = errors.New("the key was lost")
+	// ErrLocked means that another holder did not release the lock within [LockOptions].MaxWait.
+	ErrLocked = errors.New("lock is held")
+
+	// ErrLockLost means that the lock was lost before the function of [WithLock] or [Lead] returned.
+	ErrLockLost = errors.New("lock was lost")
 
 	// ErrNoKeeper means that a store was created without a keeper. It can read and write checkpoints, but not claim
 	// partitions.

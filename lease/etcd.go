@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/etcderr"
@@ -35,7 +32,7 @@ type etcd interface {
 
 	revoke(ctx context.Context, id clientv3.LeaseID) error
 
-	// close closes idle keepalive streams.
+	// close is called once, after the last renewal.
 	close()
 }
 
@@ -49,36 +46,18 @@ const (
 // methods retry while etcd is unavailable (KeepAliveOnce without a backoff) and then return the caller's deadline
 // instead of the cause.
 type requests struct {
-	client *clientv3.Client
-	conn   grpc.ClientConnInterface
+	*shared
+
 	leases pb.LeaseClient
 	keys   clientv3.KV
 
 	logsIn bool // for each stream
-
-	// viaProxy is set once a renewal has turned out to lead to etcd's gRPC proxy.
-	viaProxy atomic.Bool
-
-	// examined is set once a client with a password has looked for a proxy since its last failure.
-	examined atomic.Bool
-
-	mu   sync.Mutex
-	idle []*stream
-}
-
-// stream is a keepalive stream. It carries one renewal at a time, so that a slow renewal does not block others. Idle
-// streams are reused.
-type stream struct {
-	pb.Lease_LeaseKeepAliveClient
-
-	cancel context.CancelFunc
 }
 
 func newRequests(client *clientv3.Client) *requests {
-	conn := login.ConnectionOf(client)
+	s := share(client)
 	return &requests{
-		client: client, conn: conn, leases: pb.NewLeaseClient(conn), keys: login.KV(client, conn),
-		logsIn: login.HasPassword(client),
+		shared: s, leases: pb.NewLeaseClient(s.conn), keys: login.KV(client, s.conn), logsIn: login.HasPassword(client),
 	}
 }
 
@@ -125,8 +104,9 @@ func (r *requests) failure(ctx context.Context, err error) error {
 func (r *requests) keepAlive(
 	ctx context.Context, id clientv3.LeaseID,
 ) (answer *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
-	if r.logsIn {
-		return r.keepAliveWithoutStream(ctx, id)
+	if r.logsIn && !r.viaProxy.Load() {
+		answer, err := r.keepAliveWithoutStream(ctx, id)
+		return answer, false, err
 	}
 	for {
 		s := r.takeIdle()
@@ -151,7 +131,7 @@ func (r *requests) keepAlive(
 			return answer, viaProxy, nil
 		}
 		s.cancel()
-		r.close() // The other idle streams probably use the same connection or etcd member.
+		r.closeIdle() // The other idle streams probably use the same connection or etcd member.
 		if !reused || ctx.Err() != nil {
 			return nil, false, r.failure(ctx, err)
 		}
@@ -203,32 +183,17 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 
 // keepAliveWithoutStream renews the lease of a client with a password. The client would log in for each stream that it
 // opens, and a login costs etcd more than thousands of renewals. So each renewal is a request of its own. For etcd, it
-// is a stream that the client closes after one message.
-func (r *requests) keepAliveWithoutStream(
-	ctx context.Context, id clientv3.LeaseID,
-) (answer *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
-	if !r.examined.Load() { // See send.
-		answer, err := r.renewAlone(ctx, clientv3.NoLease)
-		if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrTimeoutWaitAppliedIndex) {
-			return nil, false, r.failure(ctx, err)
-		}
-		r.viaProxy.Store(err == nil && answer.GetTTL() != 0)
-		r.examined.Store(true)
-	}
-	answer, err = r.renewAlone(ctx, id)
-	if err != nil {
-		r.examined.Store(false) // The next renewal may take another way.
-		return nil, false, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
-	}
-	return answer, r.viaProxy.Load(), nil
-}
-
-func (r *requests) renewAlone(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
-	return spread(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
+// is a stream that the client closes after one message. etcd's gRPC proxy ends such a stream without a response.
+func (r *requests) keepAliveWithoutStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+	answer, err := spread(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		answer := &pb.LeaseKeepAliveResponse{}
 		err := r.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, answer)
-		return answer, err //nolint:wrapcheck // The caller classifies it.
+		return answer, err //nolint:wrapcheck // It is wrapped below.
 	})
+	if err != nil {
+		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
+	}
+	return answer, nil
 }
 
 // spread sends a request, and copies of it while there is no answer. It returns the first answer. The client uses its
@@ -259,29 +224,4 @@ func spread[T any](ctx context.Context, send func(context.Context) (T, error)) (
 	}
 }
 
-func (r *requests) takeIdle() *stream {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.idle) == 0 {
-		return nil
-	}
-	last := len(r.idle) - 1
-	s := r.idle[last]
-	r.idle = r.idle[:last]
-	return s
-}
-
-func (r *requests) putIdle(s *stream) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.idle = append(r.idle, s)
-}
-
-func (r *requests) close() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, s := range r.idle {
-		s.cancel()
-	}
-	r.idle = nil
-}
+func (r *requests) close() { r.release() }

@@ -375,8 +375,8 @@ func (b *busy) Recv() (*pb.LeaseKeepAliveResponse, error) {
 
 func TestABusyEtcdRenewsLeases(t *testing.T) {
 	t.Parallel()
-	r := &requests{leases: &busy{}}
-	defer r.close()
+	r := &requests{shared: &shared{}, leases: &busy{}}
+	defer r.closeIdle()
 	answer, relayed, err := r.keepAlive(t.Context(), 7)
 	require.NoError(t, err)
 	require.EqualValues(t, 10, answer.GetTTL())

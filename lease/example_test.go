@@ -31,7 +31,7 @@ func newClient() *clientv3.Client {
 }
 
 // Two processes want to print labels. The second one gets the printer when the first one has finished.
-func ExampleLock() {
+func ExampleWithLock() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()
 
@@ -40,9 +40,12 @@ func ExampleLock() {
 		<-printing
 		name, err := lease.Holder(ctx, client, "/example/printer")
 		fmt.Println("printing:", name, err)
+		fmt.Println(lease.WithLock(ctx, client, "/example/printer", func(context.Context, *lease.Lock) error {
+			return nil
+		}, &lease.LockOptions{MaxWait: 100 * time.Millisecond}))
 		close(finish)
 	}()
-	err := lease.Lock(ctx, client, "/example/printer", func(ctx context.Context, _ *lease.Held) error {
+	err := lease.WithLock(ctx, client, "/example/printer", func(ctx context.Context, _ *lease.Lock) error {
 		close(printing)
 		select {
 		case <-finish:
@@ -50,50 +53,50 @@ func ExampleLock() {
 		case <-ctx.Done(): // Another process may print soon.
 			return context.Cause(ctx)
 		}
-	}, &lease.LockOptions{Name: "first"})
+	}, &lease.LockOptions{Holder: "first"})
 	fmt.Println("first:", err)
-	err = lease.Lock(ctx, client, "/example/printer", func(context.Context, *lease.Held) error {
+	err = lease.WithLock(ctx, client, "/example/printer", func(context.Context, *lease.Lock) error {
 		return errors.New("out of paper")
-	}, &lease.LockOptions{Name: "second"})
+	}, &lease.LockOptions{Holder: "second"})
 	fmt.Println("second:", err)
 
 	// Output:
 	// printing: first <nil>
+	// lease: /example/printer not acquired: lock is held by "first"
 	// first: <nil>
 	// second: out of paper
 }
 
-// Processes try to write the report of 9:00. They run the function one after another, so it looks whether the report is
-// already written. The fence makes etcd reject the note of a process that has lost the key meanwhile.
-func ExampleTryLock() {
+// Processes try to write the report of 9:00. They run the function one after another, so it checks whether the report is
+// already written. The fence makes etcd reject the mark of a process that has lost the lock meanwhile.
+func ExampleWithLock_once() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()
 
-	write := func(ctx context.Context, held *lease.Held) error {
+	write := func(ctx context.Context, lock *lease.Lock) error {
 		const key, report = "/example/latest-report", "9:00"
 		latest, err := client.Get(ctx, key)
 		if err != nil || len(latest.Kvs) > 0 && string(latest.Kvs[0].Value) == report {
 			return err
 		}
 		fmt.Println("writing the report of", report)
-		_, err = client.Txn(ctx).If(held.Fence()).Then(clientv3.OpPut(key, report)).Commit()
+		_, err = client.Txn(ctx).If(lock.Fence()).Then(clientv3.OpPut(key, report)).Commit()
 		return err
 	}
 	for range 3 {
-		held, err := lease.TryLock(ctx, client, "/example/reports", write, nil)
-		fmt.Println(held, err)
+		fmt.Println(lease.WithLock(ctx, client, "/example/reports", write, nil))
 	}
 
 	// Output:
 	// writing the report of 9:00
-	// true <nil>
-	// true <nil>
-	// true <nil>
+	// <nil>
+	// <nil>
+	// <nil>
 }
 
-// A bank remembers the highest number that it has seen, and rejects payments with lower ones. So a process that was
-// paused cannot pay when another one has the key.
-func ExampleHeld_Revision() {
+// A bank remembers the highest token that it has seen, and rejects payments with lower ones. So a process that was
+// paused cannot pay when another one holds the lock.
+func ExampleLock_FencingToken() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()
 
@@ -107,9 +110,9 @@ func ExampleHeld_Revision() {
 	}
 	var paused int64
 	for range 2 {
-		err := lease.Lock(ctx, client, "/example/payments", func(_ context.Context, held *lease.Held) error {
-			paused = cmp.Or(paused, held.Revision())
-			return pay(held.Revision())
+		err := lease.WithLock(ctx, client, "/example/payments", func(_ context.Context, lock *lease.Lock) error {
+			paused = cmp.Or(paused, lock.FencingToken())
+			return pay(lock.FencingToken())
 		}, nil)
 		fmt.Println(err)
 	}
@@ -119,4 +122,26 @@ func ExampleHeld_Revision() {
 	// <nil>
 	// <nil>
 	// rejected: another process pays now
+}
+
+// One process of many writes reports until it is stopped. It campaigns again if it loses the lock.
+func ExampleLead() {
+	client := newClient()
+	defer func() { _ = client.Close() }()
+	ctx, stop := context.WithCancel(context.Background()) // in a program: signal.NotifyContext
+	defer stop()
+
+	err := lease.Lead(ctx, client, "/example/leader", func(ctx context.Context, _ *lease.Lock) error {
+		for ctx.Err() == nil {
+			fmt.Println("writing a report")
+			stop() // SIGTERM arrives.
+		}
+		return nil
+	}, nil)
+	if ctx.Err() == nil {
+		log.Panic(err)
+	}
+
+	// Output:
+	// writing a report
 }

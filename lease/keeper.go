@@ -70,11 +70,12 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 	if err != nil {
 		return nil, err
 	}
-	k, err := newKeeper(ctx, newRequests(client), filled, clock.Of(ctx))
+	requests := newRequests(client)
+	k, err := newKeeper(ctx, requests, filled, clock.Of(ctx))
 	if err != nil {
 		return nil, err
 	}
-	err = cmp.Or(checkVersion(ctx, client), checkRenewable(ctx, client, filled.TTL), k.checkReadable(ctx))
+	err = cmp.Or(checkVersion(ctx, client), requests.checkRenewable(ctx, filled.TTL), k.checkReadable(ctx))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lease: %w", err), k.Close(ctx))
 	}

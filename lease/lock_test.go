@@ -3,11 +3,13 @@ package lease_test
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -16,8 +18,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
@@ -34,18 +38,18 @@ const lockKey = "/labels/printer"
 
 var errTest = errors.New("out of paper")
 
-// holding is a call of Lock whose function waits until the test lets it return.
+// holding is a call of WithLock whose function waits until the test lets it return.
 type holding struct {
-	held     chan *lease.Held // receives once this call has the key
+	held     chan *lease.Lock // receives once this call has the key
 	ended    <-chan struct{}  // closed when the function's context has ended; valid after held
 	release  chan error       // what the function returns
-	returned chan error       // what Lock returns
+	returned chan error       // what WithLock returns
 }
 
 func holdLock(ctx context.Context, client *clientv3.Client, options *lease.LockOptions) *holding {
-	h := &holding{held: make(chan *lease.Held, 1), release: make(chan error, 1), returned: make(chan error, 1)}
+	h := &holding{held: make(chan *lease.Lock, 1), release: make(chan error, 1), returned: make(chan error, 1)}
 	go func() {
-		h.returned <- lease.Lock(ctx, client, lockKey, func(ctx context.Context, held *lease.Held) error {
+		h.returned <- lease.WithLock(ctx, client, lockKey, func(ctx context.Context, held *lease.Lock) error {
 			h.ended = ctx.Done()
 			h.held <- held
 			select {
@@ -57,6 +61,20 @@ func holdLock(ctx context.Context, client *clientv3.Client, options *lease.LockO
 		}, options)
 	}()
 	return h
+}
+
+func nothing(context.Context, *lease.Lock) error { return nil }
+
+func tryLock(ctx context.Context, client *clientv3.Client, key, holder string) error {
+	return lease.WithLock(ctx, client, key, nothing, &lease.LockOptions{Holder: holder, MaxWait: -1})
+}
+
+// recordOf returns the oldest key below the lock's.
+func recordOf(t *testing.T, client *clientv3.Client) *mvccpb.KeyValue {
+	t.Helper()
+	found, err := client.Get(soon(t), lockKey+"/", clientv3.WithFirstCreate()...)
+	require.NoError(t, err)
+	return found.Kvs[0]
 }
 
 func await[T any](t *testing.T, from <-chan T) T {
@@ -93,15 +111,15 @@ func TestProcessesGetAKeyInTurn(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)
-	first := holdLock(t.Context(), client, &lease.LockOptions{Name: "first"})
-	last := await(t, first.held).Revision()
+	first := holdLock(t.Context(), client, &lease.LockOptions{Holder: "first"})
+	last := await(t, first.held).FencingToken()
 	requireHolder(t, client, "first")
 	const n = 20
 	waiting := make([]*holding, n)
 	var requests atomic.Int64
 	for i := range waiting {
 		waiting[i] = holdLock(t.Context(), cluster.Client(t, countTransactions(&requests)),
-			&lease.LockOptions{Name: fmt.Sprint("process ", i), TTL: time.Minute})
+			&lease.LockOptions{Holder: fmt.Sprint("process ", i), LeaseTTL: time.Minute})
 		awaitWaiters(t, client, i+2)
 	}
 	requests.Store(0)
@@ -115,11 +133,11 @@ func TestProcessesGetAKeyInTurn(t *testing.T) {
 		previous.release <- nil
 		held := await(t, next.held)
 		require.NoError(t, await(t, previous.returned))
-		require.Greater(t, held.Revision(), last)
+		require.Greater(t, held.FencingToken(), last)
 		requireHolder(t, client, fmt.Sprint("process ", i))
-		previous, last = next, held.Revision()
+		previous, last = next, held.FencingToken()
 	}
-	require.LessOrEqual(t, requests.Load(), int64(3*n), "only the next process asks etcd when the key is released")
+	require.LessOrEqual(t, requests.Load(), int64(2*n), "only the next process asks etcd when the key is released")
 	previous.release <- nil
 	require.NoError(t, await(t, previous.returned))
 	requireHolder(t, client, "")
@@ -147,9 +165,7 @@ func TestTheKeyIsReleased(t *testing.T) {
 	client := etcdtest.Start(t).Client(t)
 	take := func(t *testing.T) {
 		t.Helper()
-		held, err := lease.TryLock(soon(t), client, lockKey, func(context.Context, *lease.Held) error { return nil }, nil)
-		require.NoError(t, err)
-		require.True(t, held)
+		require.NoError(t, tryLock(soon(t), client, lockKey, ""))
 	}
 	t.Run("error", func(t *testing.T) {
 		h := holdLock(t.Context(), client, nil)
@@ -180,79 +196,82 @@ func TestTheKeyIsReleased(t *testing.T) {
 	})
 	t.Run("panic", func(t *testing.T) {
 		require.PanicsWithValue(t, "boo", func() {
-			_ = lease.Lock(t.Context(), client, lockKey, func(context.Context, *lease.Held) error { panic("boo") }, nil)
+			_ = lease.WithLock(t.Context(), client, lockKey, func(context.Context, *lease.Lock) error { panic("boo") }, nil)
 		})
 		take(t)
 	})
 	t.Run("lease lost", func(t *testing.T) {
-		h := holdLock(t.Context(), client, &lease.LockOptions{TTL: time.Second})
+		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: time.Second})
 		await(t, h.held)
 		found, err := client.Get(soon(t), lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
 		_, err = client.Revoke(soon(t), clientv3.LeaseID(found.Kvs[0].Lease))
 		require.NoError(t, err)
-		err = await(t, h.returned)
-		require.ErrorIs(t, err, lease.ErrKeyLost)
-		require.ErrorIs(t, err, tenure.ErrLeaseGone)
+		require.ErrorIs(t, await(t, h.returned), lease.ErrLockLost)
 		take(t)
 	})
 	t.Run("key deleted", func(t *testing.T) {
-		h := holdLock(t.Context(), client, &lease.LockOptions{TTL: time.Second})
+		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: time.Second})
 		await(t, h.held)
 		_, err := client.Delete(soon(t), lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
-		require.ErrorIs(t, await(t, h.returned), lease.ErrKeyLost)
+		require.ErrorIs(t, await(t, h.returned), lease.ErrLockLost)
 		take(t)
 	})
 }
 
-// TestAKilledProcessIsReplacedAtOnce kills processes whose leases have a minute left. Those on the same machine need
-// not wait for that, and tell the others.
-func TestAKilledProcessIsReplacedAtOnce(t *testing.T) {
+// The lease of the killed process has a minute left. Only its successor, which has its name, may revoke it, and only once
+// it is dead.
+func TestOnlyASuccessorRevokesAKilledHolder(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux shows which processes are dead")
 	}
-	t.Run("by one that waits", func(t *testing.T) {
-		t.Parallel()
-		client, kill := startHolder(t)
-		next := holdLock(t.Context(), client, nil)
-		awaitWaiters(t, client, 2)
-		start := time.Now()
-		kill()
-		await(t, next.held)
+	client, kill := startHolder(t)
+	require.ErrorIs(t, tryLock(soon(t), client, lockKey, "killed"), lease.ErrLocked, "a name proves nothing")
+	kill()
+	for _, holder := range []string{"", "another"} {
+		err := lease.WithLock(soon(t), client, lockKey, nothing, &lease.LockOptions{Holder: holder, MaxWait: time.Second})
+		require.ErrorIs(t, err, lease.ErrLocked)
+	}
+	requireHolder(t, client, "killed")
+	require.NoError(t, tryLock(soon(t), client, lockKey, "killed"))
+}
+
+// The successor revokes its predecessor even if the lock then goes to a caller that has waited longer.
+func TestASuccessorQueuesBehindOthers(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows which processes are dead")
+	}
+	client, kill := startHolder(t)
+	other := holdLock(t.Context(), client, nil)
+	awaitWaiters(t, client, 2)
+	start := time.Now()
+	kill()
+	restarted := holdLock(t.Context(), client, &lease.LockOptions{Holder: "killed"})
+	for _, h := range []*holding{other, restarted} {
+		await(t, h.held)
 		require.Less(t, time.Since(start), holderTTL/2)
-		next.release <- nil
-		require.NoError(t, await(t, next.returned))
-	})
-	t.Run("by one that starts", func(t *testing.T) {
-		t.Parallel()
-		client, kill := startHolder(t)
-		kill()
-		start := time.Now()
-		held, err := lease.TryLock(soon(t), client, lockKey, func(context.Context, *lease.Held) error { return nil }, nil)
-		require.NoError(t, err)
-		require.True(t, held)
-		require.Less(t, time.Since(start), holderTTL/2)
-	})
-	t.Run("by one on another machine", func(t *testing.T) {
-		t.Parallel()
-		client, kill := startHolder(t)
-		session, err := concurrency.NewSession(client) // It cannot see whether our processes are dead.
-		require.NoError(t, err)
-		elected := make(chan error, 1)
-		go func() { elected <- concurrency.NewElection(session, lockKey).Campaign(soon(t), "elsewhere") }()
-		awaitWaiters(t, client, 2)
-		start := time.Now()
-		kill()
-		restarted := holdLock(t.Context(), client, nil)
-		require.NoError(t, await(t, elected))
-		require.Less(t, time.Since(start), holderTTL/2)
-		require.NoError(t, session.Close())
-		await(t, restarted.held)
-		restarted.release <- nil
-		require.NoError(t, await(t, restarted.returned))
-	})
+		h.release <- nil
+		require.NoError(t, await(t, h.returned))
+	}
+}
+
+// The live holder's file is gone, and an unlocked one has its name.
+func TestAnotherFileDoesNotMakeTwoHolders(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows which processes are dead")
+	}
+	client, _ := startHolder(t)
+	var value struct{ Lock string }
+	require.NoError(t, json.Unmarshal(recordOf(t, client).Value, &value))
+	file := "/dev/shm/tenure-" + value.Lock
+	require.NoError(t, os.Remove(file))
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	t.Cleanup(func() { _ = os.Remove(file) })
+	require.ErrorIs(t, tryLock(soon(t), client, lockKey, "killed"), lease.ErrLocked)
 }
 
 // startHolder starts a process that has the key until it is killed.
@@ -287,14 +306,15 @@ func TestAKeyThatCouldNotBeReleased(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	p := faultproxy.New(t, cluster.Member(0).Address())
 	ctx, stop := context.WithCancel(t.Context())
-	first := holdLock(ctx, etcdtest.NewClient(t, []string{p.Addr()}), &lease.LockOptions{TTL: holderTTL})
+	options := &lease.LockOptions{Holder: "printer-1", LeaseTTL: holderTTL}
+	first := holdLock(ctx, etcdtest.NewClient(t, []string{p.Addr()}), options)
 	await(t, first.held)
 	p.Silence()
 	stop()
 	require.ErrorIs(t, await(t, first.returned), context.Canceled)
 	p.Heal(faultproxy.DropHeld)
 	start := time.Now()
-	next := holdLock(t.Context(), cluster.Client(t), nil)
+	next := holdLock(t.Context(), cluster.Client(t), options)
 	await(t, next.held)
 	require.Less(t, time.Since(start), holderTTL/2)
 	next.release <- nil
@@ -314,11 +334,11 @@ func TestHoldUntilKilled(t *testing.T) {
 		t.Skip("runs in a process of its own")
 	}
 	client := etcdtest.NewClient(t, []string{endpoint})
-	require.NoError(t, lease.Lock(t.Context(), client, lockKey, func(ctx context.Context, _ *lease.Held) error {
+	require.NoError(t, lease.WithLock(t.Context(), client, lockKey, func(ctx context.Context, _ *lease.Lock) error {
 		fmt.Println(heldLine)
 		<-ctx.Done()
 		return ctx.Err()
-	}, &lease.LockOptions{Name: "killed", TTL: holderTTL}))
+	}, &lease.LockOptions{Holder: "killed", LeaseTTL: holderTTL}))
 }
 
 // TestTheContextEndsBeforeTheNextProcessHasTheKey cuts the holder off from etcd. The next one may have the key only
@@ -327,7 +347,7 @@ func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Defaults)
 	p := faultproxy.New(t, cluster.Member(0).Address())
-	first := holdLock(t.Context(), etcdtest.NewClient(t, []string{p.Addr()}), &lease.LockOptions{TTL: 3 * time.Second})
+	first := holdLock(t.Context(), etcdtest.NewClient(t, []string{p.Addr()}), &lease.LockOptions{LeaseTTL: 3 * time.Second})
 	fence := await(t, first.held).Fence()
 	client := cluster.Client(t)
 	second := holdLock(t.Context(), client, nil)
@@ -347,12 +367,12 @@ func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, late.Succeeded)
 	p.Heal(faultproxy.DropHeld)
-	require.ErrorIs(t, await(t, first.returned), lease.ErrKeyLost)
+	require.ErrorIs(t, await(t, first.returned), lease.ErrLockLost)
 	second.release <- nil
 	require.NoError(t, await(t, second.returned))
 }
 
-func TestTryLockDoesNotWait(t *testing.T) {
+func TestOneOfManyThatDoNotWaitGetsTheLock(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	const n = 10
@@ -360,13 +380,15 @@ func TestTryLockDoesNotWait(t *testing.T) {
 	var processes errgroup.Group
 	for range n {
 		processes.Go(func() error {
-			held, err := lease.TryLock(soon(t), client, lockKey, func(context.Context, *lease.Held) error {
+			called := false
+			err := lease.WithLock(soon(t), client, lockKey, func(context.Context, *lease.Lock) error {
+				called = true
 				<-release
 				return errTest
-			}, nil)
+			}, &lease.LockOptions{MaxWait: -1})
 			others <- struct{}{}
-			if held != errors.Is(err, errTest) {
-				return fmt.Errorf("held is %v, and the error %w", held, err)
+			if called != errors.Is(err, errTest) || called == errors.Is(err, lease.ErrLocked) {
+				return fmt.Errorf("called is %v, and the error %w", called, err)
 			}
 			return nil
 		})
@@ -396,6 +418,8 @@ func TestLocksOfEtcdsOwnPackage(t *testing.T) {
 	h.release <- nil
 	require.NoError(t, await(t, h.returned))
 	require.NoError(t, mutex.TryLock(soon(t)))
+	requireHolder(t, client, fmt.Sprintf("lease %x", int64(session.Lease())))
+	require.ErrorIs(t, tryLock(soon(t), client, lockKey, ""), lease.ErrLocked)
 	require.NoError(t, session.Close())
 }
 
@@ -406,10 +430,9 @@ func TestALockNamesTheMissingPermission(t *testing.T) {
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret",
 		etcdtest.Grant{User: "screen", Prefix: "/labels/", Permission: read},
 		etcdtest.Grant{User: "labels", Prefix: "/labels/", Permission: write}, etcdtest.Grant{User: "other"})
-	nothing := func(context.Context, *lease.Held) error { return nil }
 	for user, permitted := range map[string]bool{"screen": false, "labels": true, "other": false} {
 		client := cluster.Client(t, func(cfg *clientv3.Config) { cfg.Username, cfg.Password = user, "secret" })
-		err := lease.Lock(soon(t), client, lockKey, nothing, nil)
+		err := lease.WithLock(soon(t), client, lockKey, nothing, nil)
 		if permitted {
 			require.NoError(t, err)
 			continue
@@ -417,6 +440,7 @@ func TestALockNamesTheMissingPermission(t *testing.T) {
 		require.ErrorIs(t, err, tenure.ErrPermissionDenied)
 		require.ErrorContains(t, err, `"readwrite"`)
 		require.ErrorContains(t, err, lockKey+"/")
+		require.ErrorIs(t, lease.Lead(soon(t), client, lockKey, nothing, nil), tenure.ErrPermissionDenied)
 	}
 }
 
@@ -466,21 +490,165 @@ func TestALostReleaseIsNoticed(t *testing.T) {
 	})
 }
 
-// TestRecordsOfAnotherEtcdDoNotCount copies the record of a process that exists only there, as "etcdctl make-mirror"
-// does.
-func TestRecordsOfAnotherEtcdDoNotCount(t *testing.T) {
+func TestOtherKeysAreNeitherRecordsNorTouched(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
-		nothing := func(context.Context, *lease.Held) error { return nil }
-		_, err := client.Put(ctx, lockKey+"/694d81417acd4700", `{"name":"elsewhere"}`)
+		granted, err := client.Grant(ctx, 3600)
 		require.NoError(t, err)
-		held, err := lease.TryLock(ctx, client, lockKey, nothing, nil)
+		id := fmt.Sprintf("%x", int64(granted.ID))
+		for key, on := range map[string]clientv3.LeaseID{
+			"":                  clientv3.NoLease,
+			"0":                 clientv3.NoLease,
+			"database-url":      clientv3.NoLease,
+			"flags/new-page":    clientv3.NoLease,
+			"694d81417acd4700":  clientv3.NoLease, // a record that "etcdctl make-mirror" has copied
+			"694d81417acd4701":  granted.ID,
+			"address":           granted.ID,
+			"0" + id:            granted.ID,
+			"black/" + id:       granted.ID, // the holder of another lock
+			id + "/annotations": granted.ID,
+		} {
+			_, err := client.Put(ctx, lockKey+"/"+key, `{"holder":"elsewhere"}`, clientv3.WithLease(on))
+			require.NoError(t, err)
+		}
+		before, err := client.Get(ctx, lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
-		require.True(t, held)
-		_, err = client.Put(ctx, lockKey+"/694d81417acd4700", `{"name":"elsewhere"}`)
+
+		requireHolder(t, client, "")
+		require.NoError(t, tryLock(ctx, client, lockKey, "elsewhere"))
+		require.NoError(t, lease.Lead(soon(t), client, lockKey, func(ctx context.Context, _ *lease.Lock) error {
+			requireHolder(t, client, "here")
+			require.ErrorIs(t, tryLock(ctx, client, lockKey, ""), lease.ErrLocked)
+			return tryLock(ctx, client, path.Dir(lockKey), "")
+		}, &lease.LockOptions{Holder: "here"}))
+		after, err := client.Get(ctx, lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
-		bounded, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		require.NoError(t, lease.Lock(bounded, client, lockKey, nothing, nil))
+		require.Equal(t, fmt.Sprint(before.Kvs), fmt.Sprint(after.Kvs))
+	})
+}
+
+func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, link := etcd.Client()
+		link.Delay(50 * time.Millisecond)
+		first := holdLock(ctx, client, &lease.LockOptions{Holder: "first", MaxWait: time.Millisecond})
+		await(t, first.held)
+		for _, limit := range []time.Duration{-1, time.Second, time.Minute} {
+			began := time.Now()
+			err := lease.WithLock(ctx, client, lockKey, nothing, &lease.LockOptions{MaxWait: limit})
+			require.ErrorIs(t, err, lease.ErrLocked)
+			require.EqualError(t, err, `lease: /labels/printer not acquired: lock is held by "first"`)
+			require.WithinRange(t, time.Now(), began.Add(limit), began.Add(limit+time.Second))
+			awaitWaiters(t, client, 1)
+		}
+		first.release <- nil
+		require.NoError(t, await(t, first.returned))
+	})
+}
+
+// An outage is no reason to believe that another process does the work.
+func TestMaxWaitEndsAnOutageWithoutErrLocked(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, link := etcd.Client()
+		link.Refuse()
+		for limit, want := range map[time.Duration]time.Duration{-1: 5 * time.Second, time.Minute: time.Minute} {
+			began := time.Now()
+			err := lease.WithLock(ctx, client, lockKey, nothing, &lease.LockOptions{MaxWait: limit, Logger: zap.NewNop()})
+			require.ErrorIs(t, err, tenure.ErrUnreachable)
+			require.NotErrorIs(t, err, lease.ErrLocked)
+			require.Equal(t, want, time.Since(began))
+		}
+	})
+}
+
+func TestInvalidArgumentsOfALock(t *testing.T) {
+	t.Parallel()
+	err := lease.Lead(t.Context(), nil, "", nil, &lease.LockOptions{LeaseTTL: 10, MaxWait: time.Second})
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	for _, field := range []string{"etcd", "key", "fn", "options.LeaseTTL", "options.MaxWait"} {
+		require.ErrorContains(t, err, field+" is ")
+	}
+}
+
+// The lease has a minute, so its renewals would be much too late.
+func TestAHolderStopsWithinASecondOfLosingItsRecord(t *testing.T) {
+	t.Parallel()
+	remove := func(kv *mvccpb.KeyValue) clientv3.Op { return clientv3.OpDelete(string(kv.Key)) }
+	for name, lose := range map[string]func(*etcdsim.Etcd, *etcdsim.Link, *mvccpb.KeyValue) clientv3.Op{
+		"deleted": func(_ *etcdsim.Etcd, _ *etcdsim.Link, kv *mvccpb.KeyValue) clientv3.Op { return remove(kv) },
+		"overwritten": func(_ *etcdsim.Etcd, _ *etcdsim.Link, kv *mvccpb.KeyValue) clientv3.Op {
+			return clientv3.OpPut(string(kv.Key), "without its lease")
+		},
+		"revoked": func(etcd *etcdsim.Etcd, _ *etcdsim.Link, kv *mvccpb.KeyValue) clientv3.Op {
+			etcd.Revoke(kv.Lease)
+			return clientv3.OpGet(lockKey)
+		},
+		"deleted after a compaction and a reconnect": func(
+			etcd *etcdsim.Etcd, link *etcdsim.Link, kv *mvccpb.KeyValue,
+		) clientv3.Op {
+			etcd.Compact()
+			link.Reset()
+			return remove(kv)
+		},
+	} {
+		for _, after := range []time.Duration{0, time.Hour} {
+			t.Run(fmt.Sprint(name, " after ", after), func(t *testing.T) {
+				simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+					client, link := etcd.Client()
+					operator, _ := etcd.Client()
+					h := holdLock(ctx, client, &lease.LockOptions{LeaseTTL: time.Minute, Logger: zap.NewNop()})
+					fence := await(t, h.held).Fence()
+					<-time.After(after)
+					for range 2 { // history to compact
+						_, err := operator.Put(ctx, "other", "")
+						require.NoError(t, err)
+					}
+					began := time.Now()
+					_, err := operator.Do(ctx, lose(etcd, link, recordOf(t, operator)))
+					require.NoError(t, err)
+					await(t, h.ended)
+					require.Less(t, time.Since(began), time.Second)
+					fenced, err := operator.Txn(ctx).If(fence).Then(clientv3.OpPut("other", "")).Commit()
+					require.NoError(t, err)
+					require.False(t, fenced.Succeeded)
+					require.ErrorIs(t, await(t, h.returned), lease.ErrLockLost)
+				})
+			})
+		}
+	}
+}
+
+// An operator deletes the record, and a late copy of the holder's request creates it again. The watch is silent.
+func TestAHolderNoticesThatItsRecordWasRecreated(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, link := etcd.Client()
+		operator, _ := etcd.Client()
+		h := holdLock(ctx, client, nil)
+		await(t, h.held)
+		<-time.After(time.Second)
+		link.SilenceWatches()
+		kv := recordOf(t, operator)
+		_, err := operator.Delete(ctx, string(kv.Key))
+		require.NoError(t, err)
+		_, err = operator.Put(ctx, string(kv.Key), string(kv.Value), clientv3.WithLease(clientv3.LeaseID(kv.Lease)))
+		require.NoError(t, err)
+		require.ErrorIs(t, await(t, h.returned), lease.ErrLockLost)
+	})
+}
+
+func TestAWaiterWhoseRecordIsDeletedQueuesAgain(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, _ := etcd.Client()
+		first := holdLock(ctx, client, nil)
+		token := await(t, first.held).FencingToken()
+		second := holdLock(ctx, client, nil)
+		awaitWaiters(t, client, 2)
+		_, err := client.Delete(ctx, lockKey+"/", clientv3.WithPrefix())
+		require.NoError(t, err)
+		require.ErrorIs(t, await(t, first.returned), lease.ErrLockLost)
+		require.Greater(t, await(t, second.held).FencingToken(), token)
+		awaitWaiters(t, client, 1)
+		second.release <- nil
+		require.NoError(t, await(t, second.returned))
 	})
 }

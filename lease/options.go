@@ -51,7 +51,7 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	if client == nil {
 		problems = append(problems, errors.New("client is nil: want an etcd client"))
 	}
-	if filled.TTL < minTTL || filled.TTL%time.Second != 0 {
+	if !isValidTTL(filled.TTL) {
 		problems = append(problems, fmt.Errorf("Options.TTL is %v: want whole seconds, at least %v", filled.TTL, minTTL))
 	}
 	if len(problems) > 0 {
@@ -59,3 +59,5 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	}
 	return filled, nil
 }
+
+func isValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl%time.Second == 0 }

@@ -7,7 +7,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -44,17 +43,13 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	for {
-		err = lease.Lock(ctx, etcd, "/labels/printer", func(ctx context.Context, _ *lease.Held) error {
-			return printLabels(ctx) // Only one process prints.
-		}, nil)
-		switch {
-		case ctx.Err() != nil:
-			return nil // Ctrl-C is no error.
-		case !errors.Is(err, lease.ErrKeyLost): // This process was cut off from etcd. It waits for its next turn.
-			return err
-		}
+	err = lease.Lead(ctx, etcd, "/labels/printer", func(ctx context.Context, _ *lease.Lock) error {
+		return printLabels(ctx) // Only one process prints.
+	}, nil)
+	if ctx.Err() != nil {
+		return nil // Ctrl-C is no error.
 	}
+	return err
 }
 
 func printLabels(ctx context.Context) error {

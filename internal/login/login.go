@@ -7,7 +7,6 @@ package login
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"sync"
@@ -17,7 +16,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
@@ -42,16 +40,6 @@ const (
 
 // HasPassword reports whether the client logs in.
 func HasPassword(client *clientv3.Client) bool { return client.Username != "" && client.Password != "" }
-
-// WithOwnStream returns a context whose watches use a gRPC stream of their own if the client logs in. Otherwise all
-// watches of a client share one. etcd checks the token that the stream was opened with when a watch begins, and that
-// token may have expired.
-func WithOwnStream(ctx context.Context, client *clientv3.Client) context.Context {
-	if !HasPassword(client) {
-		return ctx
-	}
-	return metadata.AppendToOutgoingContext(ctx, "tenure", rand.Text())
-}
 
 // Logins shares logins between the requests and streams of a client.
 type Logins struct {

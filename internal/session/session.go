@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -50,9 +49,6 @@ type Session struct {
 	end        context.CancelCauseFunc
 	cluster    context.Context // ends when the endpoints lead to another cluster
 	endCluster context.CancelCauseFunc
-
-	stream      string // see WithStream
-	streamSince time.Time
 
 	running sync.WaitGroup
 }

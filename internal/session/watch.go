@@ -2,26 +2,23 @@ package session
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcderr"
 	"github.com/tenure-go/tenure/internal/login"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
 const (
 	// resyncInterval is how often Follow lists its range again even if the watch works: some etcd releases have lost
-	// watch events (etcd issues 17529, 18089, 19179).
-	resyncInterval = 10 * time.Minute
+	// watch events (etcd issues 17529, 18089, 19179). A jitter of up to a tenth is added.
+	resyncInterval = login.MaxWatchDuration * 10 / 11
 
 	// resyncIntervalWithoutKeeper is the same for a session without a keeper, which nothing notifies of another cluster.
 	resyncIntervalWithoutKeeper = time.Minute
@@ -95,19 +92,15 @@ func (s *Session) followFrom(ctx, cluster context.Context, f Feed, revision int6
 	if s.Keeper == nil {
 		interval = resyncIntervalWithoutKeeper
 	}
-	ctx, cancel := context.WithTimeout(s.WithStream(ctx), interval+backoff.Jitter(interval/10))
+	ctx, cancel := context.WithTimeout(ctx, interval+backoff.Jitter(interval/10))
 	defer cancel()
 	defer context.AfterFunc(cluster, cancel)()
-	ctx = clientv3.WithRequireLeader(ctx)
 	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}
 	if f.OnlyDeletions {
 		options = append(options, clientv3.WithFilterPut())
 	}
-	for resp := range s.Client.Watch(ctx, f.From, options...) {
+	for resp := range login.Watch(ctx, s.Client, f.From, options...) {
 		if err := resp.Err(); err != nil {
-			if etcderr.TokenRefused(err) {
-				s.leaveStream()
-			}
 			return err
 		}
 		if len(resp.Events) > 0 { // The header's revision may be ahead of the events.
@@ -115,28 +108,6 @@ func (s *Session) followFrom(ctx, cluster context.Context, f Feed, revision int6
 		}
 	}
 	return context.Cause(cluster)
-}
-
-// WithStream returns a context whose watches use a gRPC stream with a valid token, if the client logs in. etcd checks
-// the token that the stream was opened with when a watch begins, and the client logs in for each stream. So watches
-// share a stream for some time. Those of clients without a password always share one.
-func (s *Session) WithStream(ctx context.Context) context.Context {
-	if !login.HasPassword(s.Client) {
-		return ctx
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.streamSince) > login.TokenReuse {
-		s.stream, s.streamSince = rand.Text(), time.Now()
-	}
-	return metadata.AppendToOutgoingContext(ctx, "tenure", s.stream)
-}
-
-// leaveStream makes the next watches use another stream.
-func (s *Session) leaveStream() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.streamSince = time.Time{}
 }
 
 // ChangeCluster makes Follow list everything again, because the endpoints lead to another cluster.

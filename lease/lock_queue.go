@@ -1,0 +1,87 @@
+package lease
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/etcderr"
+)
+
+// lockRecord is the record of a caller that holds a lock or waits for it.
+type lockRecord struct {
+	version
+	lockValue
+
+	lease          clientv3.LeaseID
+	createRevision int64
+}
+
+type lockValue struct {
+	Holder string `json:"holder"`
+
+	// Lock is the name of a liveness lock. Only callers with an explicit Holder have one.
+	Lock string `json:"lock,omitzero"`
+}
+
+// recordKey returns the key of a lease's record. It is the one that etcd's package concurrency uses.
+func recordKey(key string, id clientv3.LeaseID) string { return fmt.Sprintf("%s/%x", key, int64(id)) }
+
+// getRecords reads the keys below a lock that begin like a hexadecimal number.
+func getRecords(key string) clientv3.Op {
+	return clientv3.OpGet(key+"/-", clientv3.WithRange(key+"/g"))
+}
+
+// queueOf returns the records of a lock, starting with the holder's. A key is a record only if it is named after its own
+// lease. That excludes other programs' keys, the records of locks further down, and copies that have lost their lease.
+func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
+	var queue []lockRecord
+	for _, kv := range kvs {
+		r := lockRecord{
+			version: version{string(kv.Key), kv.ModRevision}, lease: clientv3.LeaseID(kv.Lease), createRevision: kv.CreateRevision,
+		}
+		if r.lease == clientv3.NoLease || r.key != recordKey(key, r.lease) {
+			continue
+		}
+		if json.Unmarshal(kv.Value, &r.lockValue) != nil || r.Holder == "" {
+			// In etcd's package concurrency, the value is a candidate's name, or empty for a mutex.
+			r.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
+		}
+		queue = append(queue, r)
+	}
+	slices.SortFunc(queue, func(a, b lockRecord) int { return cmp.Compare(a.createRevision, b.createRevision) })
+	return queue
+}
+
+// readQueue is the first request of a call. It logs why it has to wait.
+func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logger) (queue []lockRecord, err error) {
+	err = retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
+		found, err := keys.Do(clientv3.WithRequireLeader(attempt), getRecords(key))
+		if err == nil {
+			queue = queueOf(key, found.Get().Kvs)
+			return nil
+		}
+		if err = etcderr.Classify(err); ctx.Err() == nil && retriableAtStart(err) {
+			log.Warn("etcd does not respond (will retry)", zap.Error(err))
+		}
+		return err
+	}, retriableAtStart)
+	return queue, explainDenial(key, err)
+}
+
+// explainDenial adds the permission that a lock needs to an error about a missing one.
+func explainDenial(key string, err error) error {
+	if !errors.Is(err, tenure.ErrPermissionDenied) || etcderr.PasswordRefused(err) {
+		return err
+	}
+	return fmt.Errorf("grant this etcd user the permission \"readwrite\" for the prefix %s/: %w", key, err)
+}

@@ -1,0 +1,101 @@
+package lease
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/tenure-go/tenure/internal/login"
+)
+
+// maxIdleStreams limits the keepalive streams that a client keeps open between renewals, however many leases it has.
+// etcd, or a proxy in front of it, may limit the streams of a connection, and every request needs one.
+const maxIdleStreams = 4
+
+// shared is what the keepers and locks of one etcd client have in common.
+type shared struct {
+	client *clientv3.Client
+	conn   grpc.ClientConnInterface
+	users  int // guarded by the mutex of clients
+
+	// viaProxy is set once an endpoint has turned out to be etcd's gRPC proxy.
+	viaProxy atomic.Bool
+
+	mu   sync.Mutex
+	idle []*stream
+}
+
+// stream is a keepalive stream. It carries one renewal at a time, of any lease, so that a slow renewal does not block
+// others.
+type stream struct {
+	pb.Lease_LeaseKeepAliveClient
+
+	cancel context.CancelFunc
+}
+
+// clients has an entry for each etcd client while a keeper or lock uses it.
+//
+//nolint:gochecknoglobals // It stands in for a field of etcd's client, which is all that two locks have in common.
+var clients = struct {
+	sync.Mutex
+
+	shared map[*clientv3.Client]*shared
+}{shared: make(map[*clientv3.Client]*shared)}
+
+// share returns the client's shared state. The caller must release it.
+func share(client *clientv3.Client) *shared {
+	clients.Lock()
+	defer clients.Unlock()
+	s := clients.shared[client]
+	if s == nil {
+		s = &shared{client: client, conn: login.ConnectionOf(client)}
+		clients.shared[client] = s
+	}
+	s.users++
+	return s
+}
+
+// release closes the streams if the caller was the last user.
+func (s *shared) release() {
+	clients.Lock()
+	defer clients.Unlock()
+	if s.users--; s.users == 0 {
+		delete(clients.shared, s.client)
+		s.closeIdle()
+	}
+}
+
+func (s *shared) takeIdle() *stream {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.idle) == 0 {
+		return nil
+	}
+	last := len(s.idle) - 1
+	taken := s.idle[last]
+	s.idle = s.idle[:last]
+	return taken
+}
+
+func (s *shared) putIdle(idle *stream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.idle) == maxIdleStreams {
+		idle.cancel()
+		return
+	}
+	s.idle = append(s.idle, idle)
+}
+
+func (s *shared) closeIdle() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, idle := range s.idle {
+		idle.cancel()
+	}
+	s.idle = nil
+}
