@@ -1,12 +1,13 @@
-// Package liveness proves that a process on this machine has died, so that others need not wait until its lease
+// Package liveness proves that a process on this machine has died, so that its successor need not wait until its lease
 // expires.
 //
-// A process holds a [Lock] on a file with a random name, and publishes the name. The kernel releases the lock when the
-// last process that has the file open is dead. Until then, also a paused process holds it. [IsDead] tries to get the
-// lock, so the process need not respond.
+// A process holds a [Lock] on a file, and publishes the lock's name. The kernel releases the lock when the last process
+// that has the file open is dead. Until then, even a paused process holds it. [IsDead] tries to acquire the lock, so the
+// process need not respond.
 //
-// The files are in memory (/dev/shm), which all processes of a machine share, or those of a pod. There the file shows
-// that the process has run on this machine, and since its last start. Without such a file, nothing is known. So it is
+// The files are in memory (/dev/shm), which all processes of a machine share, or those of a pod. A lock's name contains
+// a digest of the machine's boot ID and of the file's device and inode. So a copy, or another file under that name,
+// proves nothing, and this package never changes or deletes it. Without the original file, nothing is known. So it is
 // on systems other than Linux.
 package liveness
 

@@ -2,12 +2,14 @@ package liveness
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +18,9 @@ import (
 const (
 	folder = "/dev/shm"
 	prefix = "tenure-"
+
+	// bootID is random, and changes when the machine starts.
+	bootID = "/proc/sys/kernel/random/boot_id"
 )
 
 // litterAge is how long the file of a dead process is kept after it was found. By then nobody asks about it.
@@ -34,57 +39,119 @@ const (
 	foundDead = 0o400
 )
 
-// Acquire makes a lock. It fails in sandboxes that lack what is needed.
+// Acquire creates a lock. It fails in sandboxes without a tmpfs at /dev/shm, or without the boot ID.
 func Acquire() (*Lock, error) {
-	if !inMemory(func(system *unix.Statfs_t) error { return unix.Statfs(folder, system) }) {
+	var system unix.Statfs_t
+	// On a folder that a virtual machine shares with its host, locks of the other side do not count.
+	if unix.Statfs(folder, &system) != nil || system.Type != unix.TMPFS_MAGIC {
 		return nil, fmt.Errorf("liveness: %s is not in memory: %w", folder, errors.ErrUnsupported)
 	}
 	if mathrand.IntN(startsForEachCleanup) == 0 {
 		deleteLitter(filesForEachCleanup)
 	}
-	name := rand.Text()
-	file, err := os.OpenFile(path(name), os.O_CREATE|os.O_EXCL|os.O_RDONLY, made)
+	nonce := rand.Text()
+	file, err := os.OpenFile(path(nonce), os.O_CREATE|os.O_EXCL|os.O_RDONLY, made)
 	if err != nil {
 		return nil, fmt.Errorf("liveness: %w", err)
 	}
-	l := &Lock{file, name}
-	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		l.Release()
-		return nil, fmt.Errorf("liveness: lock a file: %w", err)
+	name, err := lockAndName(file, nonce)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("liveness: %w", err), os.Remove(path(nonce)), file.Close())
 	}
-	return l, nil
+	return &Lock{file, name}, nil
+}
+
+// lockAndName locks a new file before it renames it, so that no file has the name of a lock while its live creator does
+// not hold it.
+func lockAndName(file *os.File, nonce string) (string, error) {
+	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return "", fmt.Errorf("lock a file: %w", err)
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return "", fmt.Errorf("identify a file: %w", err)
+	}
+	boot, err := os.ReadFile(bootID)
+	if err != nil {
+		return "", fmt.Errorf("identify the machine: %w", err)
+	}
+	name := nameOf(nonce, boot, info)
+	if err := os.Rename(path(nonce), path(name)); err != nil {
+		return "", fmt.Errorf("name a file: %w", err)
+	}
+	return name, nil
+}
+
+// nameOf returns the name of a lock, which fits only one file: while a process has the file open, no other file of that
+// machine has the same device and inode.
+func nameOf(nonce string, boot []byte, file os.FileInfo) string {
+	stat, _ := file.Sys().(*syscall.Stat_t)
+	digest := sha256.Sum256(fmt.Appendf(nil, "%s %s %d %d", nonce, strings.TrimSpace(string(boot)), stat.Dev, stat.Ino))
+	return fmt.Sprintf("%s-%x", nonce, digest[:16])
 }
 
 func path(name string) string { return folder + "/" + prefix + name }
 
-// IsDead reports whether all processes that had the lock with this name have died. It returns false if one of them is
-// alive, and also if this process cannot tell.
-func IsDead(name string) bool {
-	if name == "" || strings.ContainsRune(name, '/') {
-		return false
+// find returns the file that [Acquire] has created for this name and this user. It returns nil if there is no file, or
+// another one, which it does not even open.
+func find(name string) os.FileInfo {
+	if strings.ContainsRune(name, '/') {
+		return nil
 	}
-	fd, err := unix.Open(path(name), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	info, err := os.Lstat(path(name))
 	if err != nil {
-		return false
+		return nil
 	}
-	defer unix.Close(fd) //nolint:errcheck // Nothing was written.
-	if !inMemory(func(system *unix.Statfs_t) error { return unix.Fstatfs(fd, system) }) {
-		return false // On a folder that a virtual machine shares with its host, locks of the other side do not count.
+	nonce, _, _ := strings.Cut(name, "-")
+	boot, err := os.ReadFile(bootID)
+	stat, _ := info.Sys().(*syscall.Stat_t)
+	if err != nil || int(stat.Uid) != os.Geteuid() || nameOf(nonce, boot, info) != name {
+		return nil
 	}
-	if unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB) != nil { // shared, because others may ask at the same time
-		return false
-	}
-	// If the file was deleted, the process has released it, and another user may have made one with the same name.
-	var file unix.Stat_t
-	return unix.Fstat(fd, &file) == nil && file.Nlink > 0 && int(file.Uid) == os.Geteuid()
+	return info
 }
 
-// Forget deletes the file of a dead process, about which nobody has to ask any more.
-func Forget(name string) { _ = os.Remove(path(name)) } // Another process may have deleted it.
+// open opens the file of a lock. It returns nil unless [find] returns that very file.
+func open(name string) *os.File {
+	found := find(name)
+	if found == nil {
+		return nil
+	}
+	file, err := os.OpenFile(path(name), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil
+	}
+	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, found) {
+		_ = file.Close() // Nothing was written.
+		return nil
+	}
+	return file
+}
+
+// IsDead reports whether all processes that had the lock with this name have died. It returns false if one of them is
+// alive, or if this process cannot tell.
+func IsDead(name string) bool {
+	file := open(name)
+	if file == nil {
+		return false
+	}
+	defer file.Close() //nolint:errcheck // Nothing was written.
+	// The lock is shared, because others may ask at the same time. If the file is gone by then, a live process has
+	// released it.
+	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
+}
+
+// Forget deletes the file of a lock about which no process has to ask any more. It leaves any other file with that name
+// alone.
+func Forget(name string) {
+	if find(name) != nil {
+		_ = os.Remove(path(name)) // Another process may have deleted it.
+	}
+}
 
 // deleteLitter looks at up to n files, from a random one on, and deletes those of processes that were found dead long
 // ago. A file's time is that of the process's start, so a file that is found for the first time gets the present one:
-// its process may have died just now, and then others are about to ask.
+// its process may have died just now, and then its successor is about to ask.
 func deleteLitter(n int) {
 	files, err := os.Open(folder)
 	if err != nil {
@@ -103,21 +170,24 @@ func deleteLitter(n int) {
 }
 
 func deleteIfLitter(name string) {
-	file := path(name)
-	about, err := os.Lstat(file)
-	switch {
-	case err != nil, time.Since(about.ModTime()) < litterAge, !IsDead(name):
-	case about.Mode().Perm() == foundDead:
+	switch found := find(name); {
+	case found == nil, time.Since(found.ModTime()) < litterAge, !IsDead(name):
+	case found.Mode().Perm() == foundDead:
 		Forget(name)
 	default:
-		if now := time.Now(); os.Chtimes(file, now, now) == nil {
-			_ = os.Chmod(file, foundDead) // If it fails, the next process tries again.
-		}
+		markDead(name)
 	}
 }
 
-// inMemory reports whether files are on a tmpfs. Files on a disk could be copied, or survive a restart of the machine.
-func inMemory(stat func(*unix.Statfs_t) error) bool {
-	var system unix.Statfs_t
-	return stat(&system) == nil && system.Type == unix.TMPFS_MAGIC
+// markDead changes the file through a descriptor, because its name may belong to another file by now. If that fails,
+// the next process tries again.
+func markDead(name string) {
+	file := open(name)
+	if file == nil {
+		return
+	}
+	defer file.Close() //nolint:errcheck // Nothing was written.
+	if unix.Futimes(int(file.Fd()), nil) == nil {
+		_ = file.Chmod(foundDead)
+	}
 }

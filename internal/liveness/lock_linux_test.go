@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"crypto/rand"
 	"io"
 	"math"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 )
 
 func acquire(t *testing.T) *Lock {
@@ -70,8 +72,76 @@ func TestNothingIsKnownWithoutTheFile(t *testing.T) {
 	}
 	l.Release()
 	require.False(t, IsDead(l.Name()))
-	require.NoError(t, os.Symlink("/dev/null", path(l.Name())))
-	require.False(t, IsDead(l.Name()))
+}
+
+// A cleaner has deleted the file of a live process, and something else has its name now. That is no proof of death, and
+// neither the cleanup nor the lock's release touches it.
+func TestOtherFilesProveNothingAndStay(t *testing.T) {
+	t.Parallel()
+	dead := func(t *testing.T) string {
+		t.Helper()
+		l := acquire(t)
+		require.NoError(t, l.File().Close())
+		require.True(t, IsDead(l.Name()))
+		return path(l.Name())
+	}
+	for name, plant := range map[string]func(t *testing.T, at string) error{
+		"a copy":   func(_ *testing.T, at string) error { return os.WriteFile(at, nil, made) },
+		"a secret": func(_ *testing.T, at string) error { return os.WriteFile(at, []byte("secret"), foundDead) },
+		"a folder": func(_ *testing.T, at string) error { return os.Mkdir(at, 0o700) },
+		"a pipe":   func(_ *testing.T, at string) error { return syscall.Mkfifo(at, made) },
+
+		"a hard link to a dead lock":     func(t *testing.T, at string) error { return os.Link(dead(t), at) },
+		"a symbolic link to a dead lock": func(t *testing.T, at string) error { return os.Symlink(dead(t), at) },
+		"a dead lock that was renamed":   func(t *testing.T, at string) error { return os.Rename(dead(t), at) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			alive := acquire(t)
+			at := path(alive.Name())
+			require.NoError(t, os.Remove(at))
+			require.NoError(t, plant(t, at))
+			t.Cleanup(func() { _ = os.Remove(at) })
+			old := unix.NsecToTimeval(time.Now().Add(-2 * litterAge).UnixNano())
+			if name != "a hard link to a dead lock" { // It shares its times with a real lock, which cleanups may change.
+				require.NoError(t, unix.Lutimes(at, []unix.Timeval{old, old}))
+			}
+			before, err := os.Lstat(at)
+			require.NoError(t, err)
+
+			require.False(t, IsDead(alive.Name()))
+			deleteIfLitter(alive.Name())
+			alive.Release()
+			after, err := os.Lstat(at)
+			require.NoError(t, err)
+			require.Equal(t, before.Mode(), after.Mode())
+			require.Equal(t, before.ModTime(), after.ModTime())
+		})
+	}
+}
+
+// A copy on another machine can have the device and the inode of the original by chance.
+func TestAFileOfAnotherMachineProvesNothing(t *testing.T) {
+	t.Parallel()
+	l := acquire(t)
+	require.NoError(t, l.File().Close())
+	require.True(t, IsDead(l.Name()))
+	elsewhere := nameOf(rand.Text(), []byte("another boot ID"), find(l.Name()))
+	require.NoError(t, os.Rename(path(l.Name()), path(elsewhere)))
+	t.Cleanup(func() { _ = os.Remove(path(elsewhere)) })
+	require.False(t, IsDead(elsewhere))
+}
+
+func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
+	t.Parallel()
+	old := time.Now().Add(-2 * litterAge)
+	for _, name := range []string{"etcd-password-" + rand.Text(), rand.Text()} {
+		require.NoError(t, os.WriteFile(path(name), nil, foundDead))
+		t.Cleanup(func() { _ = os.Remove(path(name)) })
+		require.NoError(t, os.Chtimes(path(name), old, old))
+		deleteIfLitter(name)
+		require.FileExists(t, path(name))
+	}
 }
 
 func TestOldFilesOfDeadProcessesAreDeleted(t *testing.T) {
@@ -84,7 +154,7 @@ func TestOldFilesOfDeadProcessesAreDeleted(t *testing.T) {
 	require.NoError(t, recent.File().Close())
 	require.NoError(t, old.File().Close())
 	deleteLitter(math.MaxInt)
-	require.True(t, IsDead(old.Name()), "it may have died just now, and others are about to ask")
+	require.True(t, IsDead(old.Name()), "it may have died just now, and its successor is about to ask")
 	require.NoError(t, os.Chtimes(path(old.Name()), before, before))
 	deleteLitter(math.MaxInt)
 	require.FileExists(t, path(alive.Name()))
