@@ -23,7 +23,8 @@
 // # Failures
 //
 //   - The process crashes or loses its network: other members claim its partitions when its lease expires
-//     ([Options].LeaseTTL). No action is required.
+//     ([Options].LeaseTTL). No action is required. A process that restarts on the same machine with the same
+//     [Options].OwnerID does not wait for that (Linux).
 //   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts end with
 //     [ErrTrustEnded]. They restart when etcd is available again. Configure the client with grpc.WithConnectParams and
 //     a MaxDelay well below the lease TTL. Otherwise it may try to reconnect only every two minutes.

@@ -25,7 +25,8 @@ func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeou
 	_, version := lookup.find("program-version") // An image can set it.
 	flags.StringVar(&f.groupText, "group", "", groupUsage)
 	flags.StringVar(&f.OwnerID, "owner-id", "",
-		"unique `name` of this process in the group (default: the host name and a random part)")
+		"unique `name` of this process in the group; a restart in place under the same name need not wait for --ttl "+
+			"(default: the host name and a random part)")
 	flags.DurationVar(&f.LeaseTTL, "ttl", 10*time.Second,
 		"time until others claim the partitions of a process that has died, in whole seconds")
 	f.statusFlags.define(flags, "",

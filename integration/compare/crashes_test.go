@@ -18,8 +18,8 @@ import (
 )
 
 const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. The time is " +
-	"from the kill until the first worker or handler runs again, or until all of them run in the other process. For " +
-	"comparison, the lock of the process is deleted before the kill, so that others cannot see that it is dead."
+	"from the kill until the first worker or handler runs again, in a process with the same owner id. For comparison, " +
+	"the lock of the process is deleted before the kill, so that its successor cannot see that it is dead."
 
 const crashPartitions = 4
 
@@ -43,20 +43,17 @@ func (w *environment) crashes(t *testing.T, rounds int) []figure {
 	}
 	var all []figure
 	for _, c := range []struct {
-		name    string
-		start   func(tenure.Group, string) *exec.Cmd
-		measure func(*crash, *testing.T) float64
-		limit   float64
+		name  string
+		start func(tenure.Group, string) *exec.Cmd
 	}{
-		{"`tenure run` is started again at once", run, (*crash).startAgain, 0.5},
-		{"a Go program is started again at once", program, (*crash).startAgain, 0.5},
-		{"`tenure run` is not started again, and another one runs on the machine", run, (*crash).moveOn, 1},
+		{"`tenure run` is started again at once", run},
+		{"a Go program is started again at once", program},
 	} {
-		now, before := figure{name: c.name, unit: "s", limit: &c.limit}, figure{name: "the same without the lock", unit: "s"}
+		now, before := figure{name: c.name, unit: "s", limit: new(0.5)}, figure{name: "the same without the lock", unit: "s"}
 		for range rounds {
-			now.values = append(now.values, c.measure(w.newCrash(c.start, true), t))
+			now.values = append(now.values, w.newCrash(c.start, true).startAgain(t))
 		}
-		before.values = []float64{c.measure(w.newCrash(c.start, false), t)}
+		before.values = []float64{w.newCrash(c.start, false).startAgain(t)}
 		all = append(all, now, before)
 	}
 	return all
@@ -117,17 +114,5 @@ func (c *crash) startAgain(t *testing.T) float64 {
 	killed := c.kill(t, first, "a")
 	_, printed = c.process(t, "a")
 	awaitLines(t, printed, 1)
-	return time.Since(killed).Seconds()
-}
-
-func (c *crash) moveOn(t *testing.T) float64 {
-	t.Helper()
-	first, printed := c.process(t, "a")
-	awaitLines(t, printed, crashPartitions)
-	_, other := c.process(t, "b")
-	awaitLines(t, other, crashPartitions/2)
-	<-time.After(usualTTL) // A process that crashes soon after its start keeps its partitions.
-	killed := c.kill(t, first, "a")
-	awaitLines(t, other, crashPartitions/2)
 	return time.Since(killed).Seconds()
 }

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -17,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// deadMember is a member whose process is known to be dead.
+// deadMember is the predecessor of a joining member: it has the same owner id, and its process is known to be dead.
 type deadMember struct {
 	Member
 
@@ -26,38 +25,6 @@ type deadMember struct {
 
 // revokeTimeout is how long a member tries to revoke the leases of a dead process.
 const revokeTimeout = 5 * time.Second
-
-// ReleaseDead finds the members that are known to be dead, and revokes their leases after the delay, which releases
-// their partitions. It ignores members that have joined less than minAge ago.
-//
-// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) ReleaseDead(ctx context.Context, group tenure.Group, minAge, delay time.Duration) error {
-	ctx, leave, err := s.Enter(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer leave()
-	kvs, err := s.listMembers(ctx, group)
-	if err != nil {
-		return err
-	}
-	var dead []deadMember
-	for _, kv := range kvs {
-		m, err := decodeMember(kv.Value)
-		if err == nil && time.Since(m.StartedAt) >= minAge && liveness.IsDead(m.Lock) {
-			dead = append(dead, deadMember{m, clientv3.LeaseID(kv.Lease)})
-		}
-	}
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	for _, m := range dead {
-		s.revokeDead(ctx, group, m)
-	}
-	return nil
-}
 
 // revokeDead revokes the leases of a member whose process is dead. etcd never uses the id of a lease again, so it does
 // not matter how often and how late the request arrives. If it fails, the lease expires.
@@ -77,17 +44,19 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 			return
 		}
 	}
-	if planner, err := s.Txn.Record(ctx, s.Keys.Key(group, record.KindPlanner, plannerName)); err == nil {
-		s.revokeDeadPlanner(ctx, planner)
-	}
+	s.revokeDeadPlanner(ctx, group, dead.OwnerID)
 	liveness.Forget(dead.Lock)
 }
 
-// revokeDeadPlanner revokes the lease of the planner if its process is dead, so that another member can become the
-// planner. If that fails, the lease expires soon.
-func (s *Store) revokeDeadPlanner(ctx context.Context, found *mvccpb.KeyValue) {
+// revokeDeadPlanner revokes the planner's lease if the planner is a dead process with this owner id, so that a member
+// can become the planner. If that fails, the lease expires soon.
+func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, ownerID string) {
+	found, err := s.Txn.Record(ctx, s.Keys.Key(group, record.KindPlanner, plannerName))
+	if err != nil {
+		return
+	}
 	planner, err := record.Decode[PlannerRecord](found.GetValue())
-	if err != nil || !liveness.IsDead(planner.Lock) {
+	if err != nil || planner.OwnerID != ownerID || !liveness.IsDead(planner.Lock) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)

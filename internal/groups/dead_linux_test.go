@@ -67,6 +67,43 @@ func TestADeadProcessIsReplaced(t *testing.T) {
 	})
 }
 
+// A joining process revokes the planner's lease only if the planner is its own dead predecessor.
+func TestOnlyTheSuccessorReplacesADeadPlanner(t *testing.T) {
+	t.Parallel()
+	client := etcdtest.Start(t).Client(t)
+	for name, test := range map[string]struct {
+		owner         string
+		dead, revoked bool
+	}{
+		"the predecessor":                  {owner: "a", dead: true, revoked: true},
+		"another dead member":              {owner: "b", dead: true},
+		"a live process with the owner id": {owner: "a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, group := startMember(t, client, 10*time.Second), harness.Group(t)
+			lock, err := liveness.Acquire()
+			require.NoError(t, err)
+			defer lock.Release()
+			if test.dead {
+				require.NoError(t, lock.File().Close())
+			}
+			granted, err := client.Grant(harness.Context(t), 600)
+			require.NoError(t, err)
+			key := s.Keys.Key(group, record.KindPlanner, plannerName)
+			planner := record.Encode(PlannerRecord{OwnerID: test.owner, Lock: lock.Name()})
+			_, err = client.Put(harness.Context(t), key, string(planner), clientv3.WithLease(granted.ID))
+			require.NoError(t, err)
+			aDeadMember(t, client, s, group)
+
+			join(t, s, group, memberNamed("a", "next"))
+			found, err := client.Get(harness.Context(t), key)
+			require.NoError(t, err)
+			require.Equal(t, test.revoked, found.Count == 0)
+		})
+	}
+}
+
 func TestTwoSuccessorsAtOnce(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)

@@ -29,8 +29,8 @@ type Run struct {
 	// can arrive any more.
 	LeaderResumed []Interval
 
-	// Killed has the periods in which members were killed. They may handle events until the signal arrives. Others may
-	// revoke the lease of a dead process at once.
+	// Killed has the periods in which members were killed. They may handle events until the signal arrives. A
+	// successor may revoke the lease of a dead process immediately.
 	Killed map[string][]Interval
 
 	// Left are members that left the group and revoked their leases.
