@@ -117,9 +117,9 @@ func (s *Store) resultOf(claims []*claim) ([]*Ownership, error) {
 		}
 	}
 	lost := len(claims) - len(owned) - len(failures)
-	s.meters.claims.WithLabelValues(outcomeWon).Add(float64(len(owned)))
-	s.meters.claims.WithLabelValues(outcomeLost).Add(float64(lost))
-	s.meters.claims.WithLabelValues(outcomeFailed).Add(float64(len(failures)))
+	s.meters.Claims.WithLabelValues(outcomeWon).Add(float64(len(owned)))
+	s.meters.Claims.WithLabelValues(outcomeLost).Add(float64(lost))
+	s.meters.Claims.WithLabelValues(outcomeFailed).Add(float64(len(failures)))
 	s.session.Log.Debug("claimed", zap.Int("won", len(owned)), zap.Int("lost", lost), zap.Int("failed", len(failures)))
 	if len(failures) > 0 {
 		return owned, fmt.Errorf("store: %d of %d claims failed: %w", len(failures), len(claims),

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/metrics"
 )
@@ -22,44 +20,14 @@ const (
 )
 
 // meters are the metrics of a store.
-type meters struct {
-	claims, checkpoints *prometheus.CounterVec
+type meters struct{ metrics.Store }
 
-	folded         prometheus.Counter
-	latency, batch prometheus.Observer
-	all            metrics.Set
-}
-
-func newMeters() *meters {
-	m := &meters{
-		claims: metrics.Counters("tenure_claims_total",
-			"Claims of partitions by outcome; failed is an error, after which a claim may have succeeded.",
-			"outcome", outcomeWon, outcomeLost, outcomeFailed),
-		checkpoints: metrics.Counters("tenure_checkpoints_total",
-			"Checkpoints by outcome; ownership_lost and conflict were rejected by etcd, unknown may have been written.",
-			"outcome", outcomeDurable, outcomeOwnershipLost, outcomeConflict, outcomeUnknown, outcomeFailed),
-		folded: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tenure_checkpoints_folded_total",
-			Help: "Checkpoints that were not written because a newer one of the same partition was.",
-		}),
-	}
-	latency := prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "tenure_checkpoint_duration_seconds", Buckets: metrics.RequestBuckets(),
-		Help: "Time from the call until a checkpoint is known to be durable.",
-	})
-	batch := prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "tenure_checkpoint_batch_partitions", Buckets: prometheus.ExponentialBuckets(1, 2, 9),
-		Help: "Partitions whose checkpoints were sent in one transaction.",
-	})
-	m.latency, m.batch = latency, batch
-	m.all = metrics.Set{m.claims, m.checkpoints, m.folded, latency, batch}
-	return m
-}
+func newMeters() *meters { return &meters{metrics.NewStore()} }
 
 // countBatch counts a request with so many checkpoints, which supersede others.
 func (m *meters) countBatch(checkpoints, superseded int) {
-	m.batch.Observe(float64(checkpoints))
-	m.folded.Add(float64(superseded))
+	m.Batch.Observe(float64(checkpoints))
+	m.Folded.Add(float64(superseded))
 }
 
 // countCheckpoint counts a checkpoint whose call started at began.
@@ -68,7 +36,7 @@ func (m *meters) countCheckpoint(began time.Time, err error) {
 	switch {
 	case err == nil:
 		outcome = outcomeDurable
-		m.latency.Observe(time.Since(began).Seconds())
+		m.Latency.Observe(time.Since(began).Seconds())
 	case errors.Is(err, tenure.ErrOutcomeUnknown):
 		outcome = outcomeUnknown
 	case errors.Is(err, tenure.ErrOwnershipLost):
@@ -76,5 +44,5 @@ func (m *meters) countCheckpoint(began time.Time, err error) {
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		outcome = outcomeConflict
 	}
-	m.checkpoints.WithLabelValues(outcome).Inc()
+	m.Checkpoints.WithLabelValues(outcome).Inc()
 }

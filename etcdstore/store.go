@@ -15,7 +15,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/loglimit"
-	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
@@ -205,10 +204,7 @@ func (d dependent) Close(ctx context.Context) { d.store.stop(ctx) }
 // same names for each store. If a process has several stores, distinguish them with prometheus.WrapRegistererWith. The
 // metrics of a balancer's member include those of its store.
 func (s *Store) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
-	owned := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tenure_partitions_owned", Help: "Partitions that this process owns.",
-	}, s.countOwned)
-	all := append(metrics.Set{owned, s.session.Resyncs}, s.meters.all...)
+	all := append(s.meters.With(s.countOwned), s.session.Resyncs)
 	if s.session.Keeper != nil {
 		all = append(all, s.session.Keeper.Metrics())
 	}

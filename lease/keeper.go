@@ -351,7 +351,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.mu.Lock()
 	k.leases = append(k.leases, id)
 	k.mu.Unlock()
-	k.meters.granted.Inc()
+	k.meters.Granted.Inc()
 	k.log.Info("a lease was granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now)
 	t.grantDuration = took

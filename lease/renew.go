@@ -258,7 +258,7 @@ func (r *renewer) handleResult(a attempt) {
 
 func (r *renewer) handleConfirmed(a attempt) {
 	r.lastDuration = r.k.now() - a.sent
-	r.k.meters.renewals.Observe(r.lastDuration.Seconds())
+	r.k.meters.Renewals.Observe(r.lastDuration.Seconds())
 	r.term.confirm(a.renewed)
 	r.activate(0)
 	r.next, r.confirmed = r.due, max(r.confirmed, a.sent)
@@ -268,7 +268,7 @@ func (r *renewer) handleConfirmed(a attempt) {
 // handleFailure records the failure and schedules a retry. Renewals often wait together, for example until etcd has a
 // leader or the client has logged in, and then fail together. They count as one failure, so that the retry comes soon.
 func (r *renewer) handleFailure(a attempt) {
-	r.k.meters.failures.Inc()
+	r.k.meters.Failures.Inc()
 	if r.term.recordFailure(a.err) {
 		r.k.log.Warn("a lease renewal failed", leaseID(r.term.id), zap.Error(a.err),
 			zap.Duration("trusted_for", r.term.Remaining()))

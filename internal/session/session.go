@@ -64,9 +64,7 @@ func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
 
 // New returns a session. End it to stop its goroutines.
 func New(client *clientv3.Client, keeper *lease.Keeper, keys record.Keys, log *zap.Logger) *Session {
-	resyncs := metrics.Counters("tenure_watch_resyncs_total",
-		"Times that a watched range was listed again: lost with the watch, periodic in case etcd lost events.",
-		"reason", resyncLost, resyncPeriodic)
+	resyncs := metrics.NewResyncs()
 	return open(&Session{
 		Client: client, Txn: txn.NewClient(client, log), Keys: keys, Log: log, Keeper: keeper, Resyncs: resyncs,
 	})
