@@ -1,21 +1,31 @@
-// Package balancer implements consumer groups on etcd. A process joins a group that shares the partitions of a stream,
-// claims its partitions and runs a handler for each. When members join or leave, the group rebalances.
+// Package balancer distributes partitions fairly among the processes of a group, and runs a handler for each partition
+// that the process owns.
 //
-// # Usage
+//	member, err := balancer.New(etcd, tenure.NewGroup("cameras", "watchers"), balancer.Fixed("door", "yard"), watch, nil)
+//	...
+//	err = member.Run(ctx) // blocks until ctx is canceled
 //
-//	group := tenure.NewGroup("orders", "billing") // the stream, and the name of the group
-//	err := balancer.Run(ctx, etcd, group, partitions, handle, nil) // blocks until ctx is canceled
+// To process events, use package consumer; for work that ends, package job. Both are built on this package. Package
+// balancertest tests handlers without etcd.
 //
-// [Run] is for streams, whose partitions never end. [RunJob] is for the parts of a job, and returns when all of them
-// are done. Package balancertest tests handlers without etcd.
+// # Handlers
 //
-// A [Source] lists the partitions. A [Handler] handles one partition:
+// There is one rule: a [Handler] runs until its context is canceled. That happens before another member can own the
+// partition. A handler that has a position resumes after [Partition.Position], and records its progress with
+// [Partition.Mark]:
 //
-//   - It resumes after the event at [Partition.Start], and checks its context before each event. The context ends
-//     before another member can own the partition.
-//   - It calls [Partition.Checkpoint] to record its progress.
-//   - When [Partition.Draining] is closed, it finishes the work in progress, calls [Partition.SetFinalPosition], and
-//     returns nil. Then the next owner repeats no event.
+//	func watch(ctx context.Context, p *balancer.Partition) error {
+//		for ctx.Err() == nil {
+//			next := p.Position().SequenceNumber() + 1
+//			if err := analyze(p.Owned(), p.ID(), next); err != nil { // a rebalance waits for this step
+//				return err // restarted after a delay
+//			}
+//			p.Mark(tenure.At(next))
+//		}
+//		return nil
+//	}
+//
+// A rebalance or a shutdown then repeats no step, and a crash repeats those of the last [Options].CheckpointInterval.
 //
 // In the repository, docs/design.md has the guarantees with their conditions, and INTERNALS.md describes the
 // implementation.
@@ -25,17 +35,18 @@
 //   - The process crashes or loses its network: other members claim its partitions when its lease expires
 //     ([Options].LeaseTTL). No action is required. A process that restarts on the same machine with the same
 //     [Options].OwnerID does not wait for that (Linux).
-//   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts end with
+//   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts are canceled with
 //     [ErrTrustEnded]. They restart when etcd is available again. Configure the client with grpc.WithConnectParams and
 //     a MaxDelay well below the lease TTL. Otherwise it may try to reconnect only every two minutes.
-//   - A handler fails or panics, or a stream's handler returns nil without being asked to drain: the member restarts it
-//     after 1 s, then 2 s, up to 1 min. After five consecutive failures the partition moves to another member, if there
-//     is one whose handlers work. The error is logged and passed to [Hooks].Failed.
-//   - A handler does not drain in time ([Options].DrainTimeout), or writes no checkpoint for too long
-//     ([Options].StallLimit): its context ends with [ErrDrainTimeout] or [ErrStalled]. Raise the limit, or handle
-//     events in smaller batches.
+//   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
+//     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
+//     whose handlers work. The error is logged and passed to [Options].OnEvent.
+//   - A handler does not drain in time ([Options].DrainTimeout), or makes no progress for too long
+//     ([Options].StallLimit): [Partition.Owned] is canceled with [ErrDrainTimeout] or [ErrStalled]. Raise the limit, or
+//     take smaller steps.
 //   - A checkpoint returns [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]: another owner or an operator
 //     changed the record. Return from the handler.
 //   - A checkpoint cannot be read: its partition is not handled. Repair or delete the record, see "tenure doctor".
 //   - Run returns [ErrOwnerInUse]: another live process has the same [Options].OwnerID. Give each process its own.
+//   - Run returns [ErrAlreadyMember]: the process runs two members in one group. Give each handler its own group.
 package balancer

@@ -33,28 +33,12 @@ func stopGrace(ttl time.Duration) time.Duration { return max(ttl/stopGracePart, 
 // lapsed checks the clock, because timers fire late after the process was suspended.
 func (t *trust) lapsed() bool { return t.remaining() <= t.grace }
 
-// context returns a context that ends with the trust. Its Err checks the clock.
-func (t *trust) context() (context.Context, context.CancelCauseFunc) {
-	ctx, end := context.WithCancelCause(t.ctx)
-	return &trustContext{Context: ctx, trust: t, end: end}, end
-}
-
-type trustContext struct {
-	context.Context
-
-	trust *trust
-	end   context.CancelCauseFunc
-}
-
-// Err returns the context's error. It first ends the context if the trust has lapsed without a timer firing.
-func (c *trustContext) Err() error {
-	if err := c.Context.Err(); err != nil {
-		return err
+// err returns [ErrTrustEnded] if the trust has lapsed.
+func (t *trust) err() error {
+	if t.lapsed() {
+		return ErrTrustEnded
 	}
-	if c.trust.lapsed() {
-		c.end(ErrTrustEnded)
-	}
-	return c.Context.Err()
+	return nil
 }
 
 // followTrust calls begun and ended for each period of trust, until ctx ends or the keeper closes. It returns the

@@ -28,9 +28,13 @@ type Failure struct {
 	Since    time.Time `json:"since"`
 	Replaces bool      `json:"-"`
 
-	// Seconds is how long the handler of a job's part has run so far, by its owner's clock and at least. It is 0 for
-	// partitions of streams, and for parts that have not taken long. Count may then be 0.
+	// Seconds is how long a call has run so far, by its owner's clock and at least. It is 0 unless the call takes long.
+	// Otherwise Count may be 0.
 	Seconds int `json:"seconds,omitzero"`
+
+	// SequenceNumber and Offset identify the event that blocks the partition, as far as it has them.
+	SequenceNumber *int64 `json:"sequence_number,omitzero"`
+	Offset         string `json:"offset,omitzero"`
 }
 
 func decodeFailure(value []byte) (Failure, error) {
@@ -50,6 +54,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Element("failures", i)
 		p.Name("PartitionID", f.PartitionID)
 		p.Name("OwnerID", f.OwnerID)
+		p.Text("Offset", f.Offset)
 		p.Text("Reason", f.Reason)
 	}
 	ctx, leave, err := s.Enter(ctx, p.Err())

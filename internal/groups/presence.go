@@ -47,6 +47,9 @@ type Presence struct {
 	group tenure.Group
 	key   string
 
+	ownerID, process string // as in member
+	joined           int64  // the revision at which the record was first put
+
 	// changing is held during a change and guards the following fields. It is a semaphore and not a mutex, because a
 	// change may take as long as etcd is unreachable, and others must be able to stop waiting.
 	changing *semaphore.Weighted
@@ -74,7 +77,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*P
 	defer leave()
 	p := &Presence{
 		store: s, group: group, key: s.Keys.Key(group, record.KindMember, member.OwnerID),
-		changing: semaphore.NewWeighted(1), member: member,
+		changing: semaphore.NewWeighted(1), member: member, ownerID: member.OwnerID, process: member.Process,
 	}
 	var first leaseSample
 	for pause := backoff.New(minPollPause, maxPollPause); ; {
@@ -100,6 +103,7 @@ func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 	if err != nil {
 		p.store.Detach(p)
 	}
+	p.joined = p.revision
 	return err
 }
 
@@ -287,18 +291,26 @@ func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *
 		s.Log.Info("owner id in use; waiting to see whether its process is alive",
 			zap.String("owner", other.Member.OwnerID), zap.Time("started_at", other.Member.StartedAt))
 	}
-	asked := time.Now()
-	answer, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
-		return s.Client.TimeToLive(ctx, other.lease)
-	})
-	if err != nil {
-		return err
-	}
-	switch raftTerm := answer.GetRaftTerm(); {
-	case first.lease != other.lease || first.raftTerm != raftTerm: // A new leader gives all leases their full time again.
-		*first = leaseSample{lease: other.lease, raftTerm: raftTerm, ttl: answer.TTL, at: time.Now()}
-	case first.renewed(answer.TTL, asked):
+	renewed, err := s.isRenewed(ctx, other.lease, first)
+	if renewed {
 		return other
 	}
-	return nil
+	return err
+}
+
+// isRenewed reports whether a lease was renewed since the first sample, which it takes if necessary.
+func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *leaseSample) (bool, error) {
+	asked := time.Now()
+	answer, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
+		return s.Client.TimeToLive(ctx, id)
+	})
+	if err != nil {
+		return false, err
+	}
+	// A new leader gives all leases their full time again.
+	if raftTerm := answer.GetRaftTerm(); first.lease != id || first.raftTerm != raftTerm {
+		*first = leaseSample{lease: id, raftTerm: raftTerm, ttl: answer.TTL, at: time.Now()}
+		return false, nil
+	}
+	return first.renewed(answer.TTL, asked), nil
 }

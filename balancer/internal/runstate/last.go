@@ -1,0 +1,78 @@
+package runstate
+
+import (
+	"context"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+// Finish makes the last checkpoint end the partition for the whole group. It has no effect once Owned is canceled.
+func (r *Run) Finish() {
+	if r.owned.Err() != nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.finished = true
+	r.noteProgress(true)
+}
+
+// Finished reports whether the last checkpoint ends the partition.
+func (r *Run) Finished() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.finished && !r.sealed
+}
+
+// TakeOver makes r finish as an earlier run has, which could not store that. It reports false if another owner or an
+// operator has changed the checkpoint since.
+func (r *Run) TakeOver(earlier *Run) bool {
+	if start, err := r.Start(); err != nil || start != earlier.Stored() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.setMark(earlier.Last)
+	r.finished = true
+	return true
+}
+
+// HasLast reports whether [Run.StoreLast] has anything to write.
+func (r *Run) HasLast() bool { return r.Finished() || r.pendingMark() != nil }
+
+// Last returns the pending mark, or else the stored checkpoint. It may call the function of [Run.MarkFunc].
+func (r *Run) Last() seam.Progress {
+	if mark := r.pendingMark(); mark != nil {
+		return mark()
+	}
+	return r.Stored()
+}
+
+// StoreLast writes the last checkpoint of a run that is over, after its other checkpoints have returned. With release,
+// it releases the partition in the same transaction.
+func (r *Run) StoreLast(ctx context.Context, release bool) error {
+	if r.writing.Acquire(ctx, exclusive) != nil {
+		return context.Cause(ctx)
+	}
+	defer r.writing.Release(exclusive)
+	owned := r.config.Ownership
+	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
+		if release {
+			return owned.Release(ctx, nil)
+		}
+		return nil
+	}
+	r.mu.Lock()
+	call := r.calls
+	r.mu.Unlock()
+	return r.write(r.Last(), call, func(c tenure.Checkpoint) error {
+		if c.Finished = r.Finished(); c.Finished && c.SequenceNumber == nil && c.Offset == nil {
+			c.Offset = new("") // The record needs an offset or a sequence number.
+		}
+		if release {
+			return owned.Release(ctx, &c)
+		}
+		return owned.Checkpoint(ctx, c)
+	})
+}

@@ -1,0 +1,35 @@
+package runstate
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/backoff"
+)
+
+// Ticker stores the marks of many runs at the same instants, so that they share requests. The instants are multiples of
+// the interval on the wall clock, so the requests of different processes also share etcd's writes to disk. The zero
+// value is ready to use.
+type Ticker struct {
+	runs sync.Map // of *Run
+}
+
+// Add makes the ticker store a run's marks until its Owned context is canceled.
+func (t *Ticker) Add(r *Run) {
+	t.runs.Store(r, nil)
+	context.AfterFunc(r.owned, func() { t.runs.Delete(r) })
+}
+
+// Run stores marks until ctx is canceled. It then waits for the writes in flight, which end with their runs.
+func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
+	var writes sync.WaitGroup
+	defer writes.Wait()
+	for backoff.Sleep(ctx, interval-time.Duration(time.Now().UnixNano())%interval) == nil {
+		for key := range t.runs.Range {
+			if r, _ := key.(*Run); r.pendingMark() != nil {
+				writes.Go(r.StoreMark)
+			}
+		}
+	}
+}

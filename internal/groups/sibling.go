@@ -1,0 +1,77 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// ErrAlreadyMember means that the process has another member in the group, and that the program has not chosen the
+// owner ids of both.
+var ErrAlreadyMember = errors.New("this process is already a member of the group")
+
+// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process has joined the group earlier, and one of
+// the two owner ids begins with defaultPrefix. Of two members that join concurrently, only the later one fails.
+//
+// A member that could not reach etcd when it left still has a record. So CheckSiblings waits until the other record is
+// deleted, or its lease is renewed.
+//
+// Errors: [ErrAlreadyMember]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) error {
+	ctx, leave, err := p.store.Enter(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	samples := make(map[clientv3.LeaseID]*leaseSample)
+	for pause := backoff.New(minPollPause, maxPollPause); ; {
+		siblings, err := p.siblings(ctx, defaultPrefix)
+		if err != nil || len(siblings) == 0 {
+			return err
+		}
+		for lease, ownerID := range siblings {
+			if samples[lease] == nil {
+				samples[lease] = new(leaseSample)
+			}
+			switch renewed, err := p.store.isRenewed(ctx, lease, samples[lease]); {
+			case err != nil:
+				return err
+			case renewed:
+				return fmt.Errorf("%w, as %.128q, and each partition would reach only one of the two: use a group for "+
+					"each handler, or set a different Options.OwnerID for each member to share the partitions",
+					ErrAlreadyMember, ownerID)
+			}
+		}
+		if pause.Wait(ctx) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// siblings returns the owner ids of the records that CheckSiblings looks for, by lease.
+func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clientv3.LeaseID]string, error) {
+	among := defaultPrefix // A member with a chosen id need not read the records of the whole group.
+	if strings.HasPrefix(p.ownerID, defaultPrefix) {
+		among = ""
+	}
+	found, err := p.store.Txn.Get(ctx, p.store.Keys.Key(p.group, record.KindMember, among), clientv3.WithPrefix())
+	if err != nil {
+		return nil, err
+	}
+	isEarlier := func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < p.joined && string(kv.Key) != p.key }
+	siblings := make(map[clientv3.LeaseID]string)
+	for _, kv := range found.Kvs {
+		m, err := decodeMember(kv.Value)
+		if err == nil && m.Process == p.process && !m.Leaving && kv.Lease != 0 && isEarlier(kv) {
+			siblings[clientv3.LeaseID(kv.Lease)] = m.OwnerID
+		}
+	}
+	return siblings, nil
+}
