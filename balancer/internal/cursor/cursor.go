@@ -1,0 +1,46 @@
+// Package cursor stores the cursors of jobs as JSON, and refuses those that would come back changed. A cursor that loses
+// a field makes its part repeat the same step forever.
+package cursor
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+)
+
+// maxBytes limits an encoded cursor, which is written after each step.
+const maxBytes = 64 << 10
+
+// Encode returns a cursor as JSON. The type must have passed [Check].
+func Encode[C any](cursor *C) (string, error) {
+	text, err := json.Marshal(cursor)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("encode the cursor: %w", err)
+	case len(text) > maxBytes:
+		return "", fmt.Errorf("the cursor has %d bytes as JSON, want at most %d", len(text), maxBytes)
+	case bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)): // A real U+FFFD is not escaped.
+		return "", fmt.Errorf("the cursor %.200s has a string that is not valid UTF-8: use []byte for binary keys", text)
+	}
+	return string(text), nil
+}
+
+// Decode returns the cursor that [Encode] has returned text for, or the zero value if text is empty. It rejects unknown
+// fields, because a part would start over after a field was renamed.
+func Decode[C any](text string) (*C, error) {
+	cursor := new(C)
+	if text == "" {
+		return cursor, nil
+	}
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.DisallowUnknownFields()
+	err := json.Unmarshal([]byte(text), new(json.RawMessage)) // A decoder ignores what follows the first value.
+	if err == nil {
+		err = decoder.Decode(cursor)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the stored cursor %.200s is not the JSON of a %T: %w", text, *cursor, err)
+	}
+	return cursor, nil
+}

@@ -1,0 +1,87 @@
+package cursor
+
+import (
+	"database/sql"
+	"encoding/json"
+	"math/big"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+type (
+	key  struct{ ID int64 }
+	tree struct{ Children []*tree }
+
+	// oneWay can be encoded, but not decoded.
+	oneWay struct{}
+)
+
+func (oneWay) MarshalText() ([]byte, error) { return nil, nil }
+
+func TestTypesThatSurvive(t *testing.T) {
+	for i, problems := range [][]string{
+		Check[int64](), Check[string](), Check[[]byte](), Check[struct{}](), Check[*time.Time](), Check[tree](),
+		Check[map[int][]key](), Check[map[time.Time]*big.Int](), Check[json.RawMessage](), Check[struct{ time.Time }](),
+		Check[struct {
+			key
+
+			_    struct{}
+			At   time.Time `json:"at,omitzero"`
+			Sum  big.Int
+			Name sql.NullString
+		}](),
+	} {
+		require.Empty(t, problems, "type %d", i)
+	}
+}
+
+func TestTypesThatLoseSomething(t *testing.T) {
+	for want, problems := range map[string][]string{
+		"cursor.id is not exported":        Check[struct{ id int }](),
+		"cursor.Keys[].id is not exported": Check[*struct{ Keys map[string]struct{ id int } }](),
+		"cursor.key is not exported":       Check[struct{ *key }](),
+		"cursor[].neg is not exported":     Check[map[string]big.Int](),
+		"cursor.ID is an interface":        Check[struct{ ID any }](),
+		"cursor[] is a func()":             Check[[]func()](),
+		"cursor has keys of type float64":  Check[map[float64]int](),
+		"cursor has a method that encodes": Check[oneWay](),
+		`cursor.ID has the tag json:"-"`: Check[struct {
+			ID int `json:"-"`
+		}](),
+		"cursor embeds time.Time": Check[struct {
+			time.Time
+
+			ID int
+		}](),
+		"cursor.key.ID and cursor.ID have the same name": Check[struct {
+			key
+
+			ID int
+		}](),
+	} {
+		require.Contains(t, strings.Join(problems, "\n"), want)
+	}
+}
+
+func TestValuesComeBackOrAreRejected(t *testing.T) {
+	for _, value := range []string{"", "a\"b", "\ufffd", `\ufffd`, `\\ufffd`} {
+		text, err := Encode(&value)
+		require.NoError(t, err, value)
+		decoded, err := Decode[string](text)
+		require.NoError(t, err)
+		require.Equal(t, value, *decoded)
+	}
+	for value, want := range map[string]string{
+		"\xff": "not valid UTF-8", "\\\xff": "not valid UTF-8", strings.Repeat("x", maxBytes): "want at most",
+	} {
+		_, err := Encode(&value)
+		require.ErrorContains(t, err, want)
+	}
+	for _, text := range []string{`{"Renamed":7}`, `{"ID":7} {}`, `7`, `{"ID":`} {
+		_, err := Decode[key](text)
+		require.ErrorContains(t, err, "is not the JSON of a cursor.key", text)
+	}
+}
