@@ -184,7 +184,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 		"how long to wait for etcd at the start; by default, consume, run, serve and monitor wait until it answers")
 	flags.BoolVar(&a.etcd.Dev, "dev", false, "use a development etcd on this machine, and start it if necessary")
 	flags.StringVar(&a.etcd.DevDir, "dev-dir", "",
-		"data `folder` of --dev (default: tenure/dev in your cache folder)")
+		"data `folder` of --dev, empty at first (default: tenure/dev in your cache folder)")
 	flags.DurationVar(&a.devLinger, "dev-linger", devetcd.DefaultLinger,
 		"how long the etcd of --dev runs after its last client has disconnected")
 	flags.StringVar(&a.logLevel, "log-level", "",

@@ -172,7 +172,7 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 		}
 		run.Dir, run.Stderr = folder, t.Output()
 		run.Env = append(append(os.Environ(), run.Env...), "EVENTHUB_CONNECTION_STRING="+connect,
-			"TENURE_COMMAND="+s.tenure, "TENURE_DEV_DIR="+folder)
+			"TENURE_COMMAND="+s.tenure, "TENURE_DEV_DIR="+filepath.Join(folder, "dev"))
 		stdout, err := run.StdoutPipe()
 		require.NoError(t, err)
 		require.NoError(t, run.Start())

@@ -326,6 +326,23 @@ func TestOpenErrors(t *testing.T) {
 			require.ErrorContains(t, err, "--dev-dir")
 		}
 	})
+	t.Run("folder with foreign files", func(t *testing.T) {
+		t.Parallel()
+		dir := newFolder(t)
+		require.NoError(t, os.MkdirAll(dir, 0o700))
+		names := []string{"http", "log", "new", "socket"} // The server has files with these names.
+		for _, name := range names {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("mine"), 0o600))
+		}
+		_, err := open(t, dir, time.Second)
+		require.ErrorContains(t, err, `has files that --dev did not create, such as "http"`)
+		require.ErrorContains(t, devetcd.Serve(t.Context(), dir, 0), "--dev-dir")
+		for _, name := range names {
+			content, err := os.ReadFile(filepath.Join(dir, name))
+			require.NoError(t, err)
+			require.Equal(t, "mine", string(content))
+		}
+	})
 	t.Run("server that cannot be started", func(t *testing.T) {
 		t.Parallel()
 		_, err := devetcd.Open(t.Context(), filepath.Join(t.TempDir(), "dev"), []string{"false"}, zap.NewNop())

@@ -15,7 +15,7 @@
 //
 // The folder also contains the server's socket, which is renamed to "socket" when the server answers requests; the file
 // "version" with the version of the etcd that last wrote the data; the log; and etcd's
-// data in "data".
+// data in "data". The file ".tenure-dev" marks the folder. A folder that has other files but no marker is refused.
 //
 // # Failures
 //

@@ -23,7 +23,8 @@ const maxSocketPath = 103
 // writableByOthers are the write permissions of a folder's group and of all other users.
 const writableByOthers = 0o022
 
-// create creates the folder if it does not exist, and checks that only this user may write to it.
+// create creates the folder if it does not exist, and checks that only this user may write to it, and that it
+// has no foreign files.
 func (f folder) create() error {
 	if n := len(f.socket()); n > maxSocketPath {
 		return fmt.Errorf("the path of the --dev data folder is %d bytes too long; choose another with --dev-dir: %s",
@@ -43,6 +44,33 @@ func (f folder) create() error {
 	if info.Mode().Perm()&writableByOthers != 0 {
 		return fmt.Errorf("other users may write to the --dev data folder %s, and could replace its etcd; forbid it "+
 			"(chmod go-w), or choose another with --dev-dir", f)
+	}
+	return f.adopt()
+}
+
+// marker is the file that shows that all files in the folder are the server's.
+const marker = ".tenure-dev"
+
+// adopt marks an empty folder, and refuses one with files but no marker: the server replaces files such as "new" and
+// "socket", and users are told to delete the whole folder.
+func (f folder) adopt() error {
+	// List first. A process that adopts the folder concurrently creates the marker before any other file.
+	files, err := os.ReadDir(string(f))
+	if err != nil {
+		return fmt.Errorf("check the --dev data folder: %w", err)
+	}
+	if _, err := os.Lstat(f.path(marker)); err == nil {
+		return nil
+	}
+	for _, file := range files {
+		// Processes that outlive a removed folder create its locks again. Locking changes no file.
+		if name := file.Name(); name != "clients" && name != "server" {
+			return fmt.Errorf("the --dev data folder %s has files that --dev did not create, such as %q; choose an empty or "+
+				"a new folder with --dev-dir", f, name)
+		}
+	}
+	if err := os.WriteFile(f.path(marker), nil, 0o600); err != nil {
+		return fmt.Errorf("mark the --dev data folder: %w", err)
 	}
 	return nil
 }
