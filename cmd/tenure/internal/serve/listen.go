@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -39,7 +40,7 @@ func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error
 				"write the path of a file, such as unix:/run/tenure/clients.sock or unix:./%s", a.Listen,
 				cmp.Or(path, "clients.sock"))
 		}
-		if err := removeStaleSocket(ctx, path); err != nil {
+		if err := removeStaleSocket(ctx, path, log); err != nil {
 			return nil, err
 		}
 		return listenUnix(path)
@@ -81,11 +82,34 @@ func listenUnix(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	return listener, nil
+	listener.SetUnlinkOnClose(false)
+	created, err := os.Lstat(path)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), listener.Close())
+	}
+	return &unixListener{Listener: listener, path: path, created: created}, nil
+}
+
+// unixListener removes its socket file when it is closed, unless another file has that name by then.
+type unixListener struct {
+	net.Listener
+
+	path    string
+	created os.FileInfo
+	removed sync.Once // After the first Close, another file can get the same inode.
+}
+
+func (l *unixListener) Close() error {
+	l.removed.Do(func() {
+		if found, err := os.Lstat(l.path); err == nil && os.SameFile(found, l.created) {
+			_ = os.Remove(l.path) // Otherwise the next process removes it.
+		}
+	})
+	return l.Listener.Close() //nolint:wrapcheck // It names the path.
 }
 
 // removeStaleSocket removes the socket file of a process that has died.
-func removeStaleSocket(ctx context.Context, path string) error {
+func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error {
 	info, err := os.Lstat(path)
 	switch {
 	case err != nil:
@@ -99,6 +123,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	case err == nil:
 		return errors.Join(fmt.Errorf("another process is listening on %s", path), conn.Close())
 	case errors.Is(err, syscall.ECONNREFUSED):
+		log.Info("deleting a socket on which no process listens", zap.String("file", path))
 		return os.Remove(path) //nolint:wrapcheck // It names the path.
 	}
 	return nil // Listening will report the error.

@@ -84,6 +84,21 @@ func TestUnixSocket(t *testing.T) {
 	require.NoFileExists(t, path)
 }
 
+// A file at the socket's path survives the start of the service, and its end.
+func TestOtherFilesAtTheSocketsPathStay(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "socket")
+	address := Address{Listen: "unix:" + path}
+	listener, err := address.Open(t.Context(), zap.NewNop())
+	require.NoError(t, err)
+	require.NoError(t, os.Remove(path))
+	require.NoError(t, os.WriteFile(path, []byte("mine"), 0o600))
+	require.NoError(t, listener.Close())
+	_, err = address.Open(t.Context(), zap.NewNop())
+	require.ErrorContains(t, err, "is not a socket")
+	require.FileExists(t, path)
+}
+
 // Clients need a certificate of the client CA. When the CA changes, the sessions of clients without a certificate of
 // the new one end.
 func TestClientCertificates(t *testing.T) {
