@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -96,7 +97,8 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 		return problem.Misuse("FILE is not a regular file: "+name, "Give another name, or - for standard output.")
 	}
 	// Rename the file when it is complete. A partial one would look like an export with fewer checkpoints.
-	file, err := os.Create(name + ".part") //nolint:gosec // The user gives the name.
+	partial := name + "." + rand.Text() + ".part"
+	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // The user gives the name.
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}

@@ -64,11 +64,13 @@ func TestAHubsGroupMovesUnderItsShortName(t *testing.T) {
 	require.NoError(t, err)
 	const key = "/tenure/v1/ns.servicebus.windows.net/orders/$default/checkpoint/0"
 	file := filepath.Join(t.TempDir(), "all.jsonl")
+	require.NoError(t, os.WriteFile(file+".part", []byte("another program's"), 0o600))
 	from.put(key, `{"sequence_number":41}`)
 	from.command("checkpoint", "export", "orders/$Default", file).require(t, exitOK, "1 checkpoint written")
 	from.put(key, `{"sequence_number":42}`)
 	from.command("checkpoint", "export", "orders/$Default", file).
 		require(t, exitOK, "the earlier "+file+" is now "+file+".1")
+	require.FileExists(t, file+".part")
 	former, err := os.ReadFile(file + ".1")
 	require.NoError(t, err)
 	require.Contains(t, string(former), `"sequence_number":41`)
