@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -91,7 +92,8 @@ func (v *view) group([]string) error {
 
 const groupDeleteHelp = `Delete all records of a group: its checkpoints, the list of its partitions, the controls that
 operators have set, and the records of skipped events. Members that join the group later start
-without checkpoints.
+without checkpoints. Other keys below the group's prefix stay, and so do corrupt records: the command
+names them.
 
 The command refuses a group that has members or SDK clients, or whose partitions are reserved for a
 member that is away (--grace). Write the name of an event hub's group in full. --dry-run shows what
@@ -119,7 +121,7 @@ func (s *operation) deleteGroup(dryRun bool) error {
 				inspect.Quoted(s.group.String())}
 	}
 	skipped, err := s.store.ListSkipped(s.bounded, s.group)
-	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) { // Corrupt records are deleted, too.
+	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) { // ListForeign returns corrupt records.
 		return fmt.Errorf("read the records of skipped events: %w", err)
 	}
 	contents := strings.Join([]string{
@@ -127,6 +129,15 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		screen.Count(len(snapshot.Controls.Partitions), "listed partition", "listed partitions"),
 		screen.Count(len(skipped), "skipped event", "skipped events"),
 	}, ", ")
+	foreign, err := s.store.ListForeign(s.bounded, s.group)
+	if err != nil {
+		return fmt.Errorf("read the group's keys: %w", err)
+	}
+	if len(foreign) > 0 {
+		contents += fmt.Sprintf("; except for %s: %s (if nothing needs them, use etcdctl del)",
+			screen.Count(len(foreign), "key that is not a valid record", "keys that are not valid records"),
+			inspect.Some(lists.Map(foreign, strconv.Quote), 8))
+	}
 	if dryRun {
 		return s.sayf("%v would be deleted: %s", s.group, contents)
 	}

@@ -26,5 +26,9 @@ func TestAGroupIsDeletedByHand(t *testing.T) {
 	s.put("/tenure/v1/ns.servicebus.windows.net/orders/billing/checkpoint/0", `{"sequence_number":1}`)
 	s.command("group", "delete", "orders/billing").
 		require(t, exitUsage, "the group's full name", "tenure group delete ns.servicebus.windows.net/orders/billing")
-	s.command("group", "delete", "ns.servicebus.windows.net/orders/billing").require(t, exitOK)
+	const foreign = "/tenure/v1/ns.servicebus.windows.net/orders/billing/settings"
+	s.put(foreign, "another program's")
+	r = s.command("group", "delete", "ns.servicebus.windows.net/orders/billing")
+	r.require(t, exitOK)
+	require.Contains(t, r.stdout, `except for 1 key that is not a valid record: "`+foreign+`"`)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -18,7 +19,7 @@ var ErrGroupInUse = errors.New("group is in use")
 
 // DeleteGroup deletes all records of a group in one transaction: checkpoints, the list of partitions, controls and
 // skipped events. It requires that the group has no members or owners, and has not changed since the snapshot. Deleting
-// a group that does not exist does nothing.
+// a group that does not exist does nothing. The keys that [Store.ListForeign] returns stay.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrGroupInUse], and then nothing was deleted;
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the group may have been deleted or may still
@@ -33,9 +34,14 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		return fmt.Errorf("%w: it has members or owners, or partitions are reserved for one", ErrGroupInUse)
 	}
 	prefix := s.Keys.Group(since.Group)
+	found, err := s.Txn.Get(ctx, prefix, clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	// The compare fails if a key was put into one of the ranges after the read.
 	answer, err := s.Txn.Commit(ctx,
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(prefix), "<", since.Revision+1).WithPrefix()},
-		[]clientv3.Op{clientv3.OpDelete(prefix, clientv3.WithPrefix())},
+		s.Txn.Limits.Nest(s.deletionsOfRecords(found.Kvs)),
 		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())})
 	if err != nil || answer.Succeeded {
 		return err
@@ -43,6 +49,23 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 	count := answer.Responses[0].GetResponseRange().GetCount()
 	return txn.UnknownIf(answer.Repeated, fmt.Errorf("%w: it has %d records, some of them newer than revision %d",
 		ErrGroupInUse, count, since.Revision))
+}
+
+// deletionsOfRecords returns one deletion for each run of records among sorted keys, because a transaction has too few
+// operations to delete each record by itself.
+func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
+	for len(kvs) > 0 {
+		n := 0
+		for n < len(kvs) && isRecord(s.Keys, kvs[n]) {
+			n++
+		}
+		if n > 0 {
+			deletions = append(deletions,
+				clientv3.OpDelete(string(kvs[0].Key), clientv3.WithRange(string(kvs[n-1].Key)+"\x00")))
+		}
+		kvs = kvs[min(n+1, len(kvs)):]
+	}
+	return deletions
 }
 
 // isInUse reports whether the group has members or owners, or partitions are reserved for one.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
@@ -46,12 +47,13 @@ func (s *Store) RetryFailed(ctx context.Context, group tenure.Group) error {
 	}
 	var removals []txn.Cond
 	for _, kv := range found.Kvs {
-		if control, err := record.Decode[Control](kv.Value); err == nil && control.Reason != "" {
+		if control, err := record.Decode[Control](kv.Value); err == nil && control.Reason != "" && isRecord(s.Keys, kv) {
 			_, _, part, _ := s.Keys.Parse(string(kv.Key))
 			_, names := record.SplitControl(part)
 			removal := txn.DeleteIf(string(kv.Key), kv.ModRevision)
 			removal.Then = append(removal.Then, clientv3.OpDelete(s.Keys.Control(group, record.ControlRunning, names...)))
 			removals = append(removals, removal)
+			s.Log.Info("deleting the record of a failed part to retry it", zap.String("key", string(kv.Key)))
 		}
 	}
 	_, err = s.CommitEach(ctx, "retries of failed partitions", removals)

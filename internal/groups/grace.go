@@ -97,6 +97,7 @@ func (r *graceRecord) put(ctx context.Context) error {
 		if on := clientv3.LeaseID(found.GetLease()); r.lease != 0 && on != 0 && on != r.lease && on != granted {
 			return nil, errGraceReplaced
 		}
+		s.logReplacing(found)
 		return []clientv3.Op{put}, nil
 	})
 	if err == nil {

@@ -141,6 +141,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 		id := clientv3.LeaseID(found.GetLease())
 		switch {
 		case err != nil || id == 0: // Missing, corrupt, or without a lease as in a mirrored or restored etcd.
+			p.store.logReplacing(found)
 		// Another instance on the same lease is left over from an interrupted Join or Leave of this process.
 		case stored.Instance != p.member.Instance && id != term.ID():
 			if !liveness.IsDead(stored.Lock) {

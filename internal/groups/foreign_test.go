@@ -1,0 +1,141 @@
+package groups
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+)
+
+// Each operation that finds the keys to delete in a range deletes its records, and leaves all other keys as they are.
+func TestForeignKeysSurvive(t *testing.T) {
+	t.Parallel()
+	const expiring = `{"set_at":"2026-03-01T12:00:00Z","expires_at":"2026-03-01T13:00:00Z"}`
+	foreign := map[string]string{
+		"settings":             "on",
+		"aside/0/first":        `{"reason":"x"}`,
+		"assignment/notes":     `{"colour":"blue"}`,
+		"checkpoint/0.bak":     "41",
+		"condition/weather":    `{"colour":"blue"}`,
+		"control/banner/x":     expiring,
+		"control/consumer/x/y": "{}",
+		"control/exclude/0":    "{}",
+		"control/finished/0/x": `{"reason":"x"}`,
+		"grace/period":         `{"days":3}`,
+		"member/list":          `{"owner_id":"ann"}`,
+		"ownership/team":       "billing",
+		"planner/notes":        `{"owner_id":"ann"}`,
+
+		// Consumer groups of a fleet whose prefix has one more segment.
+		"control/member/a": `{"owner_id":"a"}`,
+	}
+	for i := range 200 { // more than a transaction has operations
+		foreign["billing/checkpoint/"+strconv.Itoa(i)] = `{"sequence_number":1}`
+	}
+	records := map[string]string{
+		"aside/0/7":           `{"reason":"x"}`,
+		"assignment/a":        `{"partitions":["0"]}`,
+		"checkpoint/0":        `{"sequence_number":1}`,
+		"checkpoint/1":        `{"sequence_number":1}`,
+		"condition/0":         `{"owner_id":"a","count":2}`,
+		"control/changes":     `{"write_id":"x"}`,
+		"control/consumer/x":  "{}",
+		"control/exclude/0/a": `{"reason":"x"}`,
+		"control/finished/0":  `{"reason":"x"}`,
+		"control/partitions":  `{"partitions":["0"]}`,
+		"control/pin/0":       `{"owner_id":"a"}`,
+		"control/running/0":   `{"etag":"1"}`,
+		"grace/a":             `{"seconds":40}`,
+		"member/a":            `{"owner_id":"a"}`,
+		"ownership/0":         `{"owner_id":"a"}`,
+		"planner/current":     `{"owner_id":"a"}`,
+	}
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	core, logs := observer.New(zap.InfoLevel)
+	s := startStore(t, client, nil, &etcdstore.Options{Logger: zap.New(core)})
+	prefix := s.Keys.Group(group)
+	var puts []clientv3.Op
+	for _, all := range []map[string]string{foreign, records} {
+		for name, value := range all {
+			puts = append(puts, clientv3.OpPut(prefix+name, value))
+		}
+	}
+	planted, err := client.Txn(ctx).Then(s.Txn.Limits.Nest(puts)...).Commit()
+	require.NoError(t, err)
+	requireDeleted := func(names ...string) {
+		t.Helper()
+		for _, name := range names {
+			delete(records, name)
+		}
+		found, err := client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithMaxModRev(planted.Header.Revision))
+		require.NoError(t, err)
+		left := make(map[string]string)
+		for _, kv := range found.Kvs {
+			left[string(kv.Key[len(prefix):])] = string(kv.Value)
+		}
+		require.Subset(t, left, foreign)
+		require.Subset(t, left, records)
+		require.Len(t, left, len(foreign)+len(records))
+	}
+	requireLogged := func(names ...string) {
+		t.Helper()
+		for _, name := range names {
+			require.Eventually(t, func() bool { return logs.FilterField(zap.String("key", prefix+name)).Len() == 1 },
+				harness.Timeout, time.Millisecond, name)
+		}
+	}
+
+	require.NoError(t, s.RetryFailed(ctx, group))
+	requireDeleted("control/finished/0", "control/running/0")
+	requireLogged("control/finished/0")
+
+	reader := s.NewReader(group)
+	_, err = reader.Read(ctx)
+	require.NoError(t, err)
+	reader.RepairLeases(ctx)
+	unleased := []string{
+		"condition/0", "control/consumer/x", "control/exclude/0/a", "grace/a", "member/a", "ownership/0", "planner/current",
+	}
+	requireDeleted(unleased...)
+	requireLogged(unleased...)
+
+	listed, err := s.ListForeign(ctx, group)
+	require.NoError(t, err)
+	require.Len(t, listed, len(foreign))
+	_, err = reader.Read(ctx)
+	require.NoError(t, err)
+	require.NoError(t, s.DeleteGroup(ctx, reader.Snapshot))
+	clear(records)
+	requireDeleted()
+}
+
+// A member needs the keys of its own records, and those of its partitions.
+func TestReplacedCorruptRecordsAreLogged(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	core, logs := observer.New(zap.WarnLevel)
+	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), &etcdstore.Options{Logger: zap.New(core)})
+	names := []string{"member/a", "grace/a", "planner/current", "ownership/0"}
+	for _, name := range names {
+		_, err := client.Put(ctx, s.Keys.Group(group)+name, "corrupt")
+		require.NoError(t, err)
+	}
+	join(t, s, group, memberNamed("a", "1"))
+	require.NoError(t, s.KeepGrace(ctx, group, "a", time.Second))
+	becomePlanner(t, s, group, "a")
+	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"0"}, nil, func(string, string) {}))
+	for _, name := range names {
+		key := zap.String("key", s.Keys.Group(group)+name)
+		require.Eventually(t, func() bool {
+			return logs.FilterMessage("replacing a corrupt record").FilterField(key).Len() > 0
+		}, harness.Timeout, time.Millisecond, name)
+	}
+}
