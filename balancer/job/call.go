@@ -1,0 +1,121 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+var errGoexit = errors.New("the handler called runtime.Goexit")
+
+// longCall is the time after which a call is first reported. Each further report follows after twice the time.
+const longCall = time.Minute
+
+// call calls the handler once. A call whose context was canceled returns the cause, whatever the handler has returned.
+func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
+	owned := r.run.Owned()
+	err = r.watch(goCall(func() (err error) {
+		to, done, err = step(seam.WithCall(owned, r), r.part, r.Position())
+		return err
+	}))
+	if owned.Err() != nil { // Err also checks the clock.
+		return tenure.Position{}, false, context.Cause(owned)
+	}
+	return to, done, err
+}
+
+// goCall calls a function of the program in a goroutine, and sends its error. Panics become errors too.
+func goCall(f func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() {
+		err := errGoexit
+		defer func() {
+			if panicked := recover(); panicked != nil {
+				err = fmt.Errorf("the handler panicked: %v\n%s", panicked, debug.Stack())
+			}
+			result <- err
+		}()
+		err = f()
+	}()
+	return result
+}
+
+// watch waits for the result of a call. It reports a call that takes long, and ends the run at the stall limit.
+func (r *partRun) watch(result <-chan error) error {
+	took, long := longCall, time.After(longCall)
+	stall := r.stallTimer()
+	for {
+		select {
+		case err := <-result:
+			r.report(func(t *seam.Trouble) { t.Running = 0 })
+			return err
+		case <-long:
+			r.report(func(t *seam.Trouble) { t.Running = took })
+			took, long = 2*took, time.After(took)
+		case <-r.progressed:
+			stall = r.stallTimer()
+		case <-stall:
+			r.countStall()
+			r.run.Abort(balancer.ErrStalled)
+		}
+	}
+}
+
+func (r *partRun) stallTimer() <-chan time.Time {
+	if r.job.options.StallLimit == 0 {
+		return nil
+	}
+	return time.After(r.job.options.StallLimit)
+}
+
+// report changes what the member knows about the part's trouble.
+func (r *partRun) report(change func(*seam.Trouble)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	wasWell := r.isWell()
+	if change(&r.trouble); !wasWell || !r.isWell() {
+		r.run.Report(r.trouble)
+	}
+}
+
+func (r *partRun) isWell() bool { return r.trouble.Failures == 0 && r.trouble.Running == 0 }
+
+// Draining implements [seam.Call].
+func (r *partRun) Draining() <-chan struct{} { return r.draining }
+
+// Position implements [seam.Call].
+func (r *partRun) Position() tenure.Position {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.at
+}
+
+// Mark implements [seam.Call]. Work has succeeded, so the part's earlier failures no longer count.
+func (r *partRun) Mark(at tenure.Position) {
+	r.mu.Lock()
+	r.at, r.attempts = at, new(attempts)
+	r.mu.Unlock()
+	r.report(func(t *seam.Trouble) { *t = seam.Trouble{Running: t.Running} })
+	r.run.Mark(func() seam.Progress { return seam.Progress{Position: at} })
+}
+
+// Checkpoint implements [seam.Call].
+func (r *partRun) Checkpoint(at tenure.Position) error {
+	if at != r.Position() { // A worker that repeats its position before each failure makes no progress.
+		r.Mark(at)
+	}
+	if err := r.run.Checkpoint(func() seam.Progress { return seam.Progress{Position: at} }); err != nil {
+		return err
+	}
+	select {
+	case r.progressed <- struct{}{}:
+	default:
+	}
+	return nil
+}

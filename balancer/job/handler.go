@@ -1,0 +1,80 @@
+package job
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/cursor"
+)
+
+// Part identifies an owned part of a job.
+type Part struct {
+	Group tenure.Group
+	ID    string
+
+	// FencingToken increases with every new ownership of the part, for fencing other systems. A retry in the same process
+	// keeps it.
+	FencingToken int64
+}
+
+// Handler does the work of a part. Create one with [Whole], [Steps] or [WithLedger]. Its function is called concurrently
+// for different parts.
+type Handler struct {
+	step       stepFunc
+	openLedger func(ctx context.Context, part Part) (Ledger, error) // instead of step
+
+	cursorProblems []string
+}
+
+// stepFunc is one call of a handler. to is the checkpoint to store, or zero to keep the one that the part has.
+type stepFunc func(ctx context.Context, part Part, from tenure.Position) (to tenure.Position, done bool, err error)
+
+// Whole returns a handler that does a part in one call. The part is done when do returns nil. If a part can take longer
+// than the drain timeout, use [Steps].
+func Whole(do func(ctx context.Context, part Part) error) Handler {
+	if do == nil {
+		return Handler{}
+	}
+	return Handler{step: func(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
+		return tenure.Position{}, true, do(ctx, part)
+	}}
+}
+
+// Steps returns a handler that does a part in many short calls. step does the next piece of work, advances the cursor,
+// and reports whether the part is done. After each call without an error the cursor is stored as JSON, and the next call
+// gets it back, in this process or another. The first call gets the zero value, and changes made by a failed call are
+// discarded.
+//
+// [New] rejects a type C that JSON would not restore, such as a struct with unexported fields. The part is given up if
+// its cursor cannot be stored (more than 64 KiB, or a string that is not UTF-8), or if the stored one does not fit C.
+func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done bool, err error)) Handler {
+	if step == nil {
+		return Handler{}
+	}
+	return Handler{
+		cursorProblems: cursor.Check[C](),
+		step: func(ctx context.Context, part Part, from tenure.Position) (to tenure.Position, done bool, err error) {
+			c, err := cursor.Decode[C](cursorText(from))
+			if err != nil {
+				return to, false, tenure.Permanent(err)
+			}
+			if done, err = step(ctx, part, c); err != nil {
+				return to, false, err
+			}
+			text, err := cursor.Encode(c)
+			if err != nil && !done { // A part that is done needs no cursor.
+				return to, false, tenure.Permanent(err)
+			}
+			return tenure.AtOffset(text), done, nil
+		},
+	}
+}
+
+// cursorText returns the JSON in a checkpoint. An operator who resets a part may have given a sequence number.
+func cursorText(at tenure.Position) string {
+	if at.Offset() == "" && at.SequenceNumber() >= 0 {
+		return strconv.FormatInt(at.SequenceNumber(), 10)
+	}
+	return at.Offset()
+}

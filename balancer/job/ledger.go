@@ -1,0 +1,155 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// Ledger is a destination that records the progress of one part atomically with its effects. It is the authority on that
+// progress, not etcd. Package exactlyonce has one for Postgres. Its methods are never called concurrently.
+type Ledger interface {
+	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first 200
+	// bytes of progress are stored in etcd, for screens only.
+	Step(ctx context.Context) (done bool, progress string, err error)
+
+	// Done reports whether the ledger has the part as done. It must not change anything.
+	Done(ctx context.Context) (bool, error)
+
+	// Close releases the ledger's resources. Its error is only logged.
+	Close() error
+}
+
+// WithLedger returns a handler that does a part in steps, like [Steps], but leaves the cursor to a [Ledger].
+//
+// open is called before the first step, and its error counts like that of a step. The ledger is closed when the part is
+// done or moves, and after a failed step: the retry opens another one.
+//
+// Before [Job.Run] returns, it opens a ledger for each part that etcd has as done, and calls only Done. The process does
+// not own these parts, so Part.FencingToken is 0. Parts that the ledger does not have as done, as after a restore from a
+// backup, are worked on again. Errors of this check are retried like those of a step, and Run returns the last one.
+func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
+	return Handler{openLedger: open}
+}
+
+// maxProgress is how many bytes of a ledger's progress are stored.
+const maxProgress = 200
+
+// lazyLedger opens a ledger in the first call that needs it, so that the rules of that call apply.
+type lazyLedger struct {
+	open   func(ctx context.Context, part Part) (Ledger, error)
+	opened Ledger
+}
+
+func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
+	if l.opened != nil {
+		return nil
+	}
+	opened, err := l.open(ctx, part)
+	if err != nil {
+		return err
+	}
+	if opened == nil {
+		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
+	}
+	l.opened = opened
+	return nil
+}
+
+// step is a [stepFunc].
+func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
+	if err := l.ensureOpen(ctx, part); err != nil {
+		return tenure.Position{}, false, err
+	}
+	done, progress, err := l.opened.Step(ctx)
+	if len(progress) > maxProgress {
+		progress = progress[:maxProgress] + "…"
+	}
+	// Each step writes a checkpoint, even without a text: crashes are counted from the latest one.
+	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err //nolint:wrapcheck // The program's.
+}
+
+func (l *lazyLedger) close(log *zap.Logger) {
+	if l.opened == nil {
+		return
+	}
+	if err := <-goCall(l.opened.Close); err != nil {
+		log.Warn("ledger not closed", zap.Error(err))
+	}
+}
+
+// reopenUndone deletes the checkpoints of the parts that are done according to group, but not according to their
+// ledgers. It reports whether there were any.
+func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *groups.Snapshot, done []string) (
+	bool, error,
+) {
+	if j.handler.openLedger == nil {
+		return false, nil
+	}
+	var undone []tenure.Checkpoint
+	for _, id := range done {
+		isDone, err := j.askLedger(ctx, id)
+		if err != nil {
+			return false, &ledgerError{id, err}
+		}
+		if !isDone {
+			undone = append(undone, tenure.Checkpoint{Group: j.group, PartitionID: id})
+		}
+	}
+	if len(undone) == 0 {
+		return false, nil
+	}
+	j.log.Warn("parts are done in etcd but not in their ledger, working on them again",
+		zap.Int("parts", len(undone)), zap.String("first", undone[0].PartitionID))
+	err := records.RewriteCheckpoints(ctx, group, undone, nil)
+	if errors.Is(err, tenure.ErrCheckpointConflict) {
+		err = nil // Another process was faster. The next check finds what is left.
+	}
+	return true, err
+}
+
+func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
+	ledger := lazyLedger{open: j.handler.openLedger}
+	defer ledger.close(j.log.With(zap.String("partition", id)))
+	if limit := j.options.StallLimit; limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	err = <-goCall(func() (err error) {
+		if err = ledger.ensureOpen(ctx, Part{Group: j.group, ID: id}); err == nil {
+			done, err = ledger.opened.Done(ctx)
+		}
+		return err //nolint:wrapcheck // ledgerError wraps it.
+	})
+	return done, err
+}
+
+// ledgerError means that it is unknown whether a ledger has a part as done.
+type ledgerError struct {
+	part string
+	err  error
+}
+
+func (e *ledgerError) Error() string {
+	return fmt.Sprintf("ask the ledger whether part %s is done: %v", e.part, e.err)
+}
+
+func (e *ledgerError) Unwrap() error { return e.err }
+
+// isLastCheck counts a failed check of the ledgers, and reports whether there must be no other one. j.mu is held.
+func (j *Job) isLastCheck(err *ledgerError) bool {
+	class, _ := retry.ClassOf(err)
+	if class == retry.Counted {
+		j.failedChecks++
+	}
+	return class == retry.Permanent || j.failedChecks >= j.options.MaxAttempts
+}

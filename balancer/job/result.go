@@ -1,0 +1,195 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+// Error lists the parts that were given up. All other parts are done; running the job again retries the failed ones.
+type Error struct {
+	Parts  int               // number of parts in the job
+	Failed map[string]string // first line of the last error, by part ID
+}
+
+// Error names the first ten failed parts with their errors.
+func (e *Error) Error() string {
+	parts := slices.Sorted(maps.Keys(e.Failed))
+	for i, part := range parts {
+		parts[i] = part + " (" + strings.TrimSpace(e.Failed[part]) + ")"
+	}
+	return fmt.Sprintf("%d of %d parts have failed: %s", len(parts), e.Parts, someOf(parts))
+}
+
+// stoppedError means that the context of Run was canceled before the job had ended.
+type stoppedError struct {
+	cause error
+	parts int
+	left  []string // empty if unknown
+}
+
+func (e *stoppedError) Error() string {
+	text := "stopped before the job was done"
+	if len(e.left) > 0 {
+		text += fmt.Sprintf(", %d of %d parts left (%s)", len(e.left), e.parts, someOf(e.left))
+	}
+	if !errors.Is(e.cause, context.Canceled) {
+		text += ": " + e.cause.Error()
+	}
+	return text
+}
+
+func (e *stoppedError) Unwrap() error { return e.cause }
+
+// someOf joins texts, and only counts those after the tenth.
+func someOf(texts []string) string {
+	const most = 10
+	if more := len(texts) - most; more > 0 {
+		texts = append(slices.Clip(texts[:most]), fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(texts, "; ")
+}
+
+// status is the state in etcd of the parts that the source has listed.
+type status struct {
+	group      *groups.Snapshot
+	parts      []string
+	done, open []string
+	failed     map[string]string
+}
+
+func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
+	group := records.NewReader(j.group)
+	if _, err := group.Read(ctx); err != nil {
+		return status{}, fmt.Errorf("read which parts are done: %w", err)
+	}
+	j.mu.Lock()
+	s := status{group: group.Snapshot, parts: j.parts, failed: make(map[string]string)}
+	j.mu.Unlock()
+	for _, id := range s.parts {
+		switch control, finished := group.Controls.Finished[id]; {
+		case !finished:
+			s.open = append(s.open, id)
+		case control.Reason == "":
+			s.done = append(s.done, id)
+		default:
+			s.failed[id], _, _ = strings.Cut(control.Reason, "\n")
+		}
+	}
+	return s, nil
+}
+
+// exhausted reports whether the job has ended. Only the group's records tell whether parts were given up, and whether a
+// process that has joined since retries them.
+func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error) {
+	found, err := j.read(ctx, records)
+	if err != nil {
+		return false, err
+	}
+	return j.conclude(ctx, records, found)
+}
+
+// conclude sets the job's result, unless parts are open or have to be reopened.
+func (j *Job) conclude(ctx context.Context, records *groups.Store, found status) (ended bool, err error) {
+	open := len(found.open) > 0
+	if !open {
+		open, err = j.reopenUndone(ctx, records, found.group, found.done)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if unknown, is := errors.AsType[*ledgerError](err); is && ctx.Err() == nil && j.isLastCheck(unknown) {
+		j.ended, j.result = true, err
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	if open {
+		j.wasDone, j.failedChecks = false, 0
+		return false, nil
+	}
+	if unlisted := found.unlisted(); len(unlisted) > 0 {
+		j.log.Warn("the group has parts that are not done, and that no process lists", zap.Strings("part_ids", unlisted))
+	}
+	j.ended = true
+	if len(found.failed) > 0 {
+		j.result = &Error{Parts: len(found.parts), Failed: found.failed}
+		return true, nil
+	}
+	if j.wasDone {
+		j.log.Warn("all parts were done before, use another group to do them again", zap.Int("parts", len(found.parts)))
+	}
+	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
+	return true, nil
+}
+
+// unlisted returns the open parts that only other processes have listed.
+func (s *status) unlisted() []string {
+	return slices.DeleteFunc(slices.Clone(s.group.Controls.Partitions), func(id string) bool {
+		_, finished := s.group.Controls.Finished[id]
+		_, listed := slices.BinarySearch(s.parts, id)
+		return finished || listed
+	})
+}
+
+func (j *Job) outcome() (ended bool, result error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.ended, j.result
+}
+
+// lastLookTimeout is how long a process that has been stopped tries to find out which parts are left.
+const lastLookTimeout = 2 * time.Second
+
+// afterStop returns the result of a process that has left before it knew of the job's end. The calls that it has waited
+// for may have been the job's last ones.
+func (j *Job) afterStop(ctx context.Context) error {
+	stopped := &stoppedError{cause: context.Cause(ctx)}
+	j.mu.Lock()
+	joined := j.joined
+	j.mu.Unlock()
+	if !joined {
+		return stopped
+	}
+	records, err := groups.Open(j.etcd, j.options.Prefix, j.options.Logger) // The member has closed its store.
+	if err != nil {
+		return errors.Join(stopped, err)
+	}
+	defer records.Close()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLookTimeout)
+	defer cancel()
+	found, err := j.read(ctx, records)
+	if err == nil && len(found.open) == 0 {
+		err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) })
+	}
+	if ended, result := j.outcome(); ended {
+		return result
+	}
+	if err != nil {
+		j.log.Warn("unfinished parts unknown", zap.Error(err))
+	}
+	stopped.parts, stopped.left = len(found.parts), found.open
+	for _, id := range slices.Sorted(maps.Keys(found.failed)) {
+		stopped.left = append(stopped.left, id+" has failed: "+found.failed[id])
+	}
+	return stopped
+}
+
+// concludeAfterStop does what the member does before a job ends.
+func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
+	ids, err := j.list(seam.WithRecords(ctx, records))
+	if err != nil || slices.Contains(ids, "") {
+		return err
+	}
+	_, err = j.exhausted(ctx, records)
+	return err
+}
