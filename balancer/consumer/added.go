@@ -1,0 +1,58 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+// startAdded makes the partitions that were added to a stream since the group started begin at their first event. It
+// returns those of ids that the member may list. ctx is that of the member's source.
+func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, ids []string) ([]string, error) {
+	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
+		return ids, nil
+	}
+	records := seam.RecordsOf(ctx)
+	known, err := records.ListPartitions(ctx, group)
+	if err != nil || len(known) == 0 {
+		return ids, err
+	}
+	isKnown := func(id string) bool {
+		_, found := slices.BinarySearch(known, id)
+		return found
+	}
+	added := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return isKnown(id) || !stream.StartsAtLatest(id) })
+	switch err := checkpointAtEarliest(ctx, records, group, added); {
+	case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
+		// Another member is doing the same. The next call returns the new partitions.
+		return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !isKnown(id) }), nil
+	case err != nil:
+		return nil, fmt.Errorf("checkpoint partitions that were added before their first event: %w", err)
+	}
+	return ids, nil
+}
+
+// checkpointAtEarliest writes a checkpoint before the first event of those partitions that have none.
+func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenure.Group, ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	mirror, err := records.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
+	if err != nil {
+		return fmt.Errorf("read the group: %w", err)
+	}
+	defer mirror.Close()
+	seen := mirror.Snapshot()
+	var first []tenure.Checkpoint
+	for _, id := range ids {
+		if _, found := seen.Checkpoints[id]; !found {
+			first = append(first, tenure.Checkpoint{Group: group, PartitionID: id, SequenceNumber: new(int64(-1))})
+		}
+	}
+	return records.RewriteCheckpoints(ctx, seen, first, nil)
+}

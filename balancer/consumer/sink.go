@@ -1,0 +1,77 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Sink holds the state of one owned partition, such as an open file. Its methods are never called concurrently, so it
+// does not work with [Options].Concurrency.
+type Sink[T any] interface {
+	// Write takes one event. It is retried and skipped like a call of [Each], on the same sink, so it must not keep an
+	// event for which it returns an error.
+	Write(ctx context.Context, event Event[T]) error
+
+	// Flush makes all written events durable. It is called before each checkpoint that covers new events: according to
+	// CheckpointInterval and [Options].CheckpointCount, when an event fails, and at the end of a drain.
+	//
+	// If it fails, the partition restarts, and a new sink gets the events since the last checkpoint. Nothing is skipped:
+	// if single events can be to blame, use [Batch].
+	Flush(ctx context.Context) error
+
+	// Close is always called, and discards whatever was not flushed. Its error is only logged.
+	Close() error
+}
+
+// Into returns a handler that opens a sink for each partition that the process acquires. The context of open lasts as long
+// as the sink. If open fails, the partition restarts with exponential backoff.
+func Into[T any](open func(ctx context.Context, p *Partition) (Sink[T], error)) Handler[T] {
+	return Handler[T]{size: 1, openSink: open}
+}
+
+// intoSink delivers the partition's events to a new sink.
+func (d *delivery[T]) intoSink() error {
+	defer func() {
+		if d.sink != nil {
+			d.close("sink", d.sink.Close)
+		}
+	}()
+	err := d.guard("open the sink", func() error {
+		sink, err := d.handler.openSink(d.owned, d.partition)
+		switch {
+		case err != nil:
+			return err
+		case sink == nil:
+			return errors.New("got neither a sink nor an error")
+		}
+		d.sink = sink
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return d.deliver(func(ctx context.Context, events []Event[T]) error { return d.sink.Write(ctx, events[0]) })
+}
+
+// flush makes the events that the sink has taken durable. No call runs meanwhile.
+func (d *delivery[T]) flush() error {
+	d.mu.Lock()
+	events, after := d.handled-d.durable, d.latest.Position
+	d.mu.Unlock()
+	if events == 0 {
+		return nil
+	}
+	if err := d.guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
+		if after.IsZero() {
+			return fmt.Errorf("the first %d events will be repeated: %w", events, err)
+		}
+		return fmt.Errorf("the %d events after %v will be repeated: %w", events, after, err)
+	}
+	d.mu.Lock()
+	d.durable, d.flushBy = d.handled, time.Time{}
+	d.mu.Unlock()
+	d.mark()
+	return nil
+}
