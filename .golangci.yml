@@ -68,19 +68,30 @@ linters:
             - google.golang.org/grpc
         eventhubs:
           list-mode: strict
-          files: ["**/etcdstore/eventhubs/*.go", "**/balancer/eventhubs/*.go", "**/balancer/exactlyonce/*.go", "!$test"]
+          files: ["**/etcdstore/eventhubs/*.go", "**/balancer/eventhubs/*.go", "!$test"]
           allow:
             - $gostd
             - github.com/Azure/azure-sdk-for-go/sdk/azcore
             - github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2
             - github.com/gorilla/websocket
-            - github.com/jackc/pgx/v5
             - github.com/tenure-go/tenure$
             - github.com/tenure-go/tenure/balancer
             - github.com/tenure-go/tenure/etcdstore
             - github.com/tenure-go/tenure/internal
             - go.etcd.io/etcd/client/v3
             - go.uber.org/zap
+            - golang.org/x/sync
+        exactlyonce:
+          list-mode: strict
+          files: ["**/balancer/exactlyonce/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/jackc/pgx/v5
+            - github.com/tenure-go/tenure$
+            - github.com/tenure-go/tenure/balancer/consumer
+            - github.com/tenure-go/tenure/balancer/internal
+            - github.com/tenure-go/tenure/balancer/job
+            - github.com/tenure-go/tenure/internal
             - golang.org/x/sync
         plan:
           list-mode: strict

@@ -13,13 +13,16 @@ import (
 
 // Schema is the SQL statement that creates the tables of the record, unless they exist. [Pgx] and [SQL] execute it. If
 // their user may not create tables, execute it once as one who may, for example with your other migrations. Its
-// comments say what each table contains, and which rights the service needs.
+// comments describe the tables, and the privileges that the service needs.
 //
 //go:embed schema.sql
 var Schema string
 
-// Database is a Postgres database that records what has had its effects. Create one for each pool of connections, with
-// [Pgx] or [SQL]. Tx is the driver's type of transactions.
+// Database is a Postgres database that records which events and steps it has applied. Tx is the driver's transaction
+// type.
+//
+// Create one for each connection pool, with [Pgx] or [SQL], and share it among all consumers and jobs that use the
+// pool. It keeps one connection free, which two of them on the same pool cannot do.
 type Database[Tx any] struct {
 	driver driver[Tx]
 
@@ -33,10 +36,10 @@ type Database[Tx any] struct {
 
 // driver is what the package needs of a Postgres driver.
 type driver[Tx any] interface {
-	// begin begins a transaction at READ COMMITTED. Its first statement is mark, which must change or return a row.
-	// Otherwise another process has replaced this one, and begin or the first use of the transaction returns errReplaced.
+	// begin begins a transaction at READ COMMITTED. Its first statement is guard, which must change or return a row.
+	// Otherwise another run has replaced this one, and begin or the first use of the transaction returns errReplaced.
 	// The caller ends the transaction also after an error, unless it is nil.
-	begin(ctx context.Context, mark statement) (transaction[Tx], error)
+	begin(ctx context.Context, guard statement) (transaction[Tx], error)
 
 	// row and exec execute a statement in a transaction of its own. row scans the only row, and returns errNoRows if there
 	// is none.
@@ -61,16 +64,19 @@ type transaction[Tx any] interface {
 
 	row(ctx context.Context, s statement, into ...any) error
 
-	// commit commits. It returns errAborted if the transaction could only be rolled back.
+	// start executes BEGIN and the guard, if they are still waiting for a first statement.
+	start(ctx context.Context) error
+
+	// commit commits. It returns errAborted or errCommitRefused if the transaction could only be rolled back.
 	commit(ctx context.Context) error
 
 	// rollback ends the transaction, unless it has ended. It returns an error if the connection is lost. isStale says that
 	// the pool must not use the connection again.
 	rollback(ctx context.Context, isStale bool) error
 
-	// refused returns the error of the first statement that has failed, if the driver knows it. All later errors are only
-	// its consequences.
-	refused() error
+	// failures returns the error of BEGIN or the guard, and that of the first statement that failed, if the driver knows
+	// it.
+	failures() (guard, first error)
 }
 
 // statement is an SQL statement with its arguments.
@@ -81,9 +87,13 @@ type statement struct {
 
 var (
 	errNoRows   = errors.New("no row")
-	errReplaced = errors.New("another process has begun to handle the partition")
-	errAborted  = errors.New("a statement of the function has failed, and the function has returned nil (return the " +
-		"error, or execute the statement in a savepoint)")
+	errReplaced = errors.New("another process has taken over the record")
+	errAborted  = errors.New("the function returned nil although one of its statements failed (return the error, or " +
+		"execute the statement in a savepoint)")
+
+	// errCommitRefused is errAborted from a driver whose error does not prove the rollback.
+	errCommitRefused = errors.New("the driver refused to commit (if a statement fails, return its error, or execute " +
+		"it in a savepoint)")
 )
 
 // open checks what would otherwise fail later, or never: the pool, the server and the tables.

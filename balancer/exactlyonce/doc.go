@@ -1,10 +1,11 @@
-// Package exactlyonce applies the effects of each event to a Postgres database exactly once, and in order for each key.
-// It does the same for the parts of a job. This also holds if processes crash or are paused, and if the answer to a
-// COMMIT is lost.
+// Package exactlyonce applies events, and the steps of jobs, to a Postgres database exactly once. It records the
+// progress in the same transaction as the effects, so this holds even if processes crash or are paused, or the answer
+// to a COMMIT is lost. It needs Postgres 14 or later.
 //
-//	db, err := exactlyonce.Pgx(ctx, pool) // or SQL, with a pool of database/sql
-//	handle := exactlyonce.Handler(db, "orders",
-//		func(ctx context.Context, tx pgx.Tx, p exactlyonce.Partition, events []*azeventhubs.ReceivedEventData) error {
+//	db, err := exactlyonce.Pgx(ctx, pool) // or SQL, for database/sql
+//	...
+//	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond,
+//		func(ctx context.Context, tx pgx.Tx, events []consumer.Event[Order]) error {
 //			for _, event := range events {
 //				if _, err := tx.Exec(ctx, `insert into orders …`, …); err != nil {
 //					return err
@@ -12,22 +13,44 @@
 //			}
 //			return nil
 //		})
-//	err = eventhubs.Run(ctx, etcd, hub, handle, options)
+//	c, err := consumer.New(etcd, stream, handler, nil)
+//	...
+//	err = c.Run(ctx)
 //
-// The example of the package is a whole service. For a job, see [JobHandler]. The package needs Postgres 14 or later.
+// [Events] is for package consumer, and [Steps] for package job.
+//
+// # The transaction
+//
+// Your function must not commit or roll back. It is called again if the transaction fails, so only the transaction is
+// exactly once: an email that it sends, or a line that it prints, can be repeated. The isolation level is READ
+// COMMITTED. To continue after a statement that Postgres rejects, execute that statement in a savepoint
+// ([pgx.BeginFunc]).
+//
+// # Errors
+//
+// Return the errors of statements as they are, or wrapped with %w. Whether an error counts as an attempt of its event
+// or part (SkipAfter, MaxAttempts) depends only on that error:
+//
+//   - It counts if Postgres rejects the values: a violated constraint, an invalid or oversized value, an exception that
+//     a trigger raises. So does a transaction that is aborted because the function has ignored an error.
+//   - Other errors of Postgres are transient, such as a deadlock, a statement timeout, or a missing table or privilege.
+//     So are all timeouts and network errors. The call is retried with backoff until it succeeds.
+//   - The function's other errors count, and so does a panic.
+//
+// [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
+// is lost or unusable. docs/exactly-once.md lists the SQLSTATEs.
+//
+// # Resets and restores
+//
+// Events that the database has recorded are deduplicated, even after "tenure checkpoint reset". A consumer does not
+// notice that the database was restored from a backup: stop it before the restore, and reset its checkpoints
+// afterwards. docs/exactly-once.md has the steps, also for applying events again.
 //
 // # How it works
 //
-// The transaction that has the effects of events also records their sequence numbers. So an effect and its record are
-// committed together, and events that are recorded are left out when they arrive again. A part of a job records its
-// position in the same way.
-//
-// One run of each handler at a time may write the record of a partition. It reads the record only when it begins. Its
-// transactions begin with a statement that changes a row of the record, and so locks it. The next run, in any process,
-// replaces these rows first: it waits for all transactions of the run before, and no other transaction of that run can
-// commit. A process also begins another run if it does not know whether a COMMIT was applied, and when the server has
+// One run at a time may write the record of a partition or part. It reads the record only when it begins. Each of its
+// transactions starts with a statement that locks a row of the record, provided that the row still belongs to the run.
+// The next run, in any process, first takes over these rows: it waits for the previous run's open transactions, and no
+// later one can commit. A process also begins a new run if the outcome of a COMMIT is unknown, or the server has
 // restarted.
-//
-// The database alone decides which events are left out, not the checkpoint in etcd. docs/exactly-once.md in the
-// repository says how to apply events again, and what to do after a restore of the database.
 package exactlyonce

@@ -11,12 +11,13 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Pgx returns the database of a pool of pgx. It creates the tables of the record if there are none, see [Schema].
+// Pgx returns the database of a pgx pool. It creates the tables of the record if there are none, see [Schema].
 //
 // The pool needs at least 2 connections (pgxpool.Config.MaxConns). All but one can have a transaction of a handler at
 // the same time, so a function may also use the pool itself, for one query at a time.
 //
-// The errors say what to change, such as a setting for PgBouncer, or a right that the user lacks.
+// It returns an error if the server is unreachable, older than Postgres 14 or a standby, if the user lacks a privilege,
+// or if a pooler such as PgBouncer loses prepared statements.
 func Pgx(ctx context.Context, pool *pgxpool.Pool) (*Database[pgx.Tx], error) {
 	return open(ctx, pgxDriver{pool})
 }
@@ -46,31 +47,31 @@ func (d pgxDriver) reset() (left int) {
 	return 0
 }
 
-func (d pgxDriver) begin(_ context.Context, mark statement) (transaction[pgx.Tx], error) {
-	return &pgxTx{pool: d.pool, mark: mark}, nil
+func (d pgxDriver) begin(_ context.Context, guard statement) (transaction[pgx.Tx], error) {
+	return &pgxTx{pool: d.pool, guard: guard}, nil
 }
 
-// pgxTx is a transaction whose BEGIN and mark travel with the function's first statement. So it takes one round trip
-// less than a plain transaction, which pays for the mark.
+// pgxTx is a transaction whose BEGIN and guard travel with the function's first statement. So it takes one round trip
+// less than a plain transaction, which pays for the guard.
 type pgxTx struct {
 	pgx.Tx // nil until the first statement
 
-	pool   *pgxpool.Pool
-	mark   statement
-	failed error // the first error of a statement
+	pool  *pgxpool.Pool
+	guard statement
+	rows  *notedRows // the latest
+
+	guardFailed error // the error of BEGIN or the guard
+	failed      error // the first error of any statement
 }
 
-func (t *pgxTx) tx() pgx.Tx     { return t }
-func (t *pgxTx) refused() error { return t.failed }
+func (t *pgxTx) tx() pgx.Tx                     { return t }
+func (t *pgxTx) failures() (guard, first error) { return t.guardFailed, t.failed }
 
 func (t *pgxTx) row(ctx context.Context, s statement, into ...any) error {
 	return scanned(t.QueryRow(ctx, s.sql, s.args...).Scan(into...))
 }
 
 func (t *pgxTx) commit(ctx context.Context) error {
-	if err := t.start(ctx); err != nil { // The function has executed nothing.
-		return err
-	}
 	err := t.Tx.Commit(ctx)
 	if errors.Is(err, pgx.ErrTxCommitRollback) || errors.Is(err, pgx.ErrTxClosed) { // Closed: it has never begun.
 		return errAborted
@@ -88,6 +89,9 @@ func (t *pgxTx) rollback(ctx context.Context, _ bool) error {
 	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer stop()
+	if t.rows != nil { // Otherwise a function that fails while it reads rows would seem to have lost its connection.
+		t.rows.Close()
+	}
 	conn := t.Tx.Conn()
 	isLost := conn == nil || conn.IsClosed() // nil if the pool had none
 	err := t.Tx.Rollback(ctx)
@@ -107,20 +111,20 @@ func (t *pgxTx) note(err error) error {
 	return err
 }
 
-// send sends BEGIN, the mark and the function's first statements, and reads the result of the mark. The caller reads
+// send sends BEGIN, the guard and the function's first statements, and reads the result of the guard. The caller reads
 // the others. The results must be closed, also after an error.
 func (t *pgxTx) send(ctx context.Context, first ...*pgx.QueuedQuery) (pgx.BatchResults, error) {
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
-	b.Queue(t.mark.sql, t.mark.args...)
+	b.Queue(t.guard.sql, t.guard.args...)
 	b.QueuedQueries = append(b.QueuedQueries, first...)
 	results := t.pool.SendBatch(ctx, b)
 	t.Tx = results.Tx()
 	_, err := results.Exec()
 	if err == nil {
-		var marked pgconn.CommandTag
+		var guarded pgconn.CommandTag
 		// Postgres executes the rest of the batch in any case. It is rolled back.
-		if marked, err = results.Exec(); err == nil && marked.RowsAffected() == 0 {
+		if guarded, err = results.Exec(); err == nil && guarded.RowsAffected() == 0 {
 			err = errReplaced
 		}
 	}
@@ -129,6 +133,10 @@ func (t *pgxTx) send(ctx context.Context, first ...*pgx.QueuedQuery) (pgx.BatchR
 			query.Fn = nil // Close would call it.
 		}
 		_ = results.Close() // The first error is the reason.
+		// pgx prepares and encodes all statements before it executes the first one.
+		if early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err); !ok || early.SQL() == t.guard.sql {
+			t.guardFailed = err
+		}
 	}
 	return results, t.note(err)
 }
@@ -190,7 +198,8 @@ func (t *pgxTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 			return &failedRows{err: err}, err
 		}
 		rows, err := t.Tx.Query(ctx, sql, args...)
-		return &notedRows{Rows: rows, of: t}, t.note(err)
+		t.rows = &notedRows{Rows: rows, of: t}
+		return t.rows, t.note(err)
 	}
 	results, err := t.send(ctx, &pgx.QueuedQuery{SQL: sql, Arguments: args})
 	if err != nil {
@@ -201,7 +210,8 @@ func (t *pgxTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, e
 		_ = results.Close()
 		return &failedRows{err: err}, t.note(err)
 	}
-	return &notedRows{Rows: rows, of: t, first: results}, nil
+	t.rows = &notedRows{Rows: rows, of: t, first: results}
+	return t.rows, nil
 }
 
 func (t *pgxTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
@@ -291,7 +301,7 @@ type notedRows struct {
 func (r *notedRows) Close() {
 	r.Rows.Close()
 	if r.first != nil {
-		r.closed = r.first.Close()
+		r.closed, r.first = r.first.Close(), nil
 	}
 	_ = r.of.note(r.Err())
 }

@@ -1,5 +1,5 @@
--- The record of package exactlyonce: which events of a stream, and which parts of a job, have had their effects in this
--- database. One statement, which changes nothing if the tables exist. It creates them in the first schema of the
+-- The record of package exactlyonce: which events of a stream, and which parts of a job, this database has
+-- applied. One statement, which changes nothing if the tables exist. It creates them in the first schema of the
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
 do $tenure$ begin
 	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
@@ -14,13 +14,11 @@ do $tenure$ begin
 		handler text not null,        -- the name that the service has given it
 		consumer_group text not null, -- such as ns.servicebus.windows.net/orders/billing
 		partition text not null,
-		stream text not null,         -- tells an event hub from an earlier one of the same name
+		generation text not null,     -- tells a recreated stream from an earlier one of the same name
 		run bigint not null,          -- who may record events: a random number, replaced by each new owner
-		owner text not null,          -- who began the run
-		recorder bigint not null,     -- which handler of that process
-		unique (handler, consumer_group, partition, stream));
+		unique (handler, consumer_group, partition, generation));
 
-	-- The sequence numbers of a stream's handled events are those of all its rows together. Calls that run at the same time
+	-- The sequence numbers of a stream's applied events are those of all its rows together. Concurrent calls
 	-- write different rows.
 	create table if not exists tenure_events (
 		id bigint generated always as identity primary key,
@@ -36,9 +34,7 @@ do $tenure$ begin
 		consumer_group text not null, -- the job's group
 		part text not null,
 		run bigint not null,
-		owner text not null,
-		recorder bigint not null,
-		position json,                -- where the part continues, null at its beginning
+		position json,                -- the cursor, null before the first step
 		done boolean not null default false,
 		unique (handler, consumer_group, part));
 end $tenure$

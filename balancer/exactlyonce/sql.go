@@ -5,21 +5,19 @@ import (
 	"database/sql"
 	sqldriver "database/sql/driver"
 	"errors"
-	"strings"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 )
 
-// SQL returns the database of a pool of database/sql, with a driver such as pgx or lib/pq. It creates the tables of the
+// SQL returns the database of a database/sql pool, with a driver such as pgx or lib/pq. It creates the tables of the
 // record if there are none, see [Schema].
 //
 // Set the pool's size before: [sql.DB.SetMaxOpenConns] with 2 or more, and [sql.DB.SetMaxIdleConns] with the same
 // number, or the pool opens a connection for most transactions. All but one can have a transaction of a handler at the
 // same time, so a function may also use the pool itself, for one query at a time.
 //
-// The errors say what to change, such as a setting for PgBouncer, or a right that the user lacks.
-//
-// [Pgx] is faster, because it sends the first statements of a transaction together.
+// Its errors are those of [Pgx], which is faster, because it sends the first statements of a transaction together.
 func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
 	return open(ctx, sqlDriver{pool})
 }
@@ -47,7 +45,7 @@ func scannedSQL(err error) error {
 	return err
 }
 
-func (d sqlDriver) begin(ctx context.Context, mark statement) (transaction[*sql.Tx], error) {
+func (d sqlDriver) begin(ctx context.Context, guard statement) (transaction[*sql.Tx], error) {
 	conn, err := d.pool.Conn(ctx)
 	if err != nil {
 		return nil, err
@@ -57,37 +55,45 @@ func (d sqlDriver) begin(ctx context.Context, mark statement) (transaction[*sql.
 		_ = conn.Close() // returns it to the pool
 		return nil, err
 	}
-	marked, err := t.ExecContext(ctx, mark.sql, mark.args...)
+	guarded, err := t.ExecContext(ctx, guard.sql, guard.args...)
 	if err == nil {
 		var rows int64
-		if rows, err = marked.RowsAffected(); err == nil && rows == 0 {
+		if rows, err = guarded.RowsAffected(); err == nil && rows == 0 {
 			err = errReplaced
 		}
 	}
+	t.guardFailed = err
 	return t, err
 }
 
 type sqlTx struct {
 	*sql.Tx
 
-	conn *sql.Conn
+	conn        *sql.Conn
+	guardFailed error
 }
 
-func (t *sqlTx) tx() *sql.Tx    { return t.Tx }
-func (t *sqlTx) refused() error { return nil }
+func (t *sqlTx) tx() *sql.Tx                    { return t.Tx }
+func (t *sqlTx) start(context.Context) error    { return nil }
+func (t *sqlTx) failures() (guard, first error) { return t.guardFailed, nil }
 
 func (t *sqlTx) row(ctx context.Context, s statement, into ...any) error {
 	return scannedSQL(t.QueryRowContext(ctx, s.sql, s.args...).Scan(into...))
 }
 
-// libpqAborted is part of lib/pq's error for a COMMIT that rolls back, which has no type.
-const libpqAborted = "in a failed transaction"
-
-func (t *sqlTx) commit(context.Context) error {
+func (t *sqlTx) commit(ctx context.Context) error {
+	defer func() { _ = t.conn.Close() }()
 	err := t.Commit()
-	_ = t.conn.Close()
-	if errors.Is(err, pgx.ErrTxCommitRollback) || err != nil && strings.Contains(err.Error(), libpqAborted) {
+	switch {
+	case errors.Is(err, pgx.ErrTxCommitRollback):
 		return errAborted
+	case err == nil, codeOf(err) != "", errors.Is(err, sql.ErrTxDone):
+		return err
+	}
+	// Other drivers, such as lib/pq, report an aborted transaction with an error of their own. A working connection tells
+	// it from a lost answer.
+	if _, lost := t.conn.ExecContext(ctx, `select 1`); lost == nil {
+		return fmt.Errorf("%w: %w", errCommitRefused, err)
 	}
 	return err
 }

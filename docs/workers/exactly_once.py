@@ -21,8 +21,8 @@ db.prepare_threshold = None  # PgBouncer loses prepared statements.
 
 # This replaces the previous worker, waits for its transaction, and reads how many lines it has handled.
 run = random.getrandbits(63)
-id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, run, owner, recorder, position)
-    values ('lines', %s, %s, %s, '', 0, '0') on conflict (handler, consumer_group, part) do update set run = excluded.run
+id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, run, position)
+    values ('lines', %s, %s, %s, '0') on conflict (handler, consumer_group, part) do update set run = excluded.run
     returning id, position""", (group, partition, run)).fetchone()
 
 with open(os.path.join(os.environ["EVENTS"], partition)) as events:

@@ -1,0 +1,153 @@
+package exactlyonce
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/cursor"
+	"github.com/tenure-go/tenure/balancer/job"
+)
+
+// Steps returns a handler for [job.New] that does a part in many transactions, each exactly once. It is [job.Steps]
+// with the cursor in the database: step does the next piece of work in tx, advances the cursor, and reports whether the
+// part is done. If it returns no error, its effects, the cursor and done are committed together, and the next call gets
+// that cursor, in this process or another. The first call gets the zero value. After an error everything is rolled
+// back, including changes to the cursor.
+//
+// The cursor is stored as JSON, with the limits of [job.Steps]: [job.New] rejects a type C that JSON would not restore,
+// such as a struct with unexported fields.
+//
+// name identifies the record in the database, together with the job's group and the part. Keep it across deployments:
+// under another name every part starts over, even if it was done. A part counts as done only if the database says so.
+//
+// A shutdown waits for the current step, so keep steps shorter than the drain timeout. Postgres aborts a step that
+// executes no statement for 10 minutes, or for the database's own idle_in_transaction_session_timeout.
+//
+// The package documentation has the rules for the transaction, and for errors.
+func Steps[Tx, C any](
+	db *Database[Tx], name string, step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error),
+) job.Handler {
+	if db == nil || step == nil {
+		return job.Handler{} // job.New rejects it.
+	}
+	if len(cursor.Check[C]()) > 0 { // job.New rejects this handler too, and lists the problems.
+		return job.Steps(func(context.Context, job.Part, *C) (bool, error) { return false, errors.ErrUnsupported })
+	}
+	return job.WithLedger(func(_ context.Context, part job.Part) (job.Ledger, error) {
+		return &partLedger[Tx, C]{db: db, name: name, part: part, step: step}, nil
+	})
+}
+
+// partLedger is the [job.Ledger] of a part.
+type partLedger[Tx, C any] struct {
+	db   *Database[Tx]
+	name string
+	part job.Part
+	step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error)
+
+	run *partRun // nil if the next step must begin one
+}
+
+// partRun is the right to commit steps of a part. It ends when another run begins, in any process.
+type partRun struct {
+	id     int64     // of the row in :part
+	lock   statement // begins each step
+	cursor string    // in JSON, empty before the first step
+	isDone bool
+}
+
+// isPart is the condition that a row of :part has the key in the arguments.
+const isPart = `handler = $1 and consumer_group = $2 and part = $3`
+
+func (l *partLedger[Tx, C]) key() []any { return []any{l.name, l.part.Group.String(), l.part.ID} }
+
+// Step commits the next step, unless the record has the part as done.
+func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress string, err error) {
+	err = l.db.retry(ctx, func() (by cause, err error) {
+		if l.run == nil {
+			if l.run, by, err = l.beginRun(ctx); err != nil {
+				return by, err
+			}
+		}
+		if l.run.isDone {
+			return byFunction, nil
+		}
+		outcome, by, err := l.transact(ctx, l.run)
+		if outcome != committed && outcome != rolledBack {
+			l.run = nil // The next run reads the cursor.
+		}
+		return by, err
+	})
+	if err != nil {
+		return false, "", err
+	}
+	return l.run.isDone, l.run.cursor, nil
+}
+
+// Done reads the record, and does not take it over.
+func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
+	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
+	err = l.db.retry(ctx, func() (cause, error) {
+		if err := l.db.driver.row(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
+			return max(byDatabase, causeOf(err)), fmt.Errorf("read the part's record: %w", err)
+		}
+		return byFunction, nil
+	})
+	return done, err
+}
+
+// Close has nothing to release: a run holds no connection between steps.
+func (*partLedger[Tx, C]) Close() error { return nil }
+
+// beginRun replaces the previous run, in any process, waits for its transaction, and reads the cursor.
+func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, cause, error) {
+	begun, number := &partRun{}, rand.Int64()
+	var server string
+	locks := l.db.sql(`select xmax from :part where ` + isPart)
+	by, err := l.db.takeOver(ctx, locks, l.key(), func(tx transaction[Tx]) error {
+		return tx.row(ctx, statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
+			on conflict (handler, consumer_group, part) do update set run = excluded.run
+			returning id, coalesce(cast(position as text), ''), done, ` + serverStart),
+			append(l.key(), number)}, &begun.id, &begun.cursor, &begun.isDone, &server)
+	})
+	if err != nil {
+		return nil, by, fmt.Errorf("take over the part's record: %w", err)
+	}
+	begun.lock = statement{l.db.sql(`select 1 from :part where id = $1 and run = $2 and `) + sameServer(server) + ` and
+		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
+		` + idleLimit + ` for update`, []any{begun.id, number}}
+	return begun, byFunction, nil
+}
+
+// idleLimit is a condition that aborts its transaction after 10 idle minutes, unless there is a limit already.
+// Otherwise a process that is cut off could lock rows for hours: its part may be taken over only when another part is
+// done, which may be waiting for these rows.
+const idleLimit = `set_config('idle_in_transaction_session_timeout',
+	coalesce(nullif(current_setting('idle_in_transaction_session_timeout'), '0'), '10min'), true) <> ''`
+
+// transact calls the function in a transaction that also records its cursor.
+func (l *partLedger[Tx, C]) transact(ctx context.Context, run *partRun) (outcome, cause, error) {
+	at, err := cursor.Decode[C](run.cursor)
+	if err != nil {
+		return rolledBack, byFunction, tenure.Permanent(err)
+	}
+	var encoded string
+	var isDone bool
+	outcome, by, err := l.db.call(ctx, run.lock, func(tx transaction[Tx]) (err error) {
+		if isDone, err = l.step(ctx, tx.tx(), l.part, at); err != nil {
+			return err
+		}
+		if encoded, err = cursor.Encode(at); err != nil && !isDone { // A part that is done needs no cursor.
+			return tenure.Permanent(err)
+		}
+		return tx.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3
+			where id = $1 returning id`), []any{run.id, encoded, isDone}}, new(int64))
+	})
+	if outcome == committed {
+		run.cursor, run.isDone = encoded, isDone
+	}
+	return outcome, by, err
+}
