@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/seam"
@@ -20,11 +22,14 @@ const longCall = time.Minute
 // call calls the handler once. A call whose context was canceled returns the cause, whatever the handler has returned.
 func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
 	owned := r.run.Owned()
+	if owned.Err() != nil { // Err also checks the clock.
+		return to, false, context.Cause(owned)
+	}
 	err = r.watch(goCall(func() (err error) {
 		to, done, err = step(seam.WithCall(owned, r), r.part, r.Position())
 		return err
 	}))
-	if owned.Err() != nil { // Err also checks the clock.
+	if owned.Err() != nil {
 		return tenure.Position{}, false, context.Cause(owned)
 	}
 	return to, done, err
@@ -56,6 +61,7 @@ func (r *partRun) watch(result <-chan error) error {
 			r.report(func(t *seam.Trouble) { t.Running = 0 })
 			return err
 		case <-long:
+			r.log.Warn("part takes long", zap.Int("seconds", int(took.Seconds())))
 			r.report(func(t *seam.Trouble) { t.Running = took })
 			took, long = 2*took, time.After(took)
 		case <-r.progressed:
@@ -96,12 +102,12 @@ func (r *partRun) Position() tenure.Position {
 	return r.at
 }
 
-// Mark implements [seam.Call]. Work has succeeded, so the part's earlier failures no longer count.
+// Mark implements [seam.Call].
 func (r *partRun) Mark(at tenure.Position) {
 	r.mu.Lock()
-	r.at, r.attempts = at, new(attempts)
+	r.at = at
 	r.mu.Unlock()
-	r.report(func(t *seam.Trouble) { *t = seam.Trouble{Running: t.Running} })
+	r.resetAttempts()
 	r.run.Mark(func() seam.Progress { return seam.Progress{Position: at} })
 }
 

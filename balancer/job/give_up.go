@@ -35,9 +35,8 @@ func (r *partRun) giveUp(ctx context.Context, err error) {
 	if h.reason == "" { // An empty reason means done.
 		h.reason = "an error without a text"
 	}
-	r.report(func(t *seam.Trouble) {
-		*t = seam.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
-	})
+	trouble := seam.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
+	r.run.Report(trouble)
 	r.job.mu.Lock()
 	r.job.hopeless[r.part.ID] = h
 	r.job.mu.Unlock()
@@ -45,7 +44,9 @@ func (r *partRun) giveUp(ctx context.Context, err error) {
 	case r.job.wake <- struct{}{}:
 	default:
 	}
-	<-ctx.Done()
+	for backoff.Sleep(ctx, maxRetryDelay) == nil {
+		r.run.Report(trouble) // The member tries to exclude itself only once for each report.
+	}
 }
 
 // giveUpParts records hopeless parts as given up, until ctx is canceled. Each round handles all of them, so the number

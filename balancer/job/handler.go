@@ -18,8 +18,8 @@ type Part struct {
 	FencingToken int64
 }
 
-// Handler does the work of a part. Create one with [Whole], [Steps] or [WithLedger]. Its function is called concurrently
-// for different parts.
+// Handler does the work of a part. Create one with [Whole], [Steps] or [WithLedger]. Its function is called
+// concurrently for different parts.
 type Handler struct {
 	step       stepFunc
 	openLedger func(ctx context.Context, part Part) (Ledger, error) // instead of step
@@ -42,9 +42,9 @@ func Whole(do func(ctx context.Context, part Part) error) Handler {
 }
 
 // Steps returns a handler that does a part in many short calls. step does the next piece of work, advances the cursor,
-// and reports whether the part is done. After each call without an error the cursor is stored as JSON, and the next call
-// gets it back, in this process or another. The first call gets the zero value, and changes made by a failed call are
-// discarded.
+// and reports whether the part is done. After each call that returns false and no error, the cursor is stored as JSON.
+// The next call gets it back, in this process or another. The first call gets the zero value, and changes made by a
+// failed call are discarded.
 //
 // [New] rejects a type C that JSON would not restore, such as a struct with unexported fields. The part is given up if
 // its cursor cannot be stored (more than 64 KiB, or a string that is not UTF-8), or if the stored one does not fit C.
@@ -59,14 +59,12 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 			if err != nil {
 				return to, false, tenure.Permanent(err)
 			}
-			if done, err = step(ctx, part, c); err != nil {
-				return to, false, err
+			// The last cursor is not stored. If the part's end were lost, the next step would begin beyond it.
+			if done, err = step(ctx, part, c); done || err != nil {
+				return to, done, err
 			}
 			text, err := cursor.Encode(c)
-			if err != nil && !done { // A part that is done needs no cursor.
-				return to, false, tenure.Permanent(err)
-			}
-			return tenure.AtOffset(text), done, nil
+			return tenure.AtOffset(text), false, tenure.Permanent(err)
 		},
 	}
 }

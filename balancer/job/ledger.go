@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// Ledger is a destination that records the progress of one part atomically with its effects. It is the authority on that
-// progress, not etcd. Package exactlyonce has one for Postgres. Its methods are never called concurrently.
+// Ledger is a destination that records the progress of one part atomically with its effects. It is the authority on
+// that progress, not etcd. Package exactlyonce has one for Postgres. Its methods are never called concurrently.
 type Ledger interface {
 	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first 200
 	// bytes of progress are stored in etcd, for screens only.
@@ -33,9 +33,10 @@ type Ledger interface {
 // open is called before the first step, and its error counts like that of a step. The ledger is closed when the part is
 // done or moves, and after a failed step: the retry opens another one.
 //
-// Before [Job.Run] returns, it opens a ledger for each part that etcd has as done, and calls only Done. The process does
-// not own these parts, so Part.FencingToken is 0. Parts that the ledger does not have as done, as after a restore from a
-// backup, are worked on again. Errors of this check are retried like those of a step, and Run returns the last one.
+// Before [Job.Run] returns, it opens a ledger for each part that etcd has as done, and calls only Done. The process
+// does not own these parts, so Part.FencingToken is 0. Parts that the ledger does not have as done, as after a restore
+// from a backup, are worked on again. Errors of this check are retried like those of a step, and Run returns the last
+// one.
 func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
 	return Handler{openLedger: open}
 }

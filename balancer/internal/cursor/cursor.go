@@ -1,5 +1,5 @@
-// Package cursor stores the cursors of jobs as JSON, and refuses those that would come back changed. A cursor that loses
-// a field makes its part repeat the same step forever.
+// Package cursor stores the cursors of jobs as JSON, and refuses those that would come back changed. A cursor that
+// loses a field makes its part repeat the same step forever.
 package cursor
 
 import (

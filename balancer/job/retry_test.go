@@ -1,0 +1,318 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A part that always fails does not block the others. All processes return an error that names it. When the job is run
+// again, only that part is retried.
+func TestPartFailsPermanently(t *testing.T) {
+	run(t, 5, func(t *testing.T, f *fleet) {
+		var count, tried tally
+		do := func(name string) Handler {
+			return Whole(func(_ context.Context, part Part) error {
+				if part.ID == "3" {
+					tried.add(name)
+					return errBroken
+				}
+				count.add(part.ID)
+				return nil
+			})
+		}
+		for _, p := range []*process{f.start("a", do("a"), maxAttempts(2)), f.start("b", do("b"), maxAttempts(2))} {
+			require.Equal(t, &Error{Parts: 5, Failed: map[string]string{"3": "broken"}}, p.result())
+			require.EqualError(t, p.err, "1 of 5 parts have failed: 3 (broken)")
+		}
+		require.Equal(t, once("0", "1", "2", "4"), count.all())
+		require.Equal(t, map[string]int{"a": 2, "b": 2}, tried.all(), "another process tries the part before it is given up")
+		require.NoError(t, f.start("again", count.handler()).result())
+		require.Equal(t, once(f.ids...), count.all())
+	})
+}
+
+// All calls fail on one machine. Its parts are done on the other one.
+func TestPartsLeaveABrokenMachine(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		var count tally
+		broken := f.start("a", Whole(func(context.Context, Part) error { return errBroken }))
+		working := f.start("b", count.handler())
+		require.NoError(t, broken.result())
+		require.NoError(t, working.result())
+		require.Equal(t, once(f.ids...), count.all())
+	})
+}
+
+// Two parts fail halfway with the same error. Each is given up after its own attempts, and continues from its cursor
+// when the job is run again.
+func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {
+	run(t, 6, func(t *testing.T, f *fleet) {
+		var steps, failures tally
+		fixed := false
+		move := Steps(func(ctx context.Context, part Part, page *int) (bool, error) {
+			if *page++; *page == 15 && part.ID < "2" && !fixed {
+				failures.add(part.ID)
+				return false, errBroken
+			}
+			steps.add(part.ID)
+			return *page == 30, work(ctx, 100*time.Millisecond)
+		})
+		began := time.Now()
+		require.Equal(t, map[string]string{"0": "broken", "1": "broken"}, f.start("a", move, maxAttempts(3)).failed())
+		require.Less(t, time.Since(began), 20*time.Second)
+		require.Equal(t, map[string]int{"0": 3, "1": 3}, failures.all())
+		fixed = true
+		require.NoError(t, f.start("a", move).result())
+		for _, id := range f.ids {
+			require.Equal(t, 30, steps.all()[id], id)
+		}
+	})
+}
+
+// A part waits for its next try. Meanwhile its process works on others, but never on more at a time than it may.
+func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		var count tally
+		var running, failures atomic.Int32
+		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			assert.Equal(t, int32(1), running.Add(1))
+			defer running.Add(-1)
+			if part.ID == "0" {
+				failures.Add(1)
+				return errBroken
+			}
+			assert.Less(t, failures.Load(), int32(12))
+			count.add(part.ID)
+			return work(ctx, time.Minute) // Part 0 is due again.
+		}), parallelism(1), maxAttempts(12))
+		require.Len(t, p.failed(), 1)
+		require.Equal(t, once("1", "2", "3"), count.all())
+		require.EqualValues(t, 12, failures.Load())
+	})
+}
+
+// A part is not given up because a database is away for longer than its attempts last.
+func TestTransientFailuresAreNotPermanent(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls []time.Time
+		p := f.start("a", Whole(func(context.Context, Part) error {
+			switch calls = append(calls, time.Now()); len(calls) {
+			case 1:
+				return tenure.RetryAfter(5*time.Minute, errBroken)
+			case 8:
+				return errBroken
+			case 12:
+				return nil
+			}
+			return tenure.Transient(errBroken)
+		}), maxAttempts(2))
+		require.NoError(t, p.result())
+		require.Len(t, calls, 12)
+		require.InDelta(t, 300, calls[1].Sub(calls[0]).Seconds(), 1)
+	})
+}
+
+// A step that succeeds resets the attempts and the delay.
+func TestOnlyConsecutiveFailuresCount(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		calls, began := 0, time.Now()
+		p := f.start("a", Steps(func(_ context.Context, _ Part, _ *struct{}) (bool, error) {
+			if calls++; calls%2 == 1 {
+				return false, errBroken
+			}
+			return calls == 20, nil
+		}), maxAttempts(2))
+		require.NoError(t, p.result())
+		require.Less(t, time.Since(began), 15*time.Second)
+	})
+}
+
+// Neither this process nor another one retries a permanent error. An error without a text does not look like success.
+func TestPermanentErrorGivesUpImmediately(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		do := Whole(func(_ context.Context, part Part) error {
+			calls.add(part.ID)
+			return tenure.Permanent(errors.New(map[string]string{"0": "no such country\ndetails"}[part.ID]))
+		})
+		for _, p := range []*process{f.start("a", do), f.start("b", do)} {
+			require.Equal(t, map[string]string{"0": "no such country", "1": "an error without a text"}, p.failed())
+		}
+		require.Equal(t, once("0", "1"), calls.all())
+	})
+}
+
+func TestPanicsAreFailuresOfTheirPart(t *testing.T) {
+	run(t, 3, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			switch calls.add(part.ID); part.ID {
+			case "0":
+				panic("damaged")
+			case "1":
+				runtime.Goexit()
+			}
+			return nil
+		}), maxAttempts(2))
+		require.Equal(t, map[string]string{"0": "the handler panicked: damaged", "1": errGoexit.Error()}, p.failed())
+		require.Equal(t, map[string]int{"0": 2, "1": 2, "2": 1}, calls.all())
+	})
+}
+
+// A part whose checkpoint cannot be read does not block the job either, no matter which process owns it.
+func TestPartWithCorruptCheckpointFails(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		f.put("checkpoint/0", "{")
+		var count tally
+		for _, p := range []*process{f.start("a", count.handler()), f.start("b", count.handler())} {
+			require.Contains(t, p.failed()["0"], "checkpoint")
+			require.Len(t, p.failed(), 1)
+		}
+		require.Equal(t, once("1"), count.all())
+	})
+}
+
+// The stall limit applies to each call, and not to a part. Calls that exceed it count as attempts.
+func TestStallLimitAppliesToEachCall(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Steps(func(ctx context.Context, part Part, n *int) (bool, error) {
+			if calls.add(part.ID); part.ID == "0" {
+				<-ctx.Done()
+				assert.ErrorIs(t, context.Cause(ctx), balancer.ErrStalled)
+				return true, nil
+			}
+			*n++
+			return *n == 10, work(ctx, 2*time.Second)
+		}), maxAttempts(3), func(o *Options) { o.StallLimit = 3 * time.Second })
+		require.Equal(t, map[string]string{"0": balancer.ErrStalled.Error()}, p.failed())
+		require.Equal(t, map[string]int{"0": 3, "1": 10}, calls.all())
+	})
+}
+
+// A call that takes long is published with its duration and the earlier tries, until it ends.
+func TestAPartThatHangsIsPublished(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var tries tally
+		proceed := make(chan struct{})
+		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			if part.ID == "1" {
+				return nil
+			}
+			if tries.add(part.ID) == 1 {
+				return errBroken
+			}
+			select {
+			case <-proceed:
+			case <-ctx.Done():
+			}
+			return nil
+		}))
+		for _, seconds := range []int{60, 240} {
+			hangs := f.await("the part takes long", func(s *groups.Snapshot) bool {
+				return s.Failures["0"].Seconds == seconds
+			}).Failures["0"]
+			require.Equal(t, "a", hangs.OwnerID)
+			require.Equal(t, 1, hangs.Count)
+		}
+		close(proceed)
+		require.NoError(t, p.result())
+		f.await("the record is deleted", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
+	})
+}
+
+// Processes have died while they worked on some parts. A part with which two have died runs in isolation, so that its
+// next process dies without other parts. After too many, it is given up, and the others are done.
+func TestPartsThatEndTheirProcess(t *testing.T) {
+	run(t, 6, func(t *testing.T, f *fleet) {
+		for part, died := range map[string]int{"1": 1, "2": 2, "3": 10, "4": 10} {
+			for range died {
+				f.put("control/running/"+part, "{}")
+			}
+		}
+		f.put("checkpoint/4", `{"sequence_number":7}`) // It made progress before its last process died.
+		var count tally
+		var mu sync.Mutex
+		active := make(map[string]bool)
+		do := Whole(func(ctx context.Context, part Part) error {
+			mu.Lock()
+			if active[part.ID] = true; active["2"] {
+				assert.Len(t, active, 1, "part 2 is not alone")
+			}
+			mu.Unlock()
+			err := work(ctx, time.Second)
+			mu.Lock()
+			defer mu.Unlock()
+			delete(active, part.ID)
+			count.add(part.ID)
+			return err
+		})
+		require.Contains(t, f.start("a", do, parallelism(6)).failed()["3"], "the process died each time")
+		require.Equal(t, once("0", "1", "2", "4", "5"), count.all())
+
+		require.NoError(t, f.start("again", do).result())
+		require.Equal(t, once(f.ids...), count.all())
+		left, err := f.client.Get(t.Context(), f.key("control/running/"), clientv3.WithPrefix())
+		require.NoError(t, err)
+		require.Empty(t, left.Kvs)
+	})
+}
+
+// If a member's machine is the problem, its parts must not fail permanently when another member can handle them.
+func TestIsPermanent(t *testing.T) {
+	t.Parallel()
+	part := tenure.Ownership{PartitionID: "7", OwnerID: "a"}
+	avoid := func(owners ...string) map[string]groups.Control {
+		all := make(map[string]groups.Control)
+		for _, id := range owners {
+			all[id] = groups.Control{OwnerID: id}
+		}
+		return all
+	}
+	group := func(change func(*groups.Snapshot), members ...string) *groups.Snapshot {
+		s := &groups.Snapshot{Members: make(map[string]groups.Member)}
+		s.Controls.Excluded = map[string]map[string]groups.Control{"7": avoid("a")}
+		for _, id := range members {
+			s.Members[id] = groups.Member{}
+		}
+		change(s)
+		return s
+	}
+	for name, test := range map[string]struct {
+		group *groups.Snapshot
+		want  bool
+	}{
+		"alone":                {group(func(*groups.Snapshot) {}, "a"), true},
+		"another member works": {group(func(*groups.Snapshot) {}, "a", "b"), false},
+		"another member has failed the part": {group(func(s *groups.Snapshot) {
+			s.Controls.Excluded["7"] = avoid("a", "b")
+		}, "a", "b", "c"), true},
+		"all members fail a part": {group(func(s *groups.Snapshot) {
+			s.Controls.Excluded["8"] = avoid("b")
+		}, "a", "b"), true},
+		"the other member is cordoned": {group(func(s *groups.Snapshot) {
+			s.Controls.Cordoned = map[string]groups.Control{"b": {}}
+		}, "a", "b"), true},
+		"the other member leaves": {group(func(s *groups.Snapshot) {
+			s.Members["b"] = groups.Member{Leaving: true}
+		}, "a", "b"), true},
+		"the other member's source does not list the part": {group(func(s *groups.Snapshot) {
+			s.Members["b"] = groups.Member{Lacks: []string{"7"}}
+		}, "a", "b"), true},
+	} {
+		require.Equal(t, test.want, isPermanent(test.group, part), name)
+	}
+}

@@ -1,0 +1,176 @@
+package job
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
+)
+
+// A shutdown waits for the call without canceling it, and begins no other part. What the call has done is not repeated.
+func TestPartFinishesWhileMemberLeaves(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var count tally
+		begun := make(chan struct{}, 2)
+		pay := Whole(func(ctx context.Context, part Part) error {
+			begun <- struct{}{}
+			count.add(part.ID)
+			return work(ctx, 20*time.Second)
+		})
+		first := f.start("a", pay, parallelism(1))
+		<-begun
+		first.stop()
+		require.ErrorIs(t, first.result(), context.Canceled)
+		require.EqualError(t, first.err, "stopped before the job was done, 1 of 2 parts left (1)")
+		require.Equal(t, once("0"), count.all())
+
+		second := f.start("b", pay)
+		<-begun
+		second.stop()
+		require.NoError(t, second.result(), "the call that it has waited for was the last one")
+		require.Equal(t, once("0", "1"), count.all())
+	})
+}
+
+// A job is stopped again and again. Only the step that says so ends the part, and no step is repeated or omitted.
+func TestStepsContinueAfterEachShutdown(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var rows []int
+		reached := make(chan struct{}, 1)
+		copyRows := Steps(func(ctx context.Context, _ Part, next *int) (bool, error) {
+			rows = append(rows, *next)
+			if *next++; *next%30 == 3 {
+				reached <- struct{}{}
+			}
+			return *next == 100, work(ctx, time.Second)
+		})
+		for _, want := range []int{3, 33, 63, 93} {
+			p := f.start("a", copyRows)
+			<-reached
+			p.stop()
+			require.ErrorIs(t, p.result(), context.Canceled)
+			require.Len(t, rows, want)
+		}
+		require.NoError(t, f.start("a", copyRows).result())
+		require.Len(t, rows, 100)
+		require.IsIncreasing(t, rows)
+	})
+}
+
+// A call that the drain timeout has canceled is repeated, even if it returns nil.
+func TestInterruptedCallDoesNotCount(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		begun := make(chan struct{})
+		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			close(begun)
+			<-ctx.Done()
+			return nil
+		}))
+		<-begun
+		stopped := time.Now()
+		first.stop()
+		require.ErrorContains(t, first.result(), "1 of 1 parts left (0)")
+		require.InDelta(t, 25, time.Since(stopped).Seconds(), 2)
+
+		var count tally
+		second := f.start("b", count.handler(), maxAttempts(1))
+		require.NoError(t, second.result(), "the interruption was no crash")
+		require.Equal(t, once("0"), count.all())
+	})
+}
+
+// A call returns nil when the lease is about to expire by the clock, before a timer has canceled its context.
+func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var ahead, calls atomic.Int64
+		now := f.clock
+		f.clock = func() time.Duration { return now() + time.Duration(ahead.Load()) }
+		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			if calls.Add(1) == 1 {
+				const stopGrace = time.Second // a tenth of the TTL
+				ahead.Add(int64(seam.RunOf(ctx).Remaining() - stopGrace*9/10))
+			}
+			return nil
+		}))
+		require.NoError(t, p.result())
+		require.EqualValues(t, 2, calls.Load())
+	})
+}
+
+// A part is finished while etcd is unavailable and the lease expires. The part is not repeated.
+func TestPartFinishesDuringOutage(t *testing.T) {
+	runReal(t, 1, func(t *testing.T, f *fleet) {
+		proxy := faultproxy.New(t, etcdtest.Shared()[0])
+		var calls atomic.Int32
+		p := f.startWith(etcdtest.NewClient(t, []string{proxy.Addr()}), "a", balancer.Fixed("0"),
+			Whole(func(context.Context, Part) error {
+				calls.Add(1)
+				proxy.Silence()
+				return nil
+			}), func(o *Options) { o.LeaseTTL = 3 * time.Second })
+		f.await("the call has returned, and the lease has expired", func(s *groups.Snapshot) bool {
+			return calls.Load() > 0 && len(s.Ownerships) == 0
+		})
+		proxy.Heal(faultproxy.DropHeld)
+		require.NoError(t, p.result())
+		require.EqualValues(t, 1, calls.Load())
+		require.Equal(t, 1, p.logged("part done"))
+	})
+}
+
+// A call of the command hears of the drain and stops midway. That is neither the end of its part nor a failure.
+func TestCallStopsMidway(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		begun := make(chan struct{})
+		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			call := seam.CallOf(ctx)
+			assert.NoError(t, call.Checkpoint(tenure.At(3)))
+			close(begun)
+			<-call.Draining()
+			call.Mark(tenure.At(41))
+			return seam.ErrStopped
+		}), maxAttempts(1))
+		<-begun
+		first.stop()
+		require.EqualError(t, first.result(), "stopped before the job was done, 1 of 1 parts left (0)")
+		require.Zero(t, first.logged("part failed"))
+		require.NoError(t, f.start("b", Whole(func(ctx context.Context, _ Part) error {
+			assert.Equal(t, tenure.At(41), seam.CallOf(ctx).Position())
+			return nil
+		})).result())
+	})
+}
+
+// Checkpoints during a call keep it from stalling. They reset the attempts only if they have a new position.
+func TestCheckpointsDuringACall(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			call, n := seam.CallOf(ctx), calls.add(part.ID)
+			at := tenure.At(7)
+			if part.ID == "1" {
+				at = tenure.At(call.Position().SequenceNumber() + 1)
+			}
+			for range 5 {
+				assert.NoError(t, work(ctx, 2*time.Second))
+				assert.NoError(t, call.Checkpoint(at))
+			}
+			if n == 5 {
+				return nil
+			}
+			return errBroken
+		}), maxAttempts(2), func(o *Options) { o.StallLimit = 3 * time.Second })
+		require.Equal(t, map[string]string{"0": "broken"}, p.failed())
+		require.Equal(t, map[string]int{"0": 2, "1": 5}, calls.all())
+	})
+}
