@@ -478,9 +478,10 @@ func TestWrongUseOfRun(t *testing.T) {
 	command(t, nil, "run").require(t, exitUsage, "--group is missing", "--partitions must be from 1 to 100000, not 0",
 		"no program is given", "-- ./worker")
 	command(t, nil, "run", "--group", "a", "--partitions", "1", "--partition-ids", "x", "--output", "pretty",
-		"--grace", "1s", "--ttl", "1500ms", "--drain-timeout", "0s", "--", "true").
+		"--grace", "1s", "--ttl", "1500ms", "--drain-timeout", "0s", "--interruptible", "--", "true").
 		require(t, exitUsage, `not "a"`, "exclude each other", `--output must be prefix, json or raw, not "pretty"`,
-			"--grace needs an --owner-id", "--ttl must be whole seconds", "--drain-timeout must be above 0")
+			"--grace needs an --owner-id", "--ttl must be whole seconds", "--drain-timeout must be above 0",
+			"--interruptible")
 	command(t, nil, "run", "--group", "a/b", "--partitions", "1", "true").
 		require(t, exitUsage, "write -- before the program")
 	command(t, nil, "run", "--group", "a/b", "--partitions", "1", "--", "true", "--dev").

@@ -29,10 +29,15 @@ worker's group have exited.
 	  └── partition lost: SIGTERM ────────────────────┘
 	        SIGKILL after StopGrace
 
-When the worker has exited, the other processes of its group get SIGTERM. If the partition is draining, they have until
-the drain times out, because many launchers exit before their programs do. Otherwise they have a second. The partition
-is released after everything that they wrote to descriptor 3 has been read. A daemon that has left the group may still
-have it open.
+A job has the rule of job.Whole: a drain sends no signal, and exit status 0 means that the part is done. The worker is
+signaled only when the ownership ends, and then its exit does not count. Workers that can stop midway
+(Options.Interruptible) get SIGTERM at a drain, and report on descriptor 3 that their part is done. In neither case does
+the meaning of an exit depend on whether a drain had begun.
+
+When the worker has exited, the other processes of its group get SIGTERM. If a drain has signaled the worker, they have
+until the drain times out, because many launchers exit before their programs do. Otherwise they have a second. The
+partition is released after everything that they wrote to descriptor 3 has been read. A daemon that has left the group
+may still have it open.
 
 # Checkpoints
 

@@ -5,12 +5,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/seam"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -36,18 +39,22 @@ func TestExampleWorkers(t *testing.T) {
 				require.NoError(t, err)
 			}
 
-			start := tenure.Checkpoint{SequenceNumber: new(int64(-1))} // set by "tenure checkpoint reset --to earliest"
+			start := tenure.Earliest() // set by "tenure checkpoint reset --to earliest"
 			var want []string
 			add("first\n\nün ïcode \\ \"quoted\"\nfourth\n")
 			for round := range 3 {
 				p := newFakePartition("a")
 				p.start = start
-				w := startHandle(t, p, func(output *Output) Options { return options(t, output, path) })
+				w := startHandle(t, p, func(output *Output) Options {
+					o := options(t, output, path)
+					endless(&o)
+					return o
+				})
 				add("in two pie")
 				add(fmt.Sprintf("ces\nline of round %d\n", round))
 				w.awaitLine(fmt.Sprintf("line of round %d", round))
 				w.drain()
-				require.ErrorIs(t, w.result(), errStopped)
+				require.ErrorIs(t, w.result(), seam.ErrStopped)
 				want = append(want, w.printed.lines()...)
 				start = w.last()
 			}
@@ -62,8 +69,36 @@ func TestExampleWorkers(t *testing.T) {
 	}
 }
 
+// The example of a job is stopped midway, and its next worker does the rest.
+func TestExampleJob(t *testing.T) {
+	folder := t.TempDir()
+	t.Setenv("EVENTS", folder)
+	var text strings.Builder
+	for i := range 200 {
+		fmt.Fprintln(&text, "line", i)
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte(text.String()), 0o600))
+	script := "exec " + filepath.Join("..", "..", "..", "..", "docs", "workers", "job.sh")
+
+	first := runScript(t, newFakePartition("a"), script, interruptible)
+	first.awaitLine("line 0")
+	first.drain()
+	if err := first.result(); err != nil { // Otherwise the worker was faster than this test.
+		require.ErrorIs(t, err, seam.ErrStopped)
+	}
+	p := newFakePartition("a")
+	p.start = first.last()
+	second := runScript(t, p, script, interruptible)
+	require.NoError(t, second.result())
+	printed := func() string {
+		return strings.ReplaceAll(strings.Join(slices.Concat(first.printed.lines(), second.printed.lines()), ""), "a | ", "")
+	}
+	require.Eventually(t, func() bool { return len(printed()) >= text.Len() }, patience, 10*time.Millisecond)
+	require.Equal(t, text.String(), printed())
+}
+
 // last returns the stored checkpoint.
-func (p *fakePartition) last() tenure.Checkpoint {
+func (p *fakePartition) last() tenure.Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.stored

@@ -14,13 +14,11 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
@@ -63,19 +61,19 @@ var errLost = errors.New("the partition was lost")
 // fakePartition is a [Partition] without a store.
 type fakePartition struct {
 	ownership tenure.Ownership
-	start     tenure.Checkpoint
+	start     tenure.Position
 	trust     time.Duration // what Remaining returns
 	draining  chan struct{}
 	drain     func()
 	lose      context.CancelCauseFunc // cancels the context of Handle; startHandle sets it
 
 	// onCheckpoint is called before a checkpoint is stored. If it returns an error, so does Checkpoint.
-	onCheckpoint func(ctx context.Context, p position) error
+	onCheckpoint func(p position) error
 
 	mu       sync.Mutex
-	written  []string          // by Checkpoint
-	finished []string          // by SetFinalPosition
-	stored   tenure.Checkpoint // the last one of both
+	written  []string        // by Checkpoint
+	finished []string        // by Mark
+	stored   tenure.Position // the last one of both
 }
 
 func newFakePartition(id string) *fakePartition {
@@ -90,40 +88,29 @@ func newFakePartition(id string) *fakePartition {
 
 func (p *fakePartition) ID() string                  { return p.ownership.PartitionID }
 func (p *fakePartition) Ownership() tenure.Ownership { return p.ownership }
-func (p *fakePartition) Start() (tenure.Checkpoint, bool) {
-	return p.start, p.start != tenure.Checkpoint{}
-}
-func (p *fakePartition) Draining() <-chan struct{} { return p.draining }
-func (p *fakePartition) Remaining() time.Duration  { return p.trust }
+func (p *fakePartition) Position() tenure.Position   { return p.start }
+func (p *fakePartition) Draining() <-chan struct{}   { return p.draining }
+func (p *fakePartition) Remaining() time.Duration    { return p.trust }
 
-func (p *fakePartition) Checkpoint(ctx context.Context, to balancer.Position, _ ...clientv3.Op) error {
-	at := position{to}
+func (p *fakePartition) Checkpoint(at tenure.Position) error {
 	if p.onCheckpoint != nil {
-		if err := p.onCheckpoint(ctx, at); err != nil {
+		if err := p.onCheckpoint(position{at}); err != nil {
 			return err
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.written = append(p.written, at.String())
-	p.stored = tenure.Checkpoint{SequenceNumber: to.SequenceNumber, Offset: to.Offset}
+	p.written, p.stored = append(p.written, position{at}.String()), at
 	return nil
 }
 
-func (p *fakePartition) SetFinalPosition(to balancer.Position, _ ...clientv3.Op) {
+func (p *fakePartition) Mark(at tenure.Position) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.finished = append(p.finished, position{to}.String())
-	p.stored = tenure.Checkpoint{SequenceNumber: to.SequenceNumber, Offset: to.Offset}
+	p.finished, p.stored = append(p.finished, position{at}.String()), at
 }
 
-func (p *fakePartition) SetDone(to balancer.Position, ops ...clientv3.Op) {
-	if to != (balancer.Position{}) {
-		p.SetFinalPosition(to, ops...)
-	}
-}
-
-// checkpoints returns all checkpoints in order. One from SetFinalPosition comes last.
+// checkpoints returns all checkpoints in order. One from Mark comes last.
 func (p *fakePartition) checkpoints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,6 +174,12 @@ func options(t *testing.T, output *Output, path string, args ...string) Options 
 		Log: zaptest.NewLogger(t, zaptest.WrapOptions(zap.AddCaller())),
 	}
 }
+
+// interruptible is the option of a job whose workers get SIGTERM at a drain.
+func interruptible(o *Options) { o.Interruptible = true }
+
+// endless is the option of partitions that are not parts of a job.
+func endless(o *Options) { o.Finishes = false }
 
 // runScript starts a worker that runs a shell script.
 func runScript(t *testing.T, p *fakePartition, text string, changes ...func(*Options)) *workerTest {

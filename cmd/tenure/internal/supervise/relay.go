@@ -16,7 +16,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
 	"github.com/tenure-go/tenure/internal/redact"
@@ -34,6 +33,8 @@ const (
 	answersPerWrite = 256
 )
 
+var errUnexpectedDone = errors.New("done is only for workers of tenure run --on-exit finish --interruptible")
+
 // outcome is the state of a line from descriptor 3. Those from durable on are final, and descriptor 4 uses their names.
 type outcome string
 
@@ -43,6 +44,7 @@ const (
 	durable  outcome = "durable"  // this checkpoint or a later one of the same worker is stored
 	rejected outcome = "rejected" // the checkpoint is not stored and never will be
 	unknown  outcome = "unknown"  // the checkpoint may be stored, now or later
+	accepted outcome = "accepted" // the line only reports completion, which is stored when the worker has exited
 	invalid  outcome = "invalid"  // the line is not a checkpoint
 )
 
@@ -77,13 +79,16 @@ type relay struct {
 	log     *zap.Logger
 	secrets *redact.Environment
 
+	acceptsDone bool // the worker reports completion, see Options.Interruptible
+
 	mu        sync.Mutex
 	changed   *sync.Cond
-	runs      []run              // the lines without an answer, in order
-	firstLine int                // the number of the first of these lines, counted from 1
-	newest    *balancer.Position // the last queued checkpoint; storing it also answers the earlier ones
-	ended     bool               // descriptor 3 has reached its end
-	answered  bool               // the worker has closed descriptor 3, and all its lines are answered
+	runs      []run            // the lines without an answer, in order
+	firstLine int              // the number of the first of these lines, counted from 1
+	newest    *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
+	done      bool             // the worker has reported completion
+	ended     bool             // descriptor 3 has reached its end
+	answered  bool             // the worker has closed descriptor 3, and all its lines are answered
 }
 
 func newRelay(log *zap.Logger, secrets *redact.Environment) *relay {
@@ -108,15 +113,18 @@ func (r *relay) readLines(from io.Reader) {
 			r.end(&r.ended)
 			return
 		}
-		var p balancer.Position
+		var parsed report
 		if err == nil {
-			p, err = parsePosition(bytes.TrimSuffix(line, []byte("\n")))
+			parsed, err = parseReport(bytes.TrimSuffix(line, []byte("\n")))
+		}
+		if parsed.done && !r.acceptsDone {
+			err = errUnexpectedDone
 		}
 		if err != nil {
 			r.log.Warn("worker wrote an invalid checkpoint to descriptor 3",
 				zap.String("line", r.shown(string(line))), zap.String("error", r.shown(err.Error())))
 		}
-		r.addLine(p, err)
+		r.addLine(parsed, err)
 	}
 }
 
@@ -126,9 +134,9 @@ func (r *relay) shown(text string) string {
 	return connlimit.Truncate(r.secrets.Hide(text[:min(len(text), enough)]))
 }
 
-// addLine adds a checkpoint, or an invalid line with its error. If there are maxRuns runs, it drops the oldest answer.
-// If the oldest line has no outcome yet, it waits. That only happens if a worker mixes checkpoints and invalid lines.
-func (r *relay) addLine(p balancer.Position, err error) {
+// addLine adds a report, or an invalid line with its error. If there are maxRuns runs, it drops the oldest answer. If
+// the oldest line has no outcome yet, it waits. That only happens if a worker mixes checkpoints and other lines.
+func (r *relay) addLine(line report, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.runs) >= maxRuns {
@@ -140,10 +148,13 @@ func (r *relay) addLine(p balancer.Position, err error) {
 		r.runs = r.runs[1:]
 	}
 	next := run{lines: 1}
-	if err != nil {
+	switch {
+	case err != nil:
 		next.outcome, next.reason = invalid, err.Error()
-	} else {
-		r.newest = &p
+	case line.at.IsZero():
+		next.outcome, r.done = accepted, true
+	default:
+		r.newest, r.done = &line.at, r.done || line.done
 	}
 	r.appendRun(next)
 	r.changed.Broadcast()
@@ -168,7 +179,7 @@ func (r *relay) end(what *bool) {
 
 // saveCheckpoints stores the newest checkpoint whenever there is one, until descriptor 3 has ended. A checkpoint that
 // is queued then stays in r.newest, so that it can be stored together with the partition's release.
-func (r *relay) saveCheckpoints(ctx context.Context, p Partition) {
+func (r *relay) saveCheckpoints(p Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for {
@@ -182,7 +193,7 @@ func (r *relay) saveCheckpoints(ctx context.Context, p Partition) {
 		r.newest = nil
 		r.setOutcome(queued, writing, "")
 		r.mu.Unlock()
-		result, reason := outcomeOf(p.Checkpoint(ctx, *next))
+		result, reason := outcomeOf(p.Checkpoint(*next))
 		if result != durable {
 			r.log.Warn("worker's checkpoint not stored", zap.Stringer("position", next),
 				zap.String("outcome", string(result)), zap.String("reason", reason))

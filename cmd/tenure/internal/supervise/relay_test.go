@@ -15,7 +15,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -42,7 +41,7 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 	pipe, lines := io.Pipe()
 	r, p := newRelay(zap.NewNop(), redact.NewEnvironment(nil)), newFakePartition("0")
 	writing, result := make(chan struct{}), make(chan error)
-	p.onCheckpoint = func(context.Context, position) error {
+	p.onCheckpoint = func(position) error {
 		writing <- struct{}{}
 		return <-result
 	}
@@ -50,7 +49,7 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 	go r.readLines(pipe)
 	go func() {
 		defer close(saved)
-		r.saveCheckpoints(t.Context(), p)
+		r.saveCheckpoints(p)
 	}()
 	// write writes lines and waits until this number of lines has no answer.
 	write := func(text string, unanswered int) {
@@ -134,12 +133,12 @@ func TestOutcomes(t *testing.T) {
 func TestUnreadAnswers(t *testing.T) {
 	r := newRelay(zap.NewNop(), redact.NewEnvironment(nil))
 	for range 100_000 {
-		r.addLine(balancer.Position{}, nil)
+		r.addLine(report{at: tenure.At(1)}, nil)
 		r.setOutcome(queued, durable, "")
 	}
 	require.Equal(t, []run{{durable, "", 100_000}}, r.runs)
 	for i := range 2 * maxRuns {
-		r.addLine(balancer.Position{}, fmt.Errorf("odd %d", i%2))
+		r.addLine(report{}, fmt.Errorf("odd %d", i%2))
 	}
 	require.Len(t, r.runs, maxRuns)
 	first := 100_000 + maxRuns + 1
@@ -182,7 +181,7 @@ func TestLinesOfDescriptor3(t *testing.T) {
 		{queued, "", 1}, {invalid, "the line is too long: it has more than 32768 bytes", 1}, {queued, "", 1},
 		{invalid, strings.Replace(nonsense, "nonsense", "", 1), 1},
 	}, r.runs)
-	require.Len(t, *r.newest.Offset, maxLine-len(`{"offset":""}`)-1, "the last line has no newline")
+	require.Len(t, r.newest.Offset(), maxLine-len(`{"offset":""}`)-1, "the last line has no newline")
 	require.Nil(t, relayOf(strings.TrimSuffix(long, "\n")).newest)
 	require.Nil(t, relayOf().newest)
 }
@@ -201,7 +200,7 @@ func TestRelayWaitsWhenItIsFull(t *testing.T) {
 	}
 	r.mu.Unlock()
 	p := newFakePartition("0")
-	r.saveCheckpoints(t.Context(), p)
+	r.saveCheckpoints(p)
 	last := p.checkpoints()
 	if rest := r.newest; rest != nil {
 		last = []string{position{*rest}.String()}

@@ -7,16 +7,14 @@ import (
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/redact"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
-// Options configures a [Supervisor]. All fields except Secrets, Finishes and Lock are required.
+// Options configures a [Supervisor]. All fields except Secrets, Finishes, Interruptible and Lock are required.
 type Options struct {
 	// GuardPath is the executable of the guard's process, and GuardArgs are its first arguments, starting with its name.
 	// With them it must call guard.Main with the rest.
@@ -38,27 +36,19 @@ type Options struct {
 	// time that a balancer.Handler has to return then.
 	StopGrace time.Duration
 
-	// Finishes makes exit status 0 mean that the worker has finished its partition, which is then not handled again.
-	// Otherwise a worker that exits without being stopped has failed.
+	// Finishes says that the partitions are the parts of a job. A drain then waits for the worker without signaling it,
+	// and exit status 0 means that its part is done. Otherwise a worker that exits without being stopped has failed.
 	Finishes bool
+
+	// Interruptible says that the workers of a job can stop midway. A drain sends them SIGTERM, and their exit status does
+	// not tell whether the part is done: they report that on descriptor 3.
+	Interruptible bool
 
 	// Lock stays open until the last worker has ended, even if this process has died before. See package liveness.
 	Lock *os.File
 
 	Output *Output
 	Log    *zap.Logger
-}
-
-// Partition is the part of *balancer.Partition that a supervisor uses. See there for the methods.
-type Partition interface {
-	ID() string
-	Ownership() tenure.Ownership
-	Start() (tenure.Checkpoint, bool)
-	Draining() <-chan struct{}
-	Checkpoint(ctx context.Context, at balancer.Position, ops ...clientv3.Op) error
-	SetFinalPosition(at balancer.Position, ops ...clientv3.Op)
-	SetDone(at balancer.Position, ops ...clientv3.Op)
-	Remaining() time.Duration
 }
 
 // FilesFor returns how many files a process must be able to open to run this number of workers. The same limit is
@@ -98,30 +88,23 @@ func New(options Options) *Supervisor {
 // Close ends all workers and the guard's process.
 func (s *Supervisor) Close() { s.guard.Close() }
 
-// Handle runs a worker for a partition. Use it as the body of a balancer.Handler. When it returns, all processes of the
+// Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
 // worker's process group have exited, or the guard has given up on them.
 //
-// It returns nil if the worker has finished its partition (see [Options]). Without Finishes it also returns nil if the
-// worker exited after SIGTERM because the partition is draining. If ctx ends, it returns ctx's cause. Otherwise the
-// error says how the worker failed.
+// It returns nil if the worker has done its part of a job, and [seam.ErrStopped] if the worker has stopped, or has not
+// started, because the partition is draining. If ctx is canceled, it returns the cause, however the worker has exited.
+// Otherwise the error says how the worker failed.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
-	select {
-	case s.ordered <- struct{}{}:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-p.Draining():
-		if s.options.Finishes {
-			return errStopped
-		}
-		return nil
+	if err := s.awaitTurn(ctx, p); err != nil {
+		return err
 	}
-	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.ID())))
+	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.Ownership().PartitionID)))
 	if err != nil {
 		<-s.ordered
 		return err
 	}
 	defer w.close()
-	w.startRelay(ctx)
+	w.startRelay()
 	w.running.Go(func() {
 		w.awaitStart()
 		<-s.ordered
@@ -130,4 +113,20 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	drained := w.awaitExit(ctx)
 	w.awaitCheckpoints()
 	return w.conclude(ctx, drained)
+}
+
+// awaitTurn adds an element to s.ordered, unless the partition drains or is lost first.
+func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
+	if !isDraining(p) {
+		select {
+		case s.ordered <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+		case <-p.Draining():
+		}
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return seam.ErrStopped
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // newSupervisor returns a supervisor whose workers run a program, and print nothing.
@@ -55,14 +57,14 @@ func TestMoreWorkersThanWaitInTheGuard(t *testing.T) {
 // A worker that waits for room in the guard does not delay a move, and its part does not count as finished.
 func TestAWorkerThatWaitsIsStopped(t *testing.T) {
 	t.Parallel()
-	for finishes, want := range map[bool]error{false: nil, true: errStopped} {
+	for _, finishes := range []bool{false, true} {
 		s := newSupervisor(t, func(o *Options) { o.Finishes = finishes }, "/bin/sh", "-c", ":")
 		for range maxOrdered {
 			s.ordered <- struct{}{}
 		}
 		drained := newFakePartition("0")
 		drained.drain()
-		require.ErrorIs(t, s.Handle(t.Context(), drained), want)
+		require.ErrorIs(t, s.Handle(t.Context(), drained), seam.ErrStopped)
 
 		ctx, lose := context.WithCancelCause(t.Context())
 		lose(errLost)

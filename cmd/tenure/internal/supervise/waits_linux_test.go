@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/seam"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -47,10 +48,12 @@ print('{"sequence_number":1}', file=reports)`},
 					return o
 				})
 				w.awaitLine("durable 1")
-				if !job {
-					w.drain()
+				if job {
+					require.NoError(t, w.result())
+					continue
 				}
-				require.NoError(t, w.result())
+				w.drain()
+				require.ErrorIs(t, w.result(), seam.ErrStopped)
 			}
 		})
 	}

@@ -12,10 +12,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/redact"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 const (
@@ -30,14 +30,17 @@ const (
 var (
 	errExited = errors.New("the worker exited with status 0 without being stopped " +
 		"(use --on-exit finish for workers that exit when their work is done)")
-	errStopped = errors.New("the worker was stopped before it had finished")
+	errUnreported = errors.New(`the worker exited with status 0 without being stopped, and has not written ` +
+		`{"done":true} to descriptor 3, as --interruptible requires`)
 )
 
 // worker is a worker process and the partition that it handles.
 type worker struct {
 	partition Partition
+	from      tenure.Position
 	stopGrace time.Duration
 	finishes  bool
+	waitedFor bool // a drain does not signal the worker, and exit status 0 means done
 	log       *zap.Logger
 	process   *guard.Process
 
@@ -54,9 +57,11 @@ type worker struct {
 // start starts a worker. If it returns an error, it has closed the worker.
 func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) {
 	w = &worker{
-		partition: p, stopGrace: s.options.StopGrace, finishes: s.options.Finishes, log: log,
+		partition: p, from: p.Position(), stopGrace: s.options.StopGrace, log: log,
+		finishes: s.options.Finishes, waitedFor: s.options.Finishes && !s.options.Interruptible,
 		relay: newRelay(log, s.secrets), saved: make(chan struct{}), said: newLastLines(), secrets: s.secrets,
 	}
+	w.relay.acceptsDone = s.options.Interruptible
 	s.secrets.Reread() // The worker reads its files now, and they may change before it fails.
 	defer func() {
 		if err != nil {
@@ -70,12 +75,11 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 	if w.answers, err = newWorkerPipe(true); err != nil {
 		return w, err
 	}
-	stdout, stderr, started, err := s.options.Output.open(p.ID(), w.said)
+	stdout, stderr, started, err := s.options.Output.open(p.Ownership().PartitionID, w.said)
 	if err != nil {
 		return w, err
 	}
-	start, _ := p.Start()
-	w.process, err = s.guard.Start(environment(p.Ownership(), start, w.checkpoints, w.answers),
+	w.process, err = s.guard.Start(environment(p.Ownership(), w.from, w.checkpoints, w.answers),
 		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.Remaining)
 	started()
 	_ = w.checkpoints.theirs.Close() // The guard has copies, and nothing was written.
@@ -91,18 +95,18 @@ const variablePrefix = "TENURE_WORKER_"
 const beforeFirst = -1
 
 // environment returns the variables that describe a worker's partition. docs/worker-protocol.md lists them.
-func environment(ownership tenure.Ownership, start tenure.Checkpoint, checkpoints, answers workerPipe) []string {
+func environment(ownership tenure.Ownership, start tenure.Position, checkpoints, answers workerPipe) []string {
 	var variables []string
 	add := func(name, value string) { variables = append(variables, variablePrefix+name+"="+value) }
 	add("GROUP", ownership.Group.String())
 	add("PARTITION", ownership.PartitionID)
 	add("OWNER_ID", ownership.OwnerID)
 	add("FENCE", ownership.ETag)
-	if start.SequenceNumber != nil && *start.SequenceNumber != beforeFirst {
-		add("SEQUENCE_NUMBER", strconv.FormatInt(*start.SequenceNumber, 10))
+	if start.SequenceNumber() != beforeFirst {
+		add("SEQUENCE_NUMBER", strconv.FormatInt(start.SequenceNumber(), 10))
 	}
-	if start.Offset != nil {
-		add("OFFSET", *start.Offset)
+	if start.Offset() != "" {
+		add("OFFSET", start.Offset())
 	}
 	if checkpoints.path != "" {
 		add("CHECKPOINTS", checkpoints.path)
@@ -111,11 +115,11 @@ func environment(ownership tenure.Ownership, start tenure.Checkpoint, checkpoint
 	return variables
 }
 
-func (w *worker) startRelay(ctx context.Context) {
+func (w *worker) startRelay() {
 	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, exited: w.process.Done()}) })
 	w.running.Go(func() {
 		defer close(w.saved)
-		w.relay.saveCheckpoints(ctx, w.partition)
+		w.relay.saveCheckpoints(w.partition)
 	})
 	w.running.Go(func() { w.relay.writeAnswers(w.answers.ours, w.process.Done()) })
 }
@@ -124,8 +128,7 @@ func (w *worker) startRelay(ctx context.Context) {
 func (w *worker) awaitStart() {
 	select {
 	case <-w.process.Started():
-		start, _ := w.partition.Start()
-		w.log.Debug("worker started", zap.Stringer("position", balancer.PositionOf(start)), zap.Int("pid", w.process.Pid()))
+		w.log.Debug("worker started", zap.Stringer("position", w.from), zap.Int("pid", w.process.Pid()))
 	case <-w.process.Done():
 	}
 }
@@ -159,32 +162,27 @@ func (w *worker) onlyAwaitsAnswers() bool {
 	if pipes.IsClosed(w.checkpoints.ours) {
 		return !pipes.IsClosed(w.answers.ours)
 	}
-	select {
-	case <-w.partition.Draining():
-	default:
-		if !w.finishes {
-			return false
-		}
+	if !w.finishes && !isDraining(w.partition) {
+		return false
 	}
 	pipe, err := w.answers.ours.Stat()
 	return err == nil && onlyReads(w.process.Pid(), pipe)
 }
 
-// awaitExit stops the worker if its partition drains or ctx ends. It returns when all processes of the worker's group
-// have exited, and reports whether the partition was draining. Launchers often exit before their programs do, so the
-// other processes of the group have as much time to drain as the worker.
+// awaitExit returns when all processes of the worker's group have exited, and reports whether the partition was
+// draining. It signals the worker when ctx is canceled, and at a drain unless that waits for the worker.
 func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	done, draining := w.process.Done(), w.partition.Draining()
 	select {
 	case <-done:
-	case <-draining:
-		drained = true
-		w.process.Terminate()
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
 	case <-ctx.Done():
+	case <-draining:
+		drained = ctx.Err() == nil
+	}
+	if drained {
+		w.drain(ctx)
+	}
+	if ctx.Err() != nil && (!drained || w.waitedFor) { // It has not had SIGTERM yet.
 		w.process.Terminate()
 		select {
 		case <-done:
@@ -193,15 +191,21 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	}
 	w.process.Kill() // the processes that are left
 	<-done
-	if !drained {
-		select {
-		case <-draining:
-			return true
-		case <-ctx.Done():
-		case <-time.After(stopLag):
-		}
-	}
 	return drained
+}
+
+// drain returns when the worker's group has exited, or ctx is canceled. Launchers often exit at SIGTERM before their
+// programs do, so the other processes of the group have as much time as the worker.
+func (w *worker) drain(ctx context.Context) {
+	if w.waitedFor {
+		w.process.Drain()
+	} else {
+		w.process.Terminate()
+	}
+	select {
+	case <-w.process.Done():
+	case <-ctx.Done():
+	}
 }
 
 // awaitCheckpoints returns when everything that the worker wrote to descriptor 3 has been read and no checkpoint is
@@ -215,6 +219,16 @@ func (w *worker) awaitCheckpoints() {
 // [Supervisor.Handle].
 func (w *worker) conclude(ctx context.Context, drained bool) error {
 	ended, last := w.process.Err(), w.relay.newest
+	done := w.relay.done || w.waitedFor && ended == nil
+	if !done && !drained {
+		select {
+		case <-w.partition.Draining():
+			drained = true
+		case <-ctx.Done():
+		case <-time.After(stopLag):
+		}
+	}
+	var result error
 	switch {
 	case ctx.Err() != nil:
 		w.log.Warn("worker stopped", zap.NamedError("status", ended), zap.Error(context.Cause(ctx)))
@@ -222,35 +236,35 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 			w.log.Warn("worker's last checkpoint discarded, the partition is lost", zap.Stringer("position", last))
 		}
 		return context.Cause(ctx)
-	case drained:
-		w.log.Debug("worker drained", zap.NamedError("status", ended))
-	case w.finishes && ended == nil:
+	case done:
 		w.log.Info("worker finished")
-		var end balancer.Position
-		if last != nil {
-			end = *last
-		}
-		w.partition.SetDone(end)
-		return nil
+	case drained && (!w.waitedFor || w.process.Pid() == 0): // It was asked to stop, or has not started.
+		w.log.Debug("worker drained", zap.NamedError("status", ended))
+		result = seam.ErrStopped
 	default:
 		if last != nil {
-			if err := w.partition.Checkpoint(ctx, *last); err != nil {
+			if err := w.partition.Checkpoint(*last); err != nil {
 				w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
 			}
 		}
-		if ended == nil {
-			return errExited
-		}
-		w.secrets.Reread()
-		return errors.New(w.said.explain("the worker failed: "+ended.Error(), w.secrets))
+		return w.failure(ended)
 	}
 	if last != nil {
-		w.partition.SetFinalPosition(*last)
+		w.partition.Mark(*last)
 	}
-	if drained && w.finishes {
-		return errStopped
+	return result
+}
+
+// failure returns the error of a worker that has exited without having done its part, and without having been asked to.
+func (w *worker) failure(ended error) error {
+	switch {
+	case ended != nil:
+		w.secrets.Reread()
+		return errors.New(w.said.explain("the worker failed: "+ended.Error(), w.secrets))
+	case w.finishes:
+		return errUnreported
 	}
-	return nil
+	return errExited
 }
 
 // close closes the pipes and waits for the relay. The worker has exited or was not started.

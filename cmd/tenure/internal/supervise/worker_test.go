@@ -1,7 +1,6 @@
 package supervise
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -36,16 +36,15 @@ func TestEnvironment(t *testing.T) {
 		"a b | " + directory + "\n", "a b | done\n",
 	}, w.printed.lines())
 
-	zero, empty := int64(0), ""
 	p = newFakePartition("0")
-	p.start = tenure.Checkpoint{SequenceNumber: &zero, Offset: &empty}
+	p.start = tenure.At(0).WithOffset("a b")
 	w = runScript(t, p, show)
 	require.NoError(t, w.result())
 	w.awaitLine("TENURE_WORKER_SEQUENCE_NUMBER=0")
-	w.awaitLine("TENURE_WORKER_OFFSET=")
+	w.awaitLine("TENURE_WORKER_OFFSET=a b")
 
 	p = newFakePartition("0")
-	p.start = tenure.Checkpoint{SequenceNumber: new(int64(-1)), Offset: new("-1")}
+	p.start = tenure.Earliest().WithOffset("-1")
 	w = runScript(t, p, `echo "${TENURE_WORKER_SEQUENCE_NUMBER-unset} ${TENURE_WORKER_OFFSET-unset}"`)
 	require.NoError(t, w.result())
 	w.awaitLine("unset -1") // Event Hubs clients start at this offset.
@@ -121,10 +120,10 @@ func TestCheckpointsWhileDraining(t *testing.T) {
 	w := runScript(t, newFakePartition("0"), `
 		trap 'echo draining
 			echo "{\"offset\":\"1\"}" >&3; read line <&4; echo "$line"; echo "{\"offset\":\"2\"}" >&3; exit' TERM
-		echo ready; while :; do sleep 0.1; done`)
+		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), errStopped)
+	require.ErrorIs(t, w.result(), seam.ErrStopped)
 	w.awaitLine("draining")
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
@@ -138,10 +137,10 @@ func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
 		`trap 'exit 143' TERM; echo ready; while :; do sleep 0.1; done`,
 		`trap 'exit 1' TERM; echo ready; while :; do sleep 0.1; done`,
 	} {
-		w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; read line <&4; `+text)
+		w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; read line <&4; `+text, interruptible)
 		w.awaitLine("ready")
 		w.drain()
-		require.ErrorIs(t, w.result(), errStopped)
+		require.ErrorIs(t, w.result(), seam.ErrStopped)
 		require.Equal(t, []string{"@1"}, w.checkpoints())
 	}
 }
@@ -165,10 +164,10 @@ func TestChildrenDrain(t *testing.T) {
 	w := runScript(t, newFakePartition("0"), `
 		(trap 'echo "{\"offset\":\"1\"}" >&3; read line <&4; echo "child: $line"; echo "{\"offset\":\"2\"}" >&3; exit' TERM
 			echo ready; while :; do sleep 0.1; done) &
-		wait`)
+		wait`, endless)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), errStopped)
+	require.ErrorIs(t, w.result(), seam.ErrStopped)
 	w.awaitLine("child: durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
 }
@@ -181,14 +180,14 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 			sleep 2 # longer than leftoverTimeout
 			echo "{\"offset\":\"1\"}" >"$TENURE_WORKER_CHECKPOINTS"
 			read line <"$TENURE_WORKER_ANSWERS"; echo "$line"' 3>&- 4>&- &
-		wait`, func(*Options) {
+		wait`, endless, func(*Options) {
 		if runtime.GOOS != "linux" {
 			t.Skip("only Linux has paths for descriptors 3 and 4")
 		}
 	})
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), errStopped)
+	require.ErrorIs(t, w.result(), seam.ErrStopped)
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }
@@ -218,7 +217,7 @@ func endDaemon(t *testing.T, path string) {
 
 func TestWorkerThatDoesNotDrain(t *testing.T) {
 	t.Parallel()
-	w := runScript(t, newFakePartition("0"), `trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done`)
+	w := runScript(t, newFakePartition("0"), `trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done`, endless)
 	w.awaitLine("ready")
 	w.drain()
 	w.awaitLine("no")
@@ -244,7 +243,7 @@ func TestWorkerOfALostPartition(t *testing.T) {
 func TestRejectedCheckpoint(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
-	p.onCheckpoint = func(context.Context, position) error {
+	p.onCheckpoint = func(position) error {
 		p.lose(tenure.ErrOwnershipLost)
 		return tenure.ErrOwnershipLost
 	}
@@ -284,14 +283,14 @@ func TestPartitionThatIsAlreadyDraining(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
 	p.drain()
-	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), errStopped)
+	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), seam.ErrStopped)
 }
 
 // The checkpoints of a worker that closes descriptor 3 and keeps running are still stored and answered.
 func TestWorkersMayCloseDescriptor3(t *testing.T) {
 	t.Parallel()
 	p, closed := newFakePartition("0"), make(chan struct{})
-	p.onCheckpoint = func(context.Context, position) error {
+	p.onCheckpoint = func(position) error {
 		<-closed
 		return nil
 	}
@@ -332,10 +331,10 @@ func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "pid")
 	w := runScript(t, newFakePartition("0"), `trap 'echo "{\"offset\":\"1\"}" >&3; exit' TERM
 		`+os.Args[0]+" daemon > "+path+` & until [ -s `+path+` ]; do sleep 0.1; done
-		echo ready; while :; do sleep 0.1; done`)
+		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), errStopped)
+	require.ErrorIs(t, w.result(), seam.ErrStopped)
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 	endDaemon(t, path)
 }
@@ -364,10 +363,10 @@ func TestWorkerStopsBeforeThePartitionDrains(t *testing.T) {
 	w := runScript(t, newFakePartition("0"), `
 		(trap 'echo stopping; until [ -e `+draining+` ]; do sleep 0.1; done; echo "{\"offset\":\"1\"}" >&3; exit' TERM
 			kill $$; while :; do sleep 0.1; done) &
-		trap 'exit 0' TERM; wait`, func(o *Options) { o.Finishes = false })
+		trap 'exit 0' TERM; wait`, endless)
 	w.awaitLine("stopping")
 	w.drain()
 	require.NoError(t, os.WriteFile(draining, nil, 0o600))
-	require.NoError(t, w.result(), "not errExited")
+	require.ErrorIs(t, w.result(), seam.ErrStopped, "not errExited")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }

@@ -47,7 +47,7 @@ that its deadline allowed when the first worker with that deadline was ordered.
 
   - The supervisor is stopped or too busy: the last deadlines apply.
   - The supervisor dies: the guard sends SIGTERM to the workers, because their checkpoints can no longer be stored, and
-    SIGKILL at their deadlines. It immediately kills workers that had already received SIGTERM.
+    SIGKILL at their deadlines. It immediately kills workers that were draining or had already received SIGTERM.
   - The guard is killed: the kernel (on Linux) and the supervisor kill all process groups. The supervisor starts another
     guard for the next worker.
   - The guard is suspended (SIGSTOP): the supervisor sends SIGCONT with each message, and on Linux the kernel does so

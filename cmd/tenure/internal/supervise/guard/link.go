@@ -19,6 +19,7 @@ const (
 	// Orders from the supervisor.
 	orderStart     messageType = "start"     // start a worker
 	orderDeadlines messageType = "deadlines" // Deadlines replace those of these workers
+	orderDrain     messageType = "drain"     // do not start the worker if it is queued
 	orderTerminate messageType = "terminate" // send SIGTERM to the worker, or do not start it if it is queued
 	orderKill      messageType = "kill"      // send SIGKILL to the worker's process group
 

@@ -25,6 +25,10 @@ type Process struct {
 	failure error
 }
 
+// Drain keeps a worker from starting if it is still queued. One that has started continues without a signal, but is
+// killed immediately if the supervisor dies, as after [Process.Terminate].
+func (p *Process) Drain() { p.link.order(message{Type: orderDrain, Worker: p.id}) }
+
 // Terminate sends SIGTERM to the worker. When it exits, the guard sends SIGTERM to the rest of its process group, which
 // may then run until the deadline. Without Terminate, it is killed after a second.
 func (p *Process) Terminate() { p.link.order(message{Type: orderTerminate, Worker: p.id}) }

@@ -10,21 +10,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
 // position is a position with a short text.
-type position struct{ balancer.Position }
+type position struct{ tenure.Position }
 
-// String distinguishes an empty offset from a missing one.
 func (p position) String() string {
 	var shown []string
-	if p.SequenceNumber != nil {
-		shown = append(shown, fmt.Sprintf("#%d", *p.SequenceNumber))
+	if p.HasSequenceNumber() {
+		shown = append(shown, fmt.Sprintf("#%d", p.SequenceNumber()))
 	}
-	if p.Offset != nil {
-		shown = append(shown, fmt.Sprintf("@%s", *p.Offset))
+	if p.Offset() != "" {
+		shown = append(shown, "@"+p.Offset())
 	}
 	return strings.Join(shown, " ")
 }
@@ -34,7 +33,10 @@ func TestPositions(t *testing.T) {
 		`{"sequence_number":7,"offset":"1234"}`:                 "#7 @1234",
 		` { "offset" : "a b" , "sequence_number" : 0 } ` + "\r": "#0 @a b",
 		`{"sequence_number":-1}`:                                "#-1",
-		`{"offset":""}`:                                         "@",
+		`{"offset":"","sequence_number":1}`:                     "#1",
+		`{"done":true}`:                                         "",
+		`{"done":true,"offset":"1"}`:                            "@1",
+		`{"done":false,"offset":"1"}`:                           "@1",
 		`{"offset":"007"}`:                                      "@007",
 		`{"offset":1234}`:                                       "@1234",
 		`{"offset":9007199254740991}`:                           "@9007199254740991",
@@ -43,9 +45,10 @@ func TestPositions(t *testing.T) {
 		`{"offset":"\ud83d\ude00\n"}`:                           "@😀\n",
 		`{"\u006fffset":"x"}`:                                   "@x",
 	} {
-		p, err := parsePosition([]byte(line))
+		p, err := parseReport([]byte(line))
 		require.NoError(t, err, line)
-		require.Equal(t, want, position{p}.String(), line)
+		require.Equal(t, want, position{p.at}.String(), line)
+		require.Equal(t, strings.Contains(line, "true"), p.done, line)
 	}
 	for line, want := range map[string]string{
 		``:                                     "not valid JSON",
@@ -56,6 +59,9 @@ func TestPositions(t *testing.T) {
 		`{"sequence_number"}`:                  "not valid JSON",
 		`{"offset":"1}`:                        "not valid JSON",
 		`{}`:                                   "neither sequence_number nor offset",
+		`{"offset":""}`:                        "neither sequence_number nor offset",
+		`{"done":false}`:                       "neither sequence_number nor offset",
+		`{"done":"true"}`:                      "done",
 		`{"offset":null}`:                      "neither sequence_number nor offset",
 		`{"offset":"1"} {}`:                    "not valid JSON",
 		`{"offset":"1","offset":"2"}`:          "duplicate object member name",
@@ -75,7 +81,7 @@ func TestPositions(t *testing.T) {
 		`{"sequence_number":9007199254740992}`: `an integer beyond 2^53-1`,
 		`{"sequence_number":9223372036854775808}`: `not a 64-bit integer`,
 	} {
-		_, err := parsePosition([]byte(line))
+		_, err := parseReport([]byte(line))
 		require.ErrorContains(t, err, want, line)
 		require.NotContains(t, err.Error(), "\n")
 	}
@@ -91,26 +97,26 @@ func FuzzPosition(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, line []byte) {
-		p, err := parsePosition(line)
+		p, err := parseReport(line)
 		if err != nil {
 			require.NotContains(t, err.Error(), "\n", "it must fit into an answer")
 			return
 		}
-		require.True(t, p.SequenceNumber != nil || p.Offset != nil)
+		require.True(t, !p.at.IsZero() || p.done)
 		require.True(t, json.Valid(line))
-		fields := make(map[string]any)
-		if p.SequenceNumber != nil {
-			fields["sequence_number"] = strconv.FormatInt(*p.SequenceNumber, 10)
-			if n := *p.SequenceNumber; math.Abs(float64(n)) < record.MaxSafeInteger {
+		fields := map[string]any{"done": p.done}
+		if p.at.HasSequenceNumber() {
+			fields["sequence_number"] = strconv.FormatInt(p.at.SequenceNumber(), 10)
+			if n := p.at.SequenceNumber(); math.Abs(float64(n)) < record.MaxSafeInteger {
 				fields["sequence_number"] = n
 			}
 		}
-		if p.Offset != nil {
-			fields["offset"] = *p.Offset
+		if p.at.Offset() != "" {
+			fields["offset"] = p.at.Offset()
 		}
 		again, err := json.Marshal(fields)
 		require.NoError(t, err)
-		q, err := parsePosition(again)
+		q, err := parseReport(again)
 		require.NoError(t, err, string(again))
 		require.Equal(t, p, q)
 	})
@@ -118,7 +124,7 @@ func FuzzPosition(f *testing.F) {
 
 // Errors with field names must be short, because logs and answers contain them.
 func TestLongNamesAreShortened(t *testing.T) {
-	_, err := parsePosition([]byte(`{"` + strings.Repeat("\u200b", 10_000) + `":1}`))
+	_, err := parseReport([]byte(`{"` + strings.Repeat("\u200b", 10_000) + `":1}`))
 	require.ErrorContains(t, err, "unknown field")
 	require.Less(t, len(err.Error()), 1024)
 }

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// transfer is the start of a worker that prints its process id and that of its guard. It then waits until the test
+// calls [fleet.proceed], and notes that it has paid.
+const transfer = `
+echo $$ $PPID
+until [ -e "$BEATS/proceed" ]; do sleep 0.05; done
+echo "$TENURE_WORKER_PARTITION" >>"$BEATS/paid"`
+
+// runJob starts a process of a job that works on one part at a time, and gives a part up at its first failure.
+func (f *fleet) runJob(script string, flags ...string) *runner {
+	f.t.Helper()
+	job := []string{"--on-exit", "finish", "--capacity", "1", "--max-attempts", "1", "--output", "raw"}
+	return f.run(slices.Concat(job, flags, []string{"--", "sh", "-c", script})...)
+}
+
+func (f *fleet) proceed() {
+	f.t.Helper()
+	require.NoError(f.t, os.WriteFile(filepath.Join(f.beats, "proceed"), nil, 0o600))
+}
+
+func (f *fleet) paid() []string {
+	text, _ := os.ReadFile(filepath.Join(f.beats, "paid")) // It is missing before the first payment.
+	return strings.Fields(string(text))
+}
+
+// awaitTransfer waits until a worker has begun, and returns the process ids that it has printed.
+func (r *runner) awaitTransfer() (worker, guard int) {
+	r.t.Helper()
+	_, err := fmt.Fscanln(r.stdout, &worker, &guard)
+	require.NoError(r.t, err)
+	return worker, guard
+}
+
+// requireStopped waits until the command has ended with parts left.
+func (r *runner) requireStopped(left string) {
+	r.t.Helper()
+	require.Error(r.t, r.ended())
+	require.Equal(r.t, exitBySignal+int(syscall.SIGINT), r.ProcessState.ExitCode())
+	require.Contains(r.t, r.stderr.String(), " parts left ("+left+")\n")
+}
+
+// A deploy waits for the worker of a job, and what it has done is not repeated.
+func TestADeployDoesNotInterruptAJob(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	first := f.runJob(transfer)
+	first.awaitTransfer()
+	first.signal(syscall.SIGTERM)
+	first.logged("draining", 1)
+	f.proceed()
+	first.requireStopped("1")
+	require.Equal(t, []string{"0"}, f.paid())
+	require.NoError(t, f.runJob(transfer).ended())
+	require.Equal(t, []string{"0", "1"}, f.paid())
+}
+
+// A worker that the drain timeout has signaled is not done, even if it exits with status 0.
+func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	first := f.runJob("trap 'exit 0' TERM"+transfer, "--drain-timeout", "1s")
+	first.awaitTransfer()
+	first.signal(syscall.SIGTERM)
+	first.requireStopped("0")
+	f.proceed()
+	require.NoError(t, f.runJob(transfer).ended())
+	require.Equal(t, []string{"0"}, f.paid())
+}
+
+// An interruptible worker gets SIGTERM, and the next one continues from its last checkpoint.
+func TestAnInterruptibleJobContinues(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	first := f.runJob(`trap 'echo "{\"offset\":\"half\"}" >&3; exit 0' TERM`+transfer, "--interruptible")
+	first.awaitTransfer()
+	first.signal(syscall.SIGTERM)
+	first.requireStopped("0")
+	second := f.runJob(`echo "from $TENURE_WORKER_OFFSET"; echo '{"done":true}' >&3`, "--interruptible")
+	second.says("from half")
+	require.NoError(t, second.ended())
+}
+
+// Without KillMode=mixed, systemd sends SIGTERM to the command, its guard and its workers. Each part is still paid
+// once.
+func TestAServiceManagerSignalsEveryProcess(t *testing.T) {
+	t.Parallel()
+	const done = "\n" + `echo '{"done":true}' >&3`
+	for name, test := range map[string]struct {
+		script string
+		flags  []string
+		left   string
+	}{
+		"the worker ignores the signal": {script: "trap '' TERM" + transfer, left: "1"},
+		"the signal ends the worker":    {script: transfer, left: "0; 1"},
+		"the worker stops midway":       {"trap 'exit 0' TERM" + transfer + done, []string{"--interruptible"}, "0; 1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t, 2)
+			first := f.runJob(test.script, test.flags...)
+			worker, guard := first.awaitTransfer()
+			for _, pid := range []int{-worker, guard, first.Process.Pid} {
+				require.NoError(t, syscall.Kill(pid, syscall.SIGTERM))
+			}
+			first.logged("draining", 1)
+			f.proceed()
+			first.requireStopped(test.left)
+			require.NoError(t, f.runJob(test.script, test.flags...).ended())
+			require.Equal(t, []string{"0", "1"}, f.paid())
+		})
+	}
+}
