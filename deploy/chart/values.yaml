@@ -53,7 +53,7 @@ fleet:
   command: [/usr/local/bin/tenure]
   # How long the partitions of a pod that crashed stay unhandled, and how long handlers may take to finish when a pod stops.
   ttlSeconds: 10
-  drainTimeoutSeconds: 30
+  drainTimeoutSeconds: 25
   # A Secret with the connection string of the event hub in the key connection-string. If it is empty, the pod uses its
   # Azure identity, and args must contain --group=NAME.servicebus.windows.net/HUB/GROUP.
   connectionStringSecret: tenure-hub

@@ -42,7 +42,7 @@ spec:
         app.kubernetes.io/name: orders-printer
     spec:
       # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -69,7 +69,7 @@ spec:
             - --group=orders/printer
             - --owner-id=$(POD_NAME)
             - --ttl=10s
-            - --drain-timeout=30s
+            - --drain-timeout=25s
             - --metrics-addr=:9090
             - --log-format=json
           env:

@@ -38,7 +38,7 @@ spec:
     spec:
       restartPolicy: Never
       # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -60,7 +60,8 @@ spec:
             - --capacity=2
             - --owner-id=$(POD_NAME)
             - --ttl=10s
-            - --drain-timeout=30s
+            # A pod that is stopped waits this long for its workers. If parts take longer, raise it, or use --interruptible.
+            - --drain-timeout=25s
             - --log-format=json
             - --
             - /usr/local/bin/worker

@@ -40,7 +40,7 @@ spec:
         app.kubernetes.io/name: billing
     spec:
       # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -70,7 +70,7 @@ spec:
             - --ttl=10s
             # Before "replicas" is lowered, drain the pods that go (docs/operations.md): their partitions wait for them this long.
             - --grace=60s
-            - --drain-timeout=30s
+            - --drain-timeout=25s
             - --metrics-addr=:9090
             - --log-format=json
             - --
