@@ -18,7 +18,7 @@ func TestTheLayout(t *testing.T) {
 		".":          "type Ownership struct",
 		"lease":      "func NewKeeper(",
 		"etcdstore":  "func (s *Store) Claim(",
-		"balancer":   "func Run(",
+		"balancer":   "func (m *Member) Run(",
 		"cmd/tenure": "func main()",
 	} {
 		require.True(t, sourceHas(t, folder, has), "%s has no %s", folder, has)

@@ -3,46 +3,59 @@ package member
 import (
 	"context"
 	"errors"
-	"strconv"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // handlerRun is one run of a partition's handler.
 type handlerRun struct {
 	*actor
 
-	p        *balancer.Partition
-	fence    int64
-	first    int64           // first event of the run
-	next     int64           // next event
-	draining <-chan struct{} // nil if the handler ignores it
+	p     *balancer.Partition
+	run   seam.Run
+	first int64 // first event of the run
+	next  int64 // next event
 }
 
 // handler is the handler of all partitions.
 func (a *actor) handler(ctx context.Context, p *balancer.Partition) error {
-	fence, err := strconv.ParseInt(p.Ownership().ETag, 10, 64)
-	if err != nil {
-		return err
-	}
-	r := &handlerRun{actor: a, p: p, fence: fence, draining: p.Draining()}
+	first := p.Position().SequenceNumber() + 1
+	r := &handlerRun{actor: a, p: p, run: seam.RunOf(ctx), first: first, next: first}
 	if a.config.NoDrainOneIn > 0 && a.randomInt(a.config.NoDrainOneIn) == 0 {
-		r.draining = nil
+		ctx = p.Owned()
 	}
-	if start, found := p.Start(); found {
-		r.next = *start.SequenceNumber + 1
+	if a.config.IgnoreContext {
+		var stop func()
+		ctx, stop = onlyDrains(ctx)
+		defer stop()
 	}
-	r.first = r.next
 	r.report(Report{Kind: Started, Sequence: r.next})
-	err = r.handle(ctx)
+	err := r.handle(ctx)
 	r.report(Report{Kind: Returned, Sequence: r.next - 1, Outcome: outcome(err)})
 	return err
 }
 
+// onlyDrains returns a context that a drain cancels, and no other cause.
+func onlyDrains(ctx context.Context) (deaf context.Context, stop func()) {
+	deaf, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	unregister := context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), balancer.ErrDraining) {
+			cancel()
+		}
+	})
+	return deaf, func() {
+		unregister()
+		cancel()
+	}
+}
+
 func (r *handlerRun) report(report Report) {
-	report.Partition, report.Fence = r.p.ID(), r.fence
+	report.Partition, report.Fence = r.p.ID(), r.p.FencingToken()
 	r.actor.report(report)
 }
 
@@ -50,7 +63,7 @@ func (r *handlerRun) report(report Report) {
 func (r *handlerRun) handle(ctx context.Context) error {
 	for r.await(ctx) {
 		began, trusted := r.Now(), r.trustedUntil()
-		if !r.config.IgnoreContext && ctx.Err() != nil {
+		if ctx.Err() != nil {
 			break
 		}
 		if err := r.maybeFail(); err != nil {
@@ -60,9 +73,10 @@ func (r *handlerRun) handle(ctx context.Context) error {
 		work(r.config.Stream.Work)
 		trusted = max(trusted, r.trustedUntil())
 		r.report(Report{Kind: Handled, Sequence: r.next, Began: began, Trusted: trusted})
+		r.p.Mark(tenure.At(r.next))
 		r.next++
 		if r.next%r.config.CheckpointEvery == 0 {
-			if err := r.checkpoint(ctx); err != nil && !r.config.IgnoreContext {
+			if err := r.checkpoint(); err != nil && !r.config.IgnoreContext {
 				break
 			}
 		}
@@ -70,27 +84,26 @@ func (r *handlerRun) handle(ctx context.Context) error {
 	switch {
 	case r.next == r.first:
 		return nil
-	case ctx.Err() != nil:
-		return r.checkpointLate(ctx)
+	case r.p.Owned().Err() != nil:
+		return r.checkpointLate()
 	}
-	r.p.SetFinalPosition(balancer.Position{SequenceNumber: r.lastSequence()})
-	r.report(Report{Kind: Finished, Sequence: *r.lastSequence()})
+	r.report(Report{Kind: Finished, Sequence: r.next - 1})
 	return nil
 }
 
 // checkpoint writes a checkpoint, and sometimes reads it back from etcd.
-func (r *handlerRun) checkpoint(ctx context.Context) error {
-	began := r.Now()
-	err := r.p.Checkpoint(ctx, balancer.Position{SequenceNumber: r.lastSequence()})
-	r.report(Report{Kind: Checkpointed, Sequence: *r.lastSequence(), Began: began, Outcome: outcome(err)})
+func (r *handlerRun) checkpoint() error {
+	began, last := r.Now(), r.next-1
+	err := r.p.Checkpoint(tenure.At(last))
+	r.report(Report{Kind: Checkpointed, Sequence: last, Began: began, Outcome: outcome(err)})
 	if err != nil || r.config.ReadBackOneIn == 0 || r.randomInt(r.config.ReadBackOneIn) > 0 {
 		return err
 	}
 	began = r.Now()
-	ctx, cancel := context.WithTimeout(ctx, lateTimeout)
+	ctx, cancel := context.WithTimeout(r.p.Owned(), lateTimeout)
 	defer cancel()
 	if found, err := r.readCheckpoint(ctx, r.p.ID()); err == nil {
-		r.report(Report{Kind: ReadBack, Sequence: *r.lastSequence(), Began: began, Found: found})
+		r.report(Report{Kind: ReadBack, Sequence: last, Began: began, Found: found})
 	}
 	return nil
 }
@@ -118,22 +131,8 @@ func (r *handlerRun) maybeFail() error {
 	return errFailed
 }
 
-func (r *handlerRun) lastSequence() *int64 {
-	last := r.next - 1
-	return &last
-}
-
 // await waits for the next event. It returns false if the handler must stop instead.
 func (r *handlerRun) await(ctx context.Context) bool {
-	select {
-	case <-r.draining:
-		return false
-	default:
-	}
-	ended := ctx.Done()
-	if r.config.IgnoreContext {
-		ended = nil
-	}
 	var due <-chan time.Time
 	if stream := r.config.Stream; stream.Every > 0 {
 		timer := time.NewTimer(stream.at(r.p.ID(), r.next) - r.Now())
@@ -148,9 +147,7 @@ func (r *handlerRun) await(ctx context.Context) bool {
 	select {
 	case <-due:
 		return true
-	case <-r.draining:
-		return false
-	case <-ended:
+	case <-ctx.Done():
 		return false
 	}
 }
@@ -158,15 +155,18 @@ func (r *handlerRun) await(ctx context.Context) bool {
 // lateTimeout is short enough for a handler to return within the stop grace.
 const lateTimeout = 100 * time.Millisecond
 
-// checkpointLate tries to write a checkpoint after the handler's context has ended. A handler that was paused just
-// before the write does the same.
-func (r *handlerRun) checkpointLate(ctx context.Context) error {
-	cause := context.Cause(ctx)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lateTimeout)
+// checkpointLate tries to write a checkpoint after the ownership has ended, as a handler that was paused would. The member
+// rejects that without a request, so the outcome is only known once etcd has rejected the fence too.
+func (r *handlerRun) checkpointLate() error {
+	result := outcome(r.p.Checkpoint(tenure.At(r.next - 1)))
+	ctx, cancel := context.WithTimeout(context.Background(), lateTimeout)
 	defer cancel()
-	err := r.p.Checkpoint(ctx, balancer.Position{SequenceNumber: r.lastSequence()})
-	r.report(Report{Kind: LateCheckpoint, Sequence: *r.lastSequence(), Outcome: outcome(err)})
-	return cause
+	fenced, err := r.Client.Txn(ctx).If(r.p.Fence()).Then(clientv3.OpGet(r.checkpointKey(r.p.ID()))).Commit()
+	if result == OutcomeLost && (err != nil || fenced.Succeeded) {
+		result = OutcomeUnknown
+	}
+	r.report(Report{Kind: LateCheckpoint, Sequence: r.next - 1, Outcome: result})
+	return context.Cause(r.p.Owned())
 }
 
 // Outcomes in reports. Unexpected errors are reported with their text.
@@ -201,7 +201,7 @@ const maxReadingTime = 100 * time.Microsecond
 func (r *handlerRun) trustedUntil() time.Duration {
 	for {
 		before := r.Now()
-		remaining := r.p.Remaining()
+		remaining := r.run.Remaining()
 		if r.Now()-before < maxReadingTime {
 			return before + time.Duration(float64(remaining)/r.config.clockRate())
 		}

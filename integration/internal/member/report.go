@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -21,7 +20,7 @@ const (
 	LateCheckpoint Kind = "late"     // a handler tried a checkpoint after its context had ended
 	Started        Kind = "started"  // a handler started
 	Returned       Kind = "returned" // a handler returned
-	Finished       Kind = "finished" // a handler has set its final position, or a caller has released all partitions
+	Finished       Kind = "finished" // a handler has drained, or a caller has released all partitions
 
 	Checkpointed Kind = "checkpointed" // a handler called Checkpoint, which returned
 	ReadBack     Kind = "read back"    // a handler read a checkpoint back
@@ -30,14 +29,14 @@ const (
 	CallEnded    Kind = "called"       // the call returned
 	Transacted   Kind = "asked"        // a member's transaction got a response or failed
 
-	Joined   Kind = "joined"
-	Assigned Kind = "planned"
-	Claimed  Kind = "claimed"
-	Draining Kind = "draining"
-	Released Kind = "released"
-	Lost     Kind = "lost"
-	Rejected Kind = "rejected"
-	Failed   Kind = "failed"
+	Joined   = Kind(balancer.EventJoined)
+	Assigned = Kind(balancer.EventAssigned)
+	Claimed  = Kind(balancer.EventClaimed)
+	Draining = Kind(balancer.EventDraining)
+	Released = Kind(balancer.EventReleased)
+	Lost     = Kind(balancer.EventLost)
+	Rejected = Kind(balancer.EventCheckpointRejected)
+	Failed   = Kind(balancer.EventFailed)
 )
 
 // Report describes an event in a member's process. Times are by [Now].
@@ -129,25 +128,17 @@ func (r *reporter) write(report Report) {
 	}
 }
 
-// events reports the events of package balancer.
-func (a *actor) hooks() balancer.Hooks {
+// onEvent reports the events of package balancer.
+func (a *actor) onEvent(e balancer.Event) {
 	if a.config.Quiet {
-		return balancer.Hooks{}
+		return
 	}
-	as := func(kind Kind) func(balancer.Event) {
-		return func(e balancer.Event) {
-			report := Report{Kind: kind, Partition: e.Partition, Fence: e.Revision}
-			if e.Err != nil {
-				report.Outcome = e.Err.Error()
-			}
-			if delay, err := time.ParseDuration(strings.TrimPrefix(e.Reason, "restarting in ")); err == nil {
-				report.Restart = a.Now() + delay
-			}
-			a.report(report)
-		}
+	report := Report{Kind: Kind(e.Kind), Partition: e.Partition, Fence: e.FencingToken}
+	if e.Err != nil {
+		report.Outcome = e.Err.Error()
 	}
-	return balancer.Hooks{
-		Joined: as(Joined), Assigned: as(Assigned), Claimed: as(Claimed), Draining: as(Draining), Released: as(Released),
-		Lost: as(Lost), CheckpointRejected: as(Rejected), Failed: as(Failed),
+	if e.RetryIn > 0 {
+		report.Restart = a.Now() + e.RetryIn
 	}
+	a.report(report)
 }
