@@ -12,6 +12,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -70,22 +72,29 @@ func run(ctx context.Context) error {
 		return err
 	}
 	month := tenure.NewGroup("invoices", "2026-05") // another month is another job
-	countries := func(context.Context) ([]string, error) { return []string{"DE", "FR", "JP"}, nil }
-	return balancer.RunJob(ctx, etcd, month, countries, exactlyonce.JobHandler(db, "invoices", write),
-		&balancer.Options{Logger: zap.Must(zap.NewProduction())})
-}
-
-// write writes the next 100 invoices of a country, in the transaction that also records how far the country is.
-func write(ctx context.Context, tx pgx.Tx, country *exactlyonce.Part[int64]) error {
-	rows, err := tx.Query(ctx, `insert into invoices (customer)
-		select id from customers where country = $1 and id > $2 order by id limit 100 returning customer`,
-		country.ID, country.From)
+	invoices, err := job.New(etcd, month, balancer.Fixed("DE", "FR", "JP"), exactlyonce.Steps(db, "invoices", write),
+		&job.Options{Options: balancer.Options{Logger: zap.Must(zap.NewProduction())}})
 	if err != nil {
 		return err
 	}
-	written, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-	if len(written) == 100 {
-		country.ContinueFrom(written[99])
+	return invoices.Run(ctx)
+}
+
+// write writes the next 100 invoices of a country. Its transaction also stores the cursor, which is the last customer.
+func write(ctx context.Context, tx pgx.Tx, country job.Part, last *int64) (done bool, err error) {
+	rows, err := tx.Query(ctx, `insert into invoices (customer)
+		select id from customers where country = $1 and id > $2 order by id limit 100 returning customer`,
+		country.ID, *last)
+	if err != nil {
+		return false, err
 	}
-	return err // After the last customers, nil means that the country is done.
+	written, err := pgx.CollectRows(rows, pgx.RowTo[int64])
+	if err != nil {
+		return false, err
+	}
+	if len(written) == 0 {
+		return true, nil
+	}
+	*last = slices.Max(written)
+	return false, nil
 }
