@@ -46,6 +46,7 @@ linters:
             - "**/etcdstore/*.go"
             - "**/balancer/*.go"
             - "**/balancer/balancertest/*.go"
+            - "**/balancer/job/*.go"
             - "**/internal/groups/*.go"
             - "**/lease/*.go"
             - "**/internal/record/*.go"

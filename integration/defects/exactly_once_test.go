@@ -58,8 +58,5 @@ func exactlyOnce() []Defect {
 		{"A part that was interrupted is done", in("job.go",
 			`if part.hasStopped() {`, `if false {`,
 		), Finder{recorder, "TestOnlyCommittedPositionsCount"}},
-		{"A part is done although its handler has failed", []build.Edit{
-			edit("balancer", "outcome.go", `err != nil && final != nil && final.finished`, `false`),
-		}, Finder{"balancer/balancertest", "TestAFailedPartIsNotDone"}},
 	}
 }

@@ -1,0 +1,28 @@
+package defects
+
+import "github.com/tenure-go/tenure/integration/internal/build"
+
+// jobs returns the defects of package job, and of the jobs of "tenure run".
+func jobs() []Defect {
+	const job, supervise = "balancer/job", "cmd/tenure/internal/supervise"
+	return []Defect{
+		{"A part is done although its handler has failed", []build.Edit{
+			edit(job, "part.go", `		case err != nil:`, `		case err != nil && !done:`),
+		}, Finder{job, "TestPartFailsPermanently"}},
+		{"A part is done when a drain comes between two of its steps", []build.Edit{
+			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
+		}, Finder{job, "TestStepsContinueAfterEachShutdown"}},
+		{"A part is given up although only its machine is broken", []build.Edit{
+			edit(job, "give_up.go", `(h.permanent || isPermanent(group.Snapshot, o))`, `true`),
+		}, Finder{job, "TestPartFailsPermanently"}},
+		{"A job ends although its ledger lacks parts", []build.Edit{
+			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),
+		}, Finder{job, "TestPartsThatTheLedgerLacksAreReopened"}},
+		{"A drain interrupts the worker of a job", []build.Edit{
+			edit(supervise, "worker.go", `w.process.Drain()`, `w.process.Terminate()`),
+		}, Finder{supervise, "TestDrainWaitsForTheWorkerOfAJob"}},
+		{"A worker that stops midway with status 0 has done its part", []build.Edit{
+			edit(supervise, "worker.go", `w.waitedFor && ended == nil`, `w.finishes && ended == nil`),
+		}, Finder{supervise, "TestInterruptibleWorkersReportCompletion"}},
+	}
+}
