@@ -3,18 +3,17 @@
 //
 //	func TestCount(t *testing.T) {
 //		synctest.Test(t, func(t *testing.T) { // in virtual time
-//			p := balancertest.NewPartition("0", &balancertest.Options{Start: balancer.At(41)})
+//			p := balancertest.NewPartition("0", &balancertest.Options{Start: tenure.At(41)})
 //			time.AfterFunc(3500*time.Millisecond, p.Drain)
 //			if err := p.Run(count); err != nil {
 //				t.Fatal(err)
 //			}
-//			if last := p.Last(); *last.SequenceNumber != 44 {
-//				t.Errorf("the next owner resumes after event %d", *last.SequenceNumber)
+//			if p.Last() != tenure.At(44) {
+//				t.Errorf("the next owner resumes after %v", p.Last())
 //			}
 //		})
 //	}
 //
-// The handler receives a regular [balancer.Partition] with the same guarantees: its context ends a grace period before
-// the lease does, checkpoints are rejected once another member owns the partition, and the position passed to
-// SetFinalPosition is written when the handler returns.
+// The handler receives a regular [balancer.Partition], with the same code behind its contexts, marks and checkpoints as
+// on a member. The functions of consumers and jobs need no such help: call them directly.
 package balancertest

@@ -3,6 +3,7 @@ package balancertest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,179 +16,209 @@ import (
 	"github.com/tenure-go/tenure/balancer/balancertest"
 )
 
-// count handles an event each second, until it must drain.
+var errBroken = errors.New("broken")
+
+// count marks an event every 900 ms.
 func count(ctx context.Context, p *balancer.Partition) error {
-	n := int64(0)
-	if start, found := p.Start(); found {
-		n = *start.SequenceNumber + 1
-	}
-	for ; ; n++ {
+	for {
 		select {
-		case <-p.Draining():
-			p.SetFinalPosition(balancer.At(n - 1))
-			return nil
 		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(time.Second):
-		}
-		if n%10 == 0 {
-			if err := p.Checkpoint(ctx, balancer.At(n), clientv3.OpPut("/count", "")); err != nil {
-				return err
-			}
+			return ctx.Err()
+		case <-time.After(900 * time.Millisecond):
+			p.Mark(tenure.At(p.Position().SequenceNumber() + 1))
 		}
 	}
+}
+
+func stored(p *balancertest.Partition) (numbers []int64) {
+	for _, c := range p.Checkpoints() {
+		numbers = append(numbers, c.Position.SequenceNumber())
+	}
+	return numbers
 }
 
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := balancertest.NewPartition("0", &balancertest.Options{Start: balancer.At(41)})
-		time.AfterFunc(12500*time.Millisecond, p.Drain)
+		p := balancertest.NewPartition("0", &balancertest.Options{Start: tenure.At(41)})
+		time.AfterFunc(7*time.Second, p.Drain)
 		require.NoError(t, p.Run(count))
-		all := p.Checkpoints()
-		require.Len(t, all, 2)
-		require.Equal(t, int64(50), *all[0].SequenceNumber)
-		require.Len(t, all[0].Ops, 1)
-		require.Equal(t, int64(53), *p.Last().SequenceNumber)
-		require.False(t, p.Last().Finished)
+		require.Equal(t, []int64{46, 48}, stored(p), "after the interval, and at the end")
+		require.ErrorContains(t, p.Run(count), "use Next")
 	})
 }
 
-// The handler's context ends before the lease does. Checkpoints are accepted until the lease has ended.
-func TestEndTrust(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := balancertest.NewPartition("0", nil)
-		require.Nil(t, p.Last())
-		time.AfterFunc(time.Minute, p.EndTrust)
-		err := p.Run(func(ctx context.Context, p *balancer.Partition) error {
-			require.Positive(t, p.Remaining())
-			<-ctx.Done()
-			require.Positive(t, p.Remaining())
-			late := context.WithoutCancel(ctx)
-			require.NoError(t, p.Checkpoint(late, balancer.At(1)))
-			<-time.After(p.Remaining())
-			require.ErrorIs(t, p.Checkpoint(late, balancer.At(2)), tenure.ErrOwnershipLost)
-			return context.Cause(ctx)
+// Without the ownership, nothing more is stored.
+func TestEndTrustAndLose(t *testing.T) {
+	for cause, end := range map[error]func(*balancertest.Partition){
+		balancer.ErrTrustEnded: (*balancertest.Partition).EndTrust, tenure.ErrOwnershipLost: (*balancertest.Partition).Lose,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := balancertest.NewPartition("0", nil)
+			time.AfterFunc(7*time.Second, func() { end(p) })
+			require.NoError(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
+				_ = count(ctx, p)
+				require.ErrorIs(t, context.Cause(ctx), cause)
+				require.ErrorIs(t, context.Cause(p.Owned()), cause)
+				err := p.Checkpoint(tenure.At(100))
+				require.ErrorIs(t, err, tenure.ErrOwnershipLost)
+				return err
+			}))
+			require.Equal(t, []int64{4}, stored(p))
 		})
-		require.ErrorIs(t, err, balancer.ErrTrustEnded)
-		require.Equal(t, int64(1), *p.Last().SequenceNumber)
-	})
+	}
 }
 
-func TestLose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := balancertest.NewPartition("0", nil)
-		time.AfterFunc(1500*time.Millisecond, p.Lose)
-		require.ErrorIs(t, p.Run(count), tenure.ErrOwnershipLost)
-		require.Equal(t, int64(0), *p.Last().SequenceNumber)
-	})
-}
-
-// The context of a handler that does not drain in time ends, and the handler's result is ignored.
+// Marks from before a drain timeout are stored, and later ones are ignored.
 func TestDrainTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := balancertest.NewPartition("0", &balancertest.Options{DrainTimeout: time.Minute})
+		p := balancertest.NewPartition("0", &balancertest.Options{CheckpointInterval: time.Hour})
 		p.Drain()
 		began := time.Now()
-		require.ErrorIs(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
-			<-p.Draining()
-			<-ctx.Done()
-			return context.Cause(ctx)
+		require.ErrorIs(t, p.Run(func(_ context.Context, p *balancer.Partition) error {
+			p.Mark(tenure.At(1))
+			<-p.Owned().Done()
+			p.Mark(tenure.At(2))
+			return nil
 		}), balancer.ErrDrainTimeout)
-		require.Equal(t, time.Minute, time.Since(began))
-
-		p = balancertest.NewPartition("0", nil) // A handler that only watches its context need not wait for the time-out.
-		time.AfterFunc(time.Minute, p.Drain)
-		require.NoError(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
-			<-ctx.Done()
-			require.ErrorIs(t, context.Cause(ctx), balancer.ErrDraining)
-			require.NoError(t, p.Checkpoint(ctx, balancer.At(7)))
-			return context.Cause(ctx)
-		}))
-		require.Equal(t, int64(7), *p.Last().SequenceNumber)
+		require.Equal(t, 25*time.Second, time.Since(began))
+		require.Equal(t, []int64{1}, stored(p))
 	})
 }
 
-// A checkpoint that etcd rejects ends the handler's context, as with a member.
-func TestOnCheckpoint(t *testing.T) {
-	p := balancertest.NewPartition("0", &balancertest.Options{
-		OnCheckpoint: func(_ context.Context, c tenure.Checkpoint) error {
-			if *c.SequenceNumber == 2 {
-				return tenure.ErrCheckpointConflict
+// A handler that fails continues from its last mark.
+func TestHandlersThatFail(t *testing.T) {
+	for want, fail := range map[string]func() error{
+		"broken":                          func() error { return errBroken },
+		"the handler panicked: boo":       func() error { panic("boo") },
+		"before its context was canceled": func() error { return nil },
+		"context canceled":                func() error { return context.Canceled },
+	} {
+		p := balancertest.NewPartition("0", nil)
+		require.ErrorContains(t, p.Run(func(_ context.Context, p *balancer.Partition) error {
+			p.Mark(tenure.At(3))
+			return fail()
+		}), want)
+		require.Equal(t, tenure.At(3), p.Last())
+	}
+}
+
+// The next owner continues where this one has stopped, with a higher fencing token.
+func TestNext(t *testing.T) {
+	var tokens []int64
+	p := balancertest.NewPartition("0", nil)
+	for n := range int64(3) {
+		p.Drain()
+		require.NoError(t, p.Run(func(_ context.Context, p *balancer.Partition) error {
+			tokens = append(tokens, p.FencingToken())
+			return p.Checkpoint(tenure.At(p.Position().SequenceNumber()+1), clientv3.OpPut("a", "b"))
+		}))
+		require.Equal(t, tenure.At(n), p.Last())
+		require.Len(t, p.Checkpoints()[0].Ops, 1)
+		p = p.Next()
+	}
+	require.IsIncreasing(t, tokens)
+}
+
+// failingWithOps returns a partition whose checkpoints with operations fail.
+func failingWithOps(err error) *balancertest.Partition {
+	return balancertest.NewPartition("0", &balancertest.Options{
+		OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {
+			if len(c.Ops) > 0 {
+				return err
 			}
 			return nil
 		},
 	})
+}
+
+func TestAFailedComparisonChangesNothing(t *testing.T) {
+	partition := failingWithOps(tenure.ErrCompareFailed)
+	require.NoError(t, partition.Run(func(ctx context.Context, p *balancer.Partition) error {
+		p.Mark(tenure.At(1))
+		require.ErrorIs(t, p.Checkpoint(tenure.At(2), clientv3.OpPut("a", "b")), tenure.ErrCompareFailed)
+		require.ErrorIs(t, p.Checkpoint(tenure.Position{}), tenure.ErrInvalidArgument)
+		require.Equal(t, tenure.At(1), p.Position())
+		require.NoError(t, ctx.Err())
+		partition.Drain()
+		return nil
+	}))
+	require.Equal(t, []int64{1}, stored(partition))
+}
+
+// If the checkpoint was stored, an earlier mark would make the next owner repeat its operations.
+func TestNoMarkFollowsAnUnknownOutcome(t *testing.T) {
+	p := failingWithOps(fmt.Errorf("%w: %w", tenure.ErrOutcomeUnknown, errBroken))
 	require.ErrorIs(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
-		require.ErrorIs(t, p.Checkpoint(ctx, balancer.Position{}), tenure.ErrInvalidArgument)
-		require.NoError(t, p.Checkpoint(ctx, balancer.At(1)))
-		require.ErrorIs(t, p.Checkpoint(ctx, balancer.At(2)), tenure.ErrCheckpointConflict)
-		return context.Cause(ctx)
-	}), tenure.ErrCheckpointConflict)
-	require.Len(t, p.Checkpoints(), 1)
+		p.Mark(tenure.At(1))
+		err := p.Checkpoint(tenure.At(2), clientv3.OpPut("a", "b"))
+		require.Error(t, ctx.Err())
+		return err
+	}), tenure.ErrOutcomeUnknown)
+	require.Empty(t, stored(p))
 }
 
-// In a job, returning nil without a final position means that the part is done. In a stream it is a failure, and only
-// the position passed to SetFinalPosition is written.
-func TestHandlersThatReturn(t *testing.T) {
-	part := balancertest.NewPartition("eu", &balancertest.Options{Job: true})
-	require.NoError(t, part.Run(func(context.Context, *balancer.Partition) error { return nil }))
-	require.True(t, part.Last().Finished)
-
-	part = balancertest.NewPartition("eu", &balancertest.Options{Job: true})
-	require.ErrorContains(t, part.Run(func(_ context.Context, p *balancer.Partition) error {
-		p.SetFinalPosition(balancer.At(7))
-		return nil
-	}), "SetDone")
-	require.False(t, part.Last().Finished)
-
-	part = balancertest.NewPartition("eu", &balancertest.Options{Job: true})
-	interrupted := errors.New("interrupted")
-	part.Drain()
-	require.ErrorIs(t, part.Run(func(_ context.Context, p *balancer.Partition) error {
-		p.SetFinalPosition(balancer.At(7))
-		return interrupted
-	}), interrupted)
-	require.Equal(t, int64(7), *part.Last().SequenceNumber)
-	require.False(t, part.Last().Finished)
-
-	stream := balancertest.NewPartition("0", nil)
-	require.ErrorContains(t, stream.Run(func(_ context.Context, p *balancer.Partition) error {
-		p.SetFinalPosition(balancer.At(7))
-		return nil
-	}), "RunJob")
-	require.Equal(t, int64(7), *stream.Last().SequenceNumber)
-	require.False(t, stream.Last().Finished)
+func TestAMarkNeverOvertakesACheckpoint(t *testing.T) {
+	for name, checkpointAt := range map[string]time.Duration{
+		"the mark is in flight": 6 * time.Second, "the checkpoint is in flight": 4 * time.Second,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := balancertest.NewPartition("0", &balancertest.Options{
+					OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {
+						<-time.After(time.Duration(8-3*c.Position.SequenceNumber()) * time.Second) // The mark is slower.
+						return nil
+					},
+				})
+				time.AfterFunc(time.Minute, p.Drain)
+				require.NoError(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
+					p.Mark(tenure.At(1))
+					<-time.After(checkpointAt)
+					require.NoError(t, p.Checkpoint(tenure.At(2)))
+					<-ctx.Done()
+					return nil
+				}))
+				require.Equal(t, tenure.At(2), p.Last())
+			})
+		})
+	}
 }
 
-// A handler may call SetDone before the last thing that can fail.
-func TestAFailedPartIsNotDone(t *testing.T) {
-	t.Parallel()
-	p := balancertest.NewPartition("eu", &balancertest.Options{Job: true})
-	refused := errors.New("COMMIT failed")
-	err := p.Run(func(_ context.Context, part *balancer.Partition) error {
-		p.Drain()
-		part.SetDone(balancer.At(40))
-		return refused
+func TestAMarkDuringACheckpointIsKept(t *testing.T) {
+	var handled *balancer.Partition
+	partition := balancertest.NewPartition("0", &balancertest.Options{
+		OnCheckpoint: func(context.Context, balancertest.Checkpoint) error {
+			handled.Mark(tenure.At(9))
+			return nil
+		},
 	})
-	if !errors.Is(err, refused) || p.Last() != nil {
-		t.Errorf("got error %v and checkpoint %v, want no checkpoint", err, p.Last())
-	}
+	partition.Drain()
+	require.NoError(t, partition.Run(func(_ context.Context, p *balancer.Partition) error {
+		handled = p
+		require.NoError(t, p.Checkpoint(tenure.At(5)))
+		require.Equal(t, tenure.At(9), p.Position())
+		return nil
+	}))
+	require.Equal(t, []int64{5, 9}, stored(partition))
 }
 
-// The next owner continues where this one has stopped, and can be told from it.
-func TestNext(t *testing.T) {
-	t.Parallel()
+func TestAMarkThatCannotBeStoredFailsTheHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := balancertest.NewPartition("0", &balancertest.Options{
+			OnCheckpoint: func(context.Context, balancertest.Checkpoint) error { return errBroken },
+		})
+		require.ErrorIs(t, p.Run(count), errBroken)
+	})
+}
+
+// An empty page token must not make a handler read its last page forever.
+func TestMarkingTheZeroPosition(t *testing.T) {
 	p := balancertest.NewPartition("0", nil)
-	if err := p.Checkpoint(t.Context(), balancer.At(7)); err != nil {
-		t.Fatal(err)
-	}
-	next := p.Next()
-	start, _ := next.Start()
-	if *start.SequenceNumber != 7 || next.Ownership().Group != p.Ownership().Group ||
-		next.FencingToken() <= p.FencingToken() {
-		t.Errorf("the next owner starts with %v and %v", start, next.Ownership())
-	}
-	if other := balancertest.NewPartition("0", nil); other.Ownership().Group == p.Ownership().Group {
-		t.Error("two tests share a group")
-	}
+	require.ErrorIs(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
+		p.Mark(p.Position())
+		require.NoError(t, ctx.Err(), "it has no position yet")
+		p.Mark(tenure.AtOffset("page 2"))
+		p.Mark(tenure.AtOffset(""))
+		return ctx.Err()
+	}), tenure.ErrInvalidArgument)
+	require.Equal(t, tenure.AtOffset("page 2"), p.Last())
 }

@@ -47,28 +47,24 @@ func run(ctx context.Context) error {
 	defer func() { _ = etcd.Close() }()
 
 	group := tenure.NewGroup("orders", "counting")
-	partitions := func(context.Context) ([]string, error) { return []string{"0", "1", "2", "3"}, nil }
-	return balancer.Run(ctx, etcd, group, partitions, count, nil)
+	member, err := balancer.New(etcd, group, balancer.Fixed("0", "1", "2", "3"), count, nil)
+	if err != nil {
+		return err
+	}
+	return member.Run(ctx)
 }
 
 func count(ctx context.Context, p *balancer.Partition) error {
-	var n int64
-	if last, found := p.Start(); found && last.SequenceNumber != nil {
-		n = *last.SequenceNumber + 1
-	}
-	for ; ; n++ {
-		select {
-		case <-p.Draining(): // The partition moves, or the program ends.
-			return nil
-		case <-ctx.Done():
-		case <-time.After(time.Second): // an event
-		}
-		if ctx.Err() != nil { // Another process may own the partition soon.
-			return context.Cause(ctx)
-		}
+	for ctx.Err() == nil { // ctx is canceled when the partition moves, or the program ends.
+		n := p.Position().SequenceNumber() + 1
 		fmt.Println("partition", p.ID(), "event", n)
-		if err := p.Checkpoint(ctx, balancer.At(n)); err != nil {
+		if err := p.Checkpoint(tenure.At(n)); err != nil { // p.Mark costs less, but a crash repeats up to 5 s.
 			return err
 		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Second):
+		}
 	}
+	return nil
 }

@@ -1,0 +1,60 @@
+package failure
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A handler that fails soon after each checkpoint is restarted with growing delays, because each start is a claim. One
+// that has worked for 15 s is restarted soon, and so is one without checkpoints that has run for a minute.
+func TestRestartDelays(t *testing.T) {
+	t.Parallel()
+	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute}
+	var h History
+	progress, excluded := true, false
+	fail := func(lasted time.Duration) (delay time.Duration) {
+		now := time.Now()
+		delay, excluded = policy.Failed(&h, Run{Began: now.Add(-lasted), Progressed: progress}, Exclusion{}, now)
+		return delay
+	}
+	for _, atLeast := range []float64{0, 1, 2, 4, 8, 16, 30, 30} {
+		wait := fail(time.Second)
+		require.Greater(t, wait.Seconds(), atLeast/2)
+		require.LessOrEqual(t, wait, policy.LastDelay)
+		require.False(t, excluded, "a member whose handler makes progress does not exclude itself")
+	}
+	require.Equal(t, 8, h.Count)
+	require.LessOrEqual(t, fail(policy.LastDelay/4), policy.FirstDelay)
+	require.Equal(t, 1, h.Count)
+
+	progress = false
+	for range 4 {
+		fail(policy.LastDelay / 4)
+	}
+	require.Equal(t, 5, h.Count)
+	require.True(t, excluded)
+	require.LessOrEqual(t, fail(policy.LastDelay), policy.FirstDelay)
+	require.Equal(t, 1, h.Count)
+	fail(24 * time.Hour)
+	require.False(t, excluded, "it fails once a day")
+}
+
+// A member that fails again as soon as it is assigned partitions is excluded for longer each time.
+func TestExclusionsGetLonger(t *testing.T) {
+	t.Parallel()
+	e := Exclusion{Initial: time.Minute}
+	now := time.Unix(0, 0)
+	for _, minutes := range []float64{1, 2, 4, 8, 16, 32, 60, 60} {
+		e.Extend(now)
+		until := e.Until
+		require.InDelta(t, minutes, until.Sub(now).Minutes(), 0)
+		e.Extend(now.Add(time.Second))
+		require.Equal(t, until, e.Until, "another exclusion does not extend the period")
+		now = until.Add(10 * time.Second)
+	}
+	now = now.Add(3 * time.Hour)
+	e.Extend(now)
+	require.Equal(t, time.Minute, e.Until.Sub(now), "the member has worked since the last exclusion")
+}

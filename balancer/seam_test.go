@@ -1,0 +1,195 @@
+package balancer
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+)
+
+// startClient starts a member for a client that retries its own work, and returns the runs of its handler.
+func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan seam.Run) {
+	f.t.Helper()
+	runs := make(chan seam.Run, 10)
+	m := f.make(id, Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
+		runs <- seam.RunOf(ctx)
+		return idleHandler(ctx, p)
+	}, change...)
+	m.client.ReportsTrouble = true
+	m.run()
+	return m, runs
+}
+
+func progressAt(n int64) func() seam.Progress {
+	return func() seam.Progress { return seam.Progress{Position: tenure.At(n)} }
+}
+
+// A member that a source or a handler starts must not get the store of this one.
+func TestWhatContextsCarry(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		handled := make(chan struct{})
+		f.make("a", func(ctx context.Context) ([]string, error) {
+			assert.Zero(t, seam.ClientOf(ctx))
+			assert.NotNil(t, seam.RecordsOf(ctx))
+			return f.ids, nil
+		}, func(ctx context.Context, p *Partition) error {
+			assert.Zero(t, seam.ClientOf(ctx))
+			assert.NotNil(t, seam.RunOf(ctx))
+			assert.Same(t, seam.RunOf(ctx), seam.RunOf(p.Owned()))
+			close(handled)
+			return idleHandler(ctx, p)
+		}).run()
+		<-handled
+	})
+}
+
+func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		progress := seam.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
+		a, runs := f.startClient("a")
+		(<-runs).Mark(func() seam.Progress { return progress })
+		a.leave()
+		_, runs = f.startClient("b")
+		start, err := (<-runs).Start()
+		require.NoError(t, err)
+		require.Equal(t, progress, start)
+
+		s := f.awaitOwned("b", 1)
+		reset := tenure.Checkpoint{Group: f.group, PartitionID: "0", SequenceNumber: new(int64(3))}
+		require.NoError(t, f.observer.RewriteCheckpoints(soon(t), s, []tenure.Checkpoint{reset},
+			&groups.RewriteOptions{TakeAway: true}))
+		start, err = (<-runs).Start()
+		require.NoError(t, err)
+		require.EqualValues(t, 3, start.SequenceNumber())
+		require.Empty(t, start.Ledger)
+	})
+}
+
+// The record of failures always names the event that blocks the partition now.
+func TestTheBlockingEventIsPublished(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var events eventLog
+		m, runs := f.startClient("a", recordIn(&events))
+		r := <-runs
+		awaitEvent := func(n int64) groups.Failure {
+			return f.await("the event is published", func(s *groups.Snapshot) bool {
+				event := s.Failures["0"].SequenceNumber
+				return event != nil && *event == n
+			}).Failures["0"]
+		}
+		awaitNone := func() {
+			f.await("no event is published", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
+		}
+		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		first := awaitEvent(7)
+		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7), Running: time.Minute})
+		<-time.After(time.Second)
+		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
+
+		r.Report(seam.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
+		second := awaitEvent(8)
+		require.Equal(t, "800", second.Offset)
+		require.True(t, second.Since.After(first.Since))
+
+		r.Report(seam.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
+		require.Equal(t, 1, awaitEvent(9).Count)
+
+		r.Report(seam.Trouble{Running: time.Minute, Event: tenure.At(10)})
+		long := awaitEvent(10)
+		require.Equal(t, groups.Failure{
+			PartitionID: "0", OwnerID: "a", Since: long.Since, Seconds: 60, SequenceNumber: new(int64(10)),
+		}, long)
+		r.Report(seam.Trouble{})
+		awaitNone()
+
+		// The next run succeeds at its first attempt, so it reports nothing.
+		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
+		awaitEvent(11)
+		r.Abort(tenure.ErrCheckpointConflict)
+		(<-runs).Mark(progressAt(11))
+		succeeded := time.Now()
+		awaitNone()
+		require.Less(t, time.Since(succeeded), 2*m.timing.worksAfter)
+	})
+}
+
+func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
+		r := <-runs
+		r.Report(seam.Trouble{Failures: 1, Err: errBroken})
+		require.NoError(t, r.Checkpoint(progressAt(1)), "as for a skipped event")
+		f.start("b", idleHandler)
+		<-time.After(time.Minute)
+		require.ErrorIs(t, a.Ready(), errBroken)
+		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
+		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
+		r.Report(seam.Trouble{Failures: 5, Err: errBroken, Move: true})
+		f.awaitOwned("b", 1)
+	})
+}
+
+func TestARunIsBehindWithoutSpace(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		_, runs := f.startClient("a")
+		r := <-runs
+		f.simulated.SetNoSpace(true)
+		r.Mark(progressAt(1))
+		require.False(t, r.Behind())
+		<-time.After(11 * time.Second)
+		require.True(t, r.Behind())
+		f.simulated.SetNoSpace(false)
+		require.Eventually(t, func() bool { return !r.Behind() }, longEnough, time.Second)
+		f.await("the mark is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
+	})
+}
+
+// A mark must not cover an event whose operations were not applied.
+func TestNoMarkFollowsAFailedCheckpointOfAClient(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		_, runs := f.startClient("a", func(o *Options) { o.CheckpointInterval = 1000 * time.Hour })
+		r := <-runs
+		r.Mark(progressAt(7))
+		never := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version("/missing"), ">", 0)}, nil, nil)
+		require.ErrorIs(t, r.Checkpoint(progressAt(7), never), tenure.ErrCompareFailed)
+		require.Error(t, r.Owned().Err())
+		start, err := (<-runs).Start()
+		require.NoError(t, err)
+		require.Zero(t, start)
+	})
+}
+
+// A partition is finished while etcd is unreachable. The member records that later, with the last mark, and does not
+// run the handler again.
+func TestFinishDuringAnOutage(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		client, link := f.simulated.Client()
+		runs := 0
+		m := f.makeWith(client, "a", Fixed(f.ids...), func(ctx context.Context, _ *Partition) error {
+			runs++
+			link.Cut(etcdsim.ToServer)
+			seam.RunOf(ctx).Mark(progressAt(7))
+			seam.RunOf(ctx).Finish()
+			return nil
+		})
+		m.client.Exhausted = func(context.Context, *groups.Store) (bool, error) { return true, nil }
+		m.run()
+		f.awaitBalanced(1)
+		f.awaitEmpty()
+		link.Heal()
+		<-m.done
+		require.NoError(t, m.err)
+		require.Equal(t, 1, runs)
+		last := f.await("it is finished", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].Finished })
+		require.EqualValues(t, 7, *last.Checkpoints["0"].SequenceNumber)
+	})
+}
