@@ -130,7 +130,7 @@ func (s *Store) log(o *Ownership, level zapcore.Level, message, reason string) {
 	if line := s.session.Log.Check(level, message); line != nil {
 		s.session.Go(func() {
 			line.Write(zap.Stringer("group", o.record.Group), zap.String("partition", o.record.PartitionID),
-				zap.String("owner", o.record.OwnerID), zap.Int64("revision", o.revision), zap.String("reason", reason))
+				zap.String("owner", o.record.OwnerID), zap.Int64("fencing_token", o.revision), zap.String("reason", reason))
 		})
 	}
 }

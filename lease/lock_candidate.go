@@ -303,7 +303,7 @@ func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context
 			lock.term.end(errRecordLost)
 		}
 	})
-	c.log.Info("lock acquired", zap.Int64("revision", lock.FencingToken()))
+	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
 	returned := fn(holding, lock)
 	if holding.Err() == nil {
 		// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.

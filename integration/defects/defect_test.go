@@ -40,10 +40,8 @@ func All() []Defect {
 	read, err`),
 		}, simulation},
 		{"When trust ends, a handler's context ends only by a timer, not also when the handler checks it", []build.Edit{
-			edit("balancer", "trust.go", `	if c.trust.lapsed() {
-		c.end(ErrTrustEnded)
-	}
-	return c.Context.Err()`, `	return nil`),
+			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)
+`, ``),
 		}, simulation},
 		{"Checkpoints are not fenced", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, 0)}`,
@@ -84,8 +82,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
-			edit("balancer", "source.go", `	if !w.assigned.known || w.trust == nil ||`,
-				`	if !w.assigned.known || w.trust != nil ||`),
+			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
 		}, Finder{"balancer", "TestPartitionsGrow"}},
 		{"A claim does not find out that the owner has lost the partition", []build.Edit{
 			edit("etcdstore", "claim.go", `	if c.orNone {
@@ -107,20 +104,25 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer", "release.go", `	err := p.write(p.trust.termCtx, final, true)
-`, `	err := p.claimed.Release(p.trust.termCtx, nil)
-	if err == nil {
-		err = p.write(p.trust.termCtx, final, false)
-	}
-	if errors.Is(err, tenure.ErrOwnershipLost) {
-		return nil
-	}
+			edit("balancer/internal/runstate", "last.go", `			return owned.Release(ctx, &c)
+`, `			err := owned.Release(ctx, nil)
+			if err == nil {
+				_ = owned.Checkpoint(ctx, c)
+			}
+			return err
 `),
 		}, simulation},
 		{"The time limit for draining has no effect", []build.Edit{
-			edit("balancer", "release.go", `			p.end(ErrDrainTimeout)
+			edit("balancer", "run.go", `		r.Abort(ErrDrainTimeout)
 `, ``),
 		}, simulation},
+		{"A mark overtakes a later checkpoint", []build.Edit{
+			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Acquire(r.owned, 1)`, `r.writing.Acquire(r.owned, 0)`),
+			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Release(1)`, `r.writing.Release(0)`),
+		}, Finder{"balancer/balancertest", "TestAMarkNeverOvertakesACheckpoint"}},
+		{"A mark follows a checkpoint with an unknown outcome", []build.Edit{
+			edit("balancer/internal/runstate", "checkpoint.go", `r.marked <= r.covered || r.sealed`, `r.marked <= r.covered`),
+		}, Finder{"balancer/balancertest", "TestNoMarkFollowsAnUnknownOutcome"}},
 		{"After a lost lease, ownerships are not reclaimed on the new one", []build.Edit{
 			edit("etcdstore", "reclaim.go", `	for claims := s.newReclaims(term); len`,
 				`	for claims := s.newReclaims(term)[:0]; len`),
@@ -155,7 +157,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
-			edit("balancer", "worker.go", `	w.audit(now)
+			edit("balancer", "worker.go", `	w.auditor.step(ctx, now, &w.slots)
 `, ``),
 		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
@@ -177,7 +179,8 @@ func All() []Defect {
 			edit("internal/loglimit", "loglimit.go", `	c.calls.Do(func() {`, `	func(write func()) { write() }(func() {`),
 		}, Finder{"internal/loglimit", "TestABlockedLogHoldsUpNobody"}},
 		{"The planner relies on its watch alone to learn of changes", []build.Edit{
-			edit("balancer", "planner.go", `	planEvery    = time.Second`, `	planEvery    = time.Hour`),
+			edit("balancer/internal/planner", "planner.go", `	planEvery    = time.Second`,
+				`	planEvery    = time.Hour`),
 		}, Finder{"integration/simulation", "TestThePlannerIsReplacedQuickly"}},
 		{"A member relies on its watch alone to learn of its assignment", []build.Edit{
 			edit("internal/groups", "assignment.go", `		if found != nil {
