@@ -206,6 +206,14 @@ func All() []Defect {
 		{"A process with the owner id of another one does not ask whether that one is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!liveness.IsDead(stored.Lock)`, `!liveness.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
+		{"Any unlocked file with the name of a lock proves a death", []build.Edit{
+			edit("internal/liveness", "lock_linux.go", `nameOf(nonce, boot, info) != name`, `nameOf(nonce, boot, info) == ""`),
+		}, Finder{"internal/liveness", "TestOtherFilesProveNothingAndStay"}},
+		{"The planner deletes a foreign key as a stale assignment", []build.Edit{
+			edit("internal/groups", "planner.go", `		case err == nil:
+			all[owner] = a`, `		case true:
+			all[owner] = a`),
+		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
 		{"A process of tenure run counts as dead while its workers still run", []build.Edit{
 			edit("cmd/tenure/internal/supervise/guard", "guard.go", `inherited = append(inherited, g.lock)`, `_ = inherited`),
 		}, Finder{"cmd/tenure", "TestNobodyTakesOverFromWorkersThatRun"}},
