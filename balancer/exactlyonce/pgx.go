@@ -3,6 +3,7 @@ package exactlyonce
 import (
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"time"
 
@@ -96,12 +97,21 @@ func (t *pgxTx) rollback(ctx context.Context, _ bool) error {
 	isLost := conn == nil || conn.IsClosed() // nil if the pool had none
 	err := t.Tx.Rollback(ctx)
 	switch {
+	case isLost && isUnencodable(t.failed):
+		return nil
 	case isLost:
 		return errors.New("the connection is lost")
 	case errors.Is(err, pgx.ErrTxClosed):
 		return nil
 	}
 	return err
+}
+
+// isUnencodable reports whether pgx could not encode an argument of a batch. It then closes the connection itself.
+func isUnencodable(err error) bool {
+	_, isEarly := errors.AsType[pgx.ErrPreprocessingBatch](err)
+	return isEarly && codeOf(err) == "" && causeOf(err) == byFunction &&
+		!errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled)
 }
 
 func (t *pgxTx) note(err error) error {
