@@ -74,6 +74,9 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 
 	require.NotContains(t, deps(module+"/lease", module+"/etcdstore", module+"/balancer"),
 		"github.com/Azure/azure-sdk-for-go/sdk/azcore")
+	for _, dep := range deps(module + "/balancer/exactlyonce") { // with packages consumer and job
+		require.NotContains(t, dep, "github.com/Azure/", "a program for Postgres links nothing of Azure")
+	}
 	for _, dep := range deps(module + "/internal/plan") {
 		if dep != module+"/internal/plan" {
 			require.NotContains(t, dep, ".", "package plan imports only the standard library")

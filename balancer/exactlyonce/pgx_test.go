@@ -5,9 +5,9 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -124,8 +124,8 @@ func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have no
 		for _, second := range []string{"", "QueryRow", "SendBatch"} {
 			w.exec(`truncate effects`)
 			effects := 1
-			handle := Handler(db, first+", then "+second,
-				func(ctx context.Context, tx pgx.Tx, _ Partition, _ []*azeventhubs.ReceivedEventData) error {
+			handle := w.pgxLedger(db, first+", then "+second,
+				func(ctx context.Context, tx pgx.Tx, _ []event) error {
 					err := way(ctx, tx)
 					if second != "" {
 						effects = 2
@@ -133,9 +133,8 @@ func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have no
 					}
 					return err
 				})
-			a := w.start("a")
 			for range 2 { // The second call has no events left.
-				require.NoError(t, handle(t.Context(), a, []*azeventhubs.ReceivedEventData{{SequenceNumber: 0}}), first)
+				require.NoError(t, handle.Apply(t.Context(), span(0, 0)), first)
 			}
 			require.Equal(t, effects, w.number(`select count(*) from effects`), "%s, then %s", first, second)
 		}
@@ -164,20 +163,65 @@ func TestReplacedTransactionsOfPgx(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			calls := 0
-			handle := Handler(db, name,
-				func(ctx context.Context, tx pgx.Tx, _ Partition, _ []*azeventhubs.ReceivedEventData) error {
+			handle := w.pgxLedger(db, name,
+				func(ctx context.Context, tx pgx.Tx, _ []event) error {
 					if calls++; calls == 2 {
 						insert(ctx, tx)
 					}
 					return nil
 				})
-			a := w.start("a")
-			require.NoError(t, handle(t.Context(), a, []*azeventhubs.ReceivedEventData{{SequenceNumber: 0}}))
+			require.NoError(t, handle.Apply(t.Context(), span(0, 0)))
 			w.exec(`update tenure_events set run = run + 1 where stream_id = (select id from tenure_stream where handler = $1)`,
 				name)
-			require.NoError(t, handle(t.Context(), a, []*azeventhubs.ReceivedEventData{{SequenceNumber: 1}}))
+			require.NoError(t, handle.Apply(t.Context(), span(1, 1)))
 			require.Equal(t, 3, calls, "the second call is repeated in another run")
 			require.Zero(t, w.number(`select count(*) from effects`))
 		})
+	}
+}
+
+// The function's error counts even if it has left rows open, or pgx cannot encode its values.
+func TestErrorsOfPgxCount(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, clients()[0])
+	db := w.pgx(w.url())
+	leaveOpen := func(ctx context.Context, tx pgx.Tx) error {
+		rows, err := tx.Query(ctx, `select generate_series(1, 1000)`)
+		if err == nil && rows.Next() {
+			err = errOwn
+		}
+		return err
+	}
+	for name, fail := range map[string]func(ctx context.Context, tx pgx.Tx) error{
+		"rows of the first statement": leaveOpen,
+		"rows of the second statement": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `select 1`)
+			return leaveOpen(ctx, tx)
+		},
+		"an argument out of range": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, `select $1::smallint`, 1<<20)
+			return err
+		},
+		"an argument out of range in a later batch": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `select 1`)
+			b := &pgx.Batch{}
+			b.Queue(`select $1::smallint`, 1)
+			b.Queue(`select $1::smallint`, 1<<20)
+			return tx.SendBatch(ctx, b).Close()
+		},
+		"a row that COPY cannot encode": func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"one"}}))
+			return err
+		},
+		"an ignored error before BEGIN": func(ctx context.Context, tx pgx.Tx) error {
+			_, _ = tx.Exec(ctx, `select date '2026-02-30'`)
+			_, err := tx.Exec(ctx, `select 1`)
+			return err
+		},
+	} {
+		err := w.pgxLedger(db, name, func(ctx context.Context, tx pgx.Tx, _ []event) error { return fail(ctx, tx) }).
+			Apply(t.Context(), span(0, 0))
+		require.Error(t, err, name)
+		assert.False(t, isTransient(err), "%s: %v", name, err)
 	}
 }
