@@ -26,7 +26,9 @@ func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, i
 		_, found := slices.BinarySearch(known, id)
 		return found
 	}
-	added := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return isKnown(id) || !stream.StartsAtLatest(id) })
+	added := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+		return isKnown(id) || !stream.StartsAtLatest(id)
+	})
 	switch err := checkpointAtEarliest(ctx, records, group, added); {
 	case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
 		// Another member is doing the same. The next call returns the new partitions.

@@ -41,13 +41,13 @@ type Ledger[T any] interface {
 	Close() error
 }
 
-// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record is not what the ledger last read or wrote. It is
-// not a failure of the event: the consumer closes the ledger, opens another one, and resumes with that.
+// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record is not what the ledger last read or wrote. It
+// is not a failure of the event: the consumer closes the ledger, opens another one, and resumes with that.
 var ErrLedgerChanged = errors.New("the ledger's record has changed")
 
-// WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are those
-// of [Batch]. The context of open lasts as long as the ledger. If open fails, the partition restarts with exponential
-// backoff.
+// WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are
+// those of [Batch]. The context of open lasts as long as the ledger. If open fails, the partition restarts with
+// exponential backoff.
 func WithLedger[T any](
 	size int, wait time.Duration, open func(ctx context.Context, p *Partition) (Ledger[T], error),
 ) Handler[T] {
@@ -137,14 +137,14 @@ func (d *delivery[T]) resume() error {
 			return fmt.Errorf("rewind to %v: %w", from.Position, err)
 		}
 		d.log.Info("ledger has rewound the partition",
-			zap.Stringer("checkpoint", d.start.Position), zap.Stringer("position", from.Position))
+			zap.Int64("checkpoint", d.start.SequenceNumber()), zap.Stringer("position", from.Position))
 	}
 	d.start, d.version = from, from.Ledger
 	return nil
 }
 
-// apply records the ledger's version before the events count as processed. So the version of a checkpoint is never older
-// than the effects that it covers.
+// apply records the ledger's version before the events count as processed. So the version of a checkpoint is never
+// older than the effects that it covers.
 func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	if err := d.ledger.Apply(ctx, events); err != nil {
 		return err

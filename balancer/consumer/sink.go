@@ -25,8 +25,8 @@ type Sink[T any] interface {
 	Close() error
 }
 
-// Into returns a handler that opens a sink for each partition that the process acquires. The context of open lasts as long
-// as the sink. If open fails, the partition restarts with exponential backoff.
+// Into returns a handler that opens a sink for each partition that the process acquires. The context of open lasts as
+// long as the sink. If open fails, the partition restarts with exponential backoff.
 func Into[T any](open func(ctx context.Context, p *Partition) (Sink[T], error)) Handler[T] {
 	return Handler[T]{size: 1, openSink: open}
 }

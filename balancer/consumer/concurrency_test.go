@@ -1,0 +1,118 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
+)
+
+// Random deploys, with another concurrency each time, and calls that fail now and then. The stream has every third
+// sequence number. Nothing is repeated, and each key stays in order.
+func TestDeploysWithKeysAndGaps(t *testing.T) {
+	t.Parallel()
+	for i := range testenv.Trials(10) {
+		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
+			const events = 1000
+			s := consumer.Poll(group, balancer.Fixed("0"), time.Second,
+				func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
+					for n := (after.SequenceNumber() + 3) / 3; n < events && len(p.Events) < 10; n++ {
+						p.Events = append(p.Events, event{Value: n, Position: tenure.At(3 * n), Key: strconv.FormatInt(n%20, 10)})
+					}
+					return p, nil
+				})
+			e := newEffects(w)
+			h := consumer.Batch(1+w.random.IntN(8), 0, func(ctx context.Context, all []event) error {
+				defer e.begin(all)()
+				if pass(e.upTo(100 * time.Millisecond)); e.upTo(10) == 0 {
+					return errBroken
+				}
+				return w.record(ctx, all)
+			})
+			old := w.start(s, h, options{})
+			for end := time.Now().Add(time.Hour); len(w.handled()) < events; {
+				require.True(t, time.Now().Before(end), "some events are not handled")
+				next := w.start(s, h, options{Concurrency: 1 + w.random.IntN(8)})
+				pass(time.Duration(w.random.Int64N(int64(4 * time.Second))))
+				require.NoError(t, old.stop())
+				old = next
+			}
+			require.Equal(t, upTo(events), slices.Sorted(slices.Values(w.handled())))
+			last := make(map[int64]int64)
+			for _, n := range w.handled() {
+				require.GreaterOrEqual(t, n, last[n%20])
+				last[n%20] = n
+			}
+		})
+	}
+}
+
+// The stall limit applies to each call, although others succeed.
+func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var tries atomic.Int32
+		w.start(backlog(400, keys(20)), consumer.Each(func(ctx context.Context, e event) error {
+			if began := time.Now(); e.Value == 3 && tries.Add(1) == 1 {
+				<-ctx.Done()
+				assert.Equal(t, 3*time.Second, time.Since(began))
+				assert.ErrorIs(t, context.Cause(ctx), balancer.ErrStalled)
+				assert.ErrorContains(t, context.Cause(ctx), "sequence number 3")
+				return nil
+			}
+			pass(100 * time.Millisecond)
+			return w.record(ctx, []event{e})
+		}), options{Concurrency: 4, Options: balancer.Options{StallLimit: 3 * time.Second}})
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 399 })
+		require.EqualValues(t, 2, tries.Load())
+		require.LessOrEqual(t, len(w.handled()), 400+3, "what the others have handled is checkpointed")
+
+		pass(time.Minute)
+		require.Len(t, w.logged("handler failed"), 1, "waiting for events is not a stall")
+	})
+}
+
+// Few keys have all events. The calls share them, so that as many keys as possible are handled at a time.
+func TestCallsShareTheKeys(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const events, work = 2000, 100 * time.Millisecond
+		s := backlog(events, keys(20))
+		w.start(s, consumer.Batch(300, 5*time.Millisecond, func(ctx context.Context, all []event) error {
+			pass(time.Duration(len(all)) * work)
+			return w.record(ctx, all)
+		}), options{Concurrency: 16})
+		require.Less(t, w.awaitHandled(events), 2*events*work/16)
+	})
+}
+
+func TestAllCallsAreUsed(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const events, work = 12_800, 10 * time.Millisecond
+		w.start(backlog(events, keys(1000)), w.each(takes(work)), options{Concurrency: 64})
+		w.awaitHandled(1)
+		require.Less(t, w.awaitHandled(events), events*work/64*105/100)
+	})
+}
+
+// One key has failed for a long time. The next owner does not read all that the others have handled meanwhile.
+func TestAReaderJumpsOverProcessedEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.rewrite(4, ahead.Run{From: 6, To: 99_997})
+		var read atomic.Int64
+		w.start(backlog(100_000, func(*event) { read.Add(1) }), w.each(nil), options{})
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 99_999 })
+		require.Equal(t, []int64{5, 99_998, 99_999}, w.handled())
+		require.Less(t, read.Load(), int64(2000))
+		require.Empty(t, w.checkpoint().Ahead)
+	})
+}

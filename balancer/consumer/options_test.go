@@ -1,0 +1,64 @@
+package consumer
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+func TestDefaults(t *testing.T) {
+	t.Parallel()
+	problems := new(record.Problems)
+	filled := (*Options)(nil).withDefaults(1, false, problems)
+	require.NotNil(t, filled.Logger)
+	filled.Logger = nil
+	require.Equal(t, Options{
+		Options:     balancer.Options{CheckpointInterval: 5 * time.Second, DrainTimeout: 25 * time.Second},
+		Concurrency: 1, RetryDelay: time.Second, MaxConsecutiveSkips: 10, CheckpointCount: 1000, ReadAhead: 1000,
+		BufferBytes: 64 << 20,
+	}, filled)
+
+	given := &Options{SkipAfter: 3}
+	filled = given.withDefaults(2000, false, problems)
+	require.Equal(t, 2000, filled.CheckpointCount)
+	require.Equal(t, 2000, filled.ReadAhead)
+	require.Equal(t, &Options{SkipAfter: 3}, given)
+	require.NoError(t, problems.Err())
+}
+
+func TestEveryProblemIsReported(t *testing.T) {
+	t.Parallel()
+	requireProblems := func(c *Consumer, err error) func(...string) {
+		return func(problems ...string) {
+			t.Helper()
+			require.Nil(t, c)
+			require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+			for _, problem := range problems {
+				require.ErrorContains(t, err, problem)
+			}
+		}
+	}
+	requireProblems(New(nil, nil, Handler[int]{}, &Options{
+		Options:     balancer.Options{DrainTimeout: -1},
+		Concurrency: -1, RetryDelay: -1, SkipAfter: -1, MaxConsecutiveSkips: -1, CheckpointCount: -1, ReadAhead: -1,
+		BufferBytes: -1,
+	}))("stream is", "handler is", "Options.DrainTimeout is", "Options.Concurrency is", "Options.RetryDelay is",
+		"Options.SkipAfter is", "Options.MaxConsecutiveSkips is", "Options.CheckpointCount is", "Options.ReadAhead is",
+		"Options.BufferBytes is")
+
+	stream := Poll[int](tenure.NewGroup("orders", "billing"), nil, 0, nil)
+	write := func(context.Context, []Event[int]) error { return nil }
+	requireProblems(New(nil, stream, Batch(0, -1, write).OnSkip(nil), nil))(
+		"Poll.partitions is", "Poll.interval is", "Poll.fetch is", "handler.size is", "handler.wait is", "handler.OnSkip is")
+	requireProblems(New(nil, stream, Batch(100, 0, write), &Options{ReadAhead: 99}))("at least the batch size")
+	requireProblems(New(nil, stream, Each[int](nil), nil))("handler is")
+
+	open := func(context.Context, *Partition) (Sink[int], error) { return nil, context.Canceled }
+	requireProblems(New(nil, stream, Into(open), &Options{Concurrency: 2}))("at most 1 with Into")
+}
