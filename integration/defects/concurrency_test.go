@@ -4,46 +4,73 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // concurrency returns defects of the calls that handle one partition at the same time.
 func concurrency() []Defect {
-	const schedule = "balancer/eventhubs/internal/schedule"
-	scheduler := func(before, after string) []build.Edit {
-		return []build.Edit{edit(schedule, "schedule.go", before, after)}
+	const consumer, schedule = "balancer/consumer", "balancer/consumer/internal/schedule"
+	scheduler := func(file, before, after string) []build.Edit {
+		return []build.Edit{edit(schedule, file, before, after)}
+	}
+	delivery := func(file, before, after string) []build.Edit {
+		return []build.Edit{edit(consumer, file, before, after)}
 	}
 	histories := Finder{schedule, "TestHistories"}
 	return []Defect{
-		{"A checkpoint covers the first unhandled event", scheduler(
-			`			at = e.before`, `			at = e.Position`,
+		{"A checkpoint covers the first unhandled event", scheduler("checkpoint.go",
+			`			at = e.before`, `			at = e.at`,
 		), histories},
-		{"A second move forgets which events are handled and were not read again", scheduler(
+		{"A checkpoint inside a page covers all that was read", scheduler("checkpoint.go",
+			`			return e.before, ""`, `			return at, ""`,
+		), histories},
+		{"A drain does not finish the page", scheduler("checkpoint.go",
+			`e != nil && e.inPage && `, `e != nil && false && `,
+		), histories},
+		{"A second move forgets which events are handled and were not read again", scheduler("checkpoint.go",
 			`	for _, r := range s.ahead { // The next owner`, `	for _, r := range s.ahead[:0] { // The next owner`,
 		), histories},
-		{"A key continues after its failed event", scheduler(
-			`		isFree := e.key.failed == nil && `, `		isFree := `,
+		{"A key continues after its failed event", scheduler("schedule.go",
+			`		case !isFree, e.key.call == nil && keys <= 0:`,
+			`		case !isFree && (e.key.failed == nil || e.key.failed == e), e.key.call == nil && keys <= 0:`,
 		), histories},
-		{"Two calls have events of the same key", scheduler(
+		{"Two calls have events of the same key", scheduler("schedule.go",
 			`(e.key.call == nil || e.key.call == c)`, `true`,
 		), histories},
-		{"Later events do not wait for one that cannot be decoded", scheduler(
-			`		case e.barrier && (e != s.first || !isFree), isFree`, `		case isFree`,
+		{"Later events do not wait for one that cannot be decoded", scheduler("schedule.go",
+			`		case e.barrier && (e != s.first || !isFree):`, `		case false:`,
 		), histories},
-		{"A checkpoint by the handler covers events of other calls", scheduler(
+		{"A checkpoint for one call covers events of others", scheduler("schedule.go",
 			`	for _, e := range c.events {
-		e.stored = e`, `	for e := s.first; e != nil; e = e.next {
-		e.stored = e`,
+		e.stored = true`, `	for e := s.first; e != nil; e = e.next {
+		e.stored = true`,
 		), histories},
 		{"A list of handled events counts for any position", []build.Edit{
 			edit("internal/ahead", "ahead.go", `*position != numbers[0]`, `false`),
 		}, histories},
-		{"Failing keys may take all calls", scheduler(
+		{"Failing keys may take all calls", scheduler("schedule.go",
 			`s.retrying < max(1, concurrency/2)`, `s.retrying < concurrency`,
 		), Finder{schedule, "TestFailingKeysLeaveCallsToOthers"}},
-		{"The handler's run does not end in an outage", scheduler(
-			`s.failures.inARow >= max(minFailures, s.concurrency)`, `false`,
+		{"The calls do not pause in an outage", scheduler("failure.go",
+			`all.inARow >= max(minFailures, concurrency)`, `false`,
 		), Finder{schedule, "TestOutage"}},
-		{"In an outage, each event counts its own failures", scheduler(
-			`	if !s.failures.cautious || c.events[0] == s.first {`, `	{`,
+		{"In an outage, each event counts its own failures", scheduler("failure.go",
+			`		if s.failures.rounds == 0 || e == s.first {`, `		{`,
 		), Finder{schedule, "TestOutage"}},
-		{"A new run of the handler forgets which events have failed", scheduler(
+		{"A new run of the handler forgets which events have failed", scheduler("schedule.go",
 			`	if failures.events == nil {`, `	{`,
-		), Finder{schedule, "TestOutage"}},
+		), Finder{consumer, "TestAttemptsOutlastARestartOfThePartition"}},
+		{"Transient errors count as attempts", scheduler("failure.go",
+			`f.count++; class != retry.Transient {`, `f.count++; true {`,
+		), Finder{consumer, "TestTransientFailuresSkipNoEvents"}},
+		{"A call counts although it was interrupted", delivery("delivery.go",
+			`		case d.owned.Err() != nil: // An interrupted`, `		case false: // An interrupted`,
+		), Finder{consumer, "TestADrainThatTimesOutKeepsEarlierWork"}},
+		{"A checkpoint covers events that the sink has not flushed", delivery("failure.go",
+			`	if err := d.flush(); err != nil {
+		return err
+	}`, `	d.durable = d.handled`,
+		), Finder{consumer, "TestSinksGetEachEventOnceWhenTheHandlerFails"}},
+		{"Each owner may skip as many events in a row again", delivery("failure.go",
+			`	if d.start.SequenceNumber() >= 0 {`, `	if false {`,
+		), Finder{consumer, "TestConsecutiveSkipsAreCountedAcrossRestarts"}},
+		{"A rewind is not stored before the first call", delivery("ledger.go",
+			`	if from != d.start {`, `	if false {`,
+		), Finder{consumer, "TestALedgerRewinds"}},
 	}
 }
