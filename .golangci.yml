@@ -47,6 +47,7 @@ linters:
             - "**/balancer/*.go"
             - "**/balancer/balancertest/*.go"
             - "**/balancer/job/*.go"
+            - "**/balancer/consumer/*.go"
             - "**/internal/groups/*.go"
             - "**/lease/*.go"
             - "**/internal/record/*.go"

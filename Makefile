@@ -52,7 +52,7 @@ test-tools: build ## Build what "make ci" needs first: the command, other versio
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
-SEQUENTIAL := . ./balancer/eventhubs/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
+SEQUENTIAL := . ./balancer/consumer/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
 	./cmd/tenure/internal/screen ./cmd/tenure/internal/transfer ./docs ./internal/etcderr ./internal/identity \
 	./internal/plan ./internal/record ./internal/tidy
 
