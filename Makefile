@@ -52,9 +52,9 @@ test-tools: build ## Build what "make ci" needs first: the command, other versio
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
-SEQUENTIAL := . ./balancer/eventhubs/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
+SEQUENTIAL := . ./balancer/consumer/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
 	./cmd/tenure/internal/screen ./cmd/tenure/internal/transfer ./docs ./internal/etcderr ./internal/identity \
-	./internal/plan ./internal/record ./internal/tidy
+	./internal/plan ./internal/record ./internal/tidy ./balancer/internal/failure
 
 # The tests of these only start programs, which are built without the race detector.
 PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./integration/page ./integration/release \

@@ -17,7 +17,9 @@ import (
 // both owner IDs.
 func TestTwoMembersOfOneProcess(t *testing.T) {
 	t.Parallel()
-	for name, ids := range map[string][2]string{"no IDs": {}, "first has an ID": {"a", ""}, "second has an ID": {"", "b"}} {
+	for name, ids := range map[string][2]string{
+		"no IDs": {}, "first has an ID": {"a", ""}, "second has an ID": {"", "b"},
+	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 2, func(t *testing.T, f *fleet) {
 				first := f.start(ids[0], idleHandler)

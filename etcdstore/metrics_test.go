@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/metricstest"
@@ -72,10 +73,9 @@ func (s *Store) CountNothing() (again func()) {
 	before := s.meters
 	count := func(m *meters) { s.meters, s.pipeline.env.sent = m, m.countBatch }
 	var nothing silent
-	count(&meters{
-		claims: before.claims, checkpoints: before.checkpoints,
-		folded: nothing, latency: nothing, batch: nothing,
-	})
+	count(&meters{metrics.Store{
+		Claims: before.Claims, Checkpoints: before.Checkpoints, Folded: nothing, Latency: nothing, Batch: nothing,
+	}})
 	return func() { count(before) }
 }
 

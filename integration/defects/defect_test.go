@@ -117,7 +117,8 @@ func All() []Defect {
 `, ``),
 		}, simulation},
 		{"A mark overtakes a later checkpoint", []build.Edit{
-			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Acquire(r.owned, 1)`, `r.writing.Acquire(r.owned, 0)`),
+			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Acquire(r.owned, 1)`,
+				`r.writing.Acquire(r.owned, 0)`),
 			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Release(1)`, `r.writing.Release(0)`),
 		}, Finder{"balancer/balancertest", "TestAMarkNeverOvertakesACheckpoint"}},
 		{"A mark follows a checkpoint with an unknown outcome", []build.Edit{

@@ -17,8 +17,8 @@ import (
 // owner ids of both.
 var ErrAlreadyMember = errors.New("this process is already a member of the group")
 
-// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process has joined the group earlier, and one of
-// the two owner ids begins with defaultPrefix. Of two members that join concurrently, only the later one fails.
+// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process has joined the group earlier, and one
+// of the two owner ids begins with defaultPrefix. Of two members that join concurrently, only the later one fails.
 //
 // A member that could not reach etcd when it left still has a record. So CheckSiblings waits until the other record is
 // deleted, or its lease is renewed.

@@ -81,6 +81,7 @@ type Checkpoint struct {
 	Stream           string    `json:"stream"`
 	Finished         bool      `json:"finished"`
 	Ahead            string    `json:"ahead"`
+	Ledger           string    `json:"ledger"`
 	Arrivals         *int64    `json:"arrivals"`
 }
 
