@@ -1,4 +1,4 @@
-// Command orders writes each event of an event hub to Postgres exactly once, also if processes are killed, or are
+// Command orders writes each event of an event hub to Postgres exactly once, even if processes are killed, or are
 // replaced by a deploy. Start any number of them. This starts all that it needs on your machine:
 //
 //	go run ./integration/services ./examples/orders
@@ -22,6 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/lease"
@@ -55,12 +56,12 @@ func run(ctx context.Context) error {
 	defer func() { _ = etcd.Close() }()
 
 	// The processes of this program share a consumer group. Another program needs one of its own.
-	hub, err := eventhubs.NewClientFromConnectionString(
+	hub, err := eventhubs.FromConnectionString(
 		os.Getenv("EVENTHUB_CONNECTION_STRING"), "", azeventhubs.DefaultConsumerGroup, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = hub.Close(context.Background()) }()
+	defer func() { _ = hub.Close() }()
 
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL")) // such as postgres://…/shop?pool_max_conns=20
 	if err != nil {
@@ -74,18 +75,22 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return eventhubs.Run(ctx, etcd, hub, exactlyonce.Handler(db, "orders", insert), &eventhubs.Options{
+	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
+	c, err := consumer.New(etcd, hub, handler, &consumer.Options{
+		Options:     balancer.Options{Logger: zap.Must(zap.NewProduction())},
 		Concurrency: 16, // Events with the same partition key stay in order.
-		Balancer:    balancer.Options{Logger: zap.Must(zap.NewProduction())},
 	})
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
 }
 
-// insert changes the database in the transaction that also records the events as handled.
-func insert(
-	ctx context.Context, tx pgx.Tx, p exactlyonce.Partition, events []*azeventhubs.ReceivedEventData,
-) error {
+// insert changes the database in the transaction that also records the events as applied.
+func insert(ctx context.Context, tx pgx.Tx, events []eventhubs.Event) error {
 	for _, event := range events {
-		_, err := tx.Exec(ctx, `insert into orders values ($1, $2, $3)`, p.ID, event.SequenceNumber, string(event.Body))
+		_, err := tx.Exec(ctx, `insert into orders values ($1, $2, $3)`,
+			event.Partition.ID, event.Value.SequenceNumber, string(event.Value.Body))
 		if err != nil {
 			return err
 		}

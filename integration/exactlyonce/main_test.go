@@ -25,8 +25,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
@@ -67,10 +69,10 @@ const schema = `
 type execute func(ctx context.Context, statement string, args ...any) error
 
 // apply has an effect that must happen once for each event, in order for each key.
-func apply(ctx context.Context, do execute, events []*azeventhubs.ReceivedEventData) error {
+func apply(ctx context.Context, do execute, events []eventhubs.Event) error {
 	for _, event := range events {
 		var body standin.Body
-		if err := json.Unmarshal(event.Body, &body); err != nil {
+		if err := json.Unmarshal(event.Value.Body, &body); err != nil {
 			return err
 		}
 		err := do(ctx, `insert into effects as e values ($1, $2, $3, 1) on conflict (partition, key) do update
@@ -91,26 +93,13 @@ const (
 )
 
 // insertRows inserts the next rows of a part. Each takes 5 ms, so that many transactions are interrupted.
-func insertRows(ctx context.Context, do execute, part *exactlyonce.Part[int], rows int) error {
-	for row := part.From; row < min(part.From+rowsPerCall, rows); row++ {
-		select {
-		case <-part.Draining():
-			if row%2 == 0 {
-				part.ContinueFrom(row)
-			} // Otherwise the transaction is rolled back.
-			return nil
-		default:
-		}
-		if err := do(ctx, `insert into rows select $1, $2 from pg_sleep(0.005)`, part.ID, row); err != nil {
-			return err
+func insertRows(ctx context.Context, do execute, part job.Part, next *int, rows int) (done bool, err error) {
+	for end := min(*next+rowsPerCall, rows); *next < end; *next++ {
+		if err := do(ctx, `insert into rows select $1, $2 from pg_sleep(0.005)`, part.ID, *next); err != nil {
+			return false, err
 		}
 	}
-	if part.From+rowsPerCall < rows {
-		part.ContinueFrom(part.From + rowsPerCall)
-	} else {
-		part.Done()
-	}
-	return nil
+	return *next == rows, nil
 }
 
 // consume does what the environment says until SIGTERM.
@@ -169,11 +158,17 @@ func consumeWith[Tx any](
 		return err
 	}
 	defer func() { _ = etcd.Close() }()
-	hub, err := eventhubs.NewClientFromConnectionString(os.Getenv(hubEnv), "", azeventhubs.DefaultConsumerGroup, nil)
+	hub, err := eventhubs.FromConnectionString(os.Getenv(hubEnv), "", azeventhubs.DefaultConsumerGroup, &eventhubs.Options{
+		Key: func(event *azeventhubs.ReceivedEventData) string {
+			var body standin.Body
+			_ = json.Unmarshal(event.Body, &body) // The stand-in writes them.
+			return strconv.FormatInt(body.N%keys, 10)
+		},
+	})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = hub.Close(context.Background()) }()
+	defer func() { _ = hub.Close() }()
 	log, err := zap.NewDevelopment()
 	if err != nil {
 		return err
@@ -183,38 +178,32 @@ func consumeWith[Tx any](
 		return err
 	}
 
-	job := make(chan error, 1)
-	go func() {
-		insert := exactlyonce.JobHandler(db, "rows", func(ctx context.Context, tx Tx, part *exactlyonce.Part[int]) error {
-			return insertRows(ctx, in(tx), part, rows)
-		})
-		ids := func(context.Context) (ids []string, _ error) {
-			for part := range parts {
-				ids = append(ids, strconv.Itoa(part))
-			}
-			return ids, nil
-		}
-		err := balancer.RunJob(ctx, etcd, tenure.NewGroup("rows", "insert"), ids, insert, &balancer.Options{
-			OwnerID: os.Getenv(nameEnv), Logger: log, MaxAttempts: 2, // No failure in this test is the fault of a part.
-		})
-		log.Info("job ended", zap.Error(err))
-		job <- err
-	}()
-	insert := func(
-		ctx context.Context, tx Tx, _ exactlyonce.Partition, events []*azeventhubs.ReceivedEventData,
-	) error {
-		return apply(ctx, in(tx), events)
+	var ids []string
+	for part := range parts {
+		ids = append(ids, strconv.Itoa(part))
 	}
-	err = eventhubs.Run(ctx, etcd, hub, exactlyonce.Handler(db, "effects", insert), &eventhubs.Options{
-		Concurrency: 8,
-		Key: func(event *azeventhubs.ReceivedEventData) string {
-			var body standin.Body
-			_ = json.Unmarshal(event.Body, &body) // The stand-in writes them.
-			return strconv.FormatInt(body.N%keys, 10)
-		},
-		SkipAfter:      2, // No failure in this test is the fault of an event.
-		StartPositions: azeventhubs.StartPositions{Default: azeventhubs.StartPosition{Earliest: new(true)}},
-		Balancer:       balancer.Options{OwnerID: os.Getenv(nameEnv), Logger: log},
+	member := balancer.Options{OwnerID: os.Getenv(nameEnv), Logger: log}
+
+	// No failure in this test is the fault of a part or an event, so none may count as an attempt.
+	steps := exactlyonce.Steps(db, "rows", func(ctx context.Context, tx Tx, part job.Part, next *int) (bool, error) {
+		return insertRows(ctx, in(tx), part, next, rows)
 	})
-	return errors.Join(err, <-job)
+	j, err := job.New(etcd, tenure.NewGroup("rows", "insert"), balancer.Fixed(ids...), steps,
+		&job.Options{Options: member, MaxAttempts: 1})
+	if err != nil {
+		return err
+	}
+	events := exactlyonce.Events(db, "effects", 10, 5*time.Millisecond,
+		func(ctx context.Context, tx Tx, events []eventhubs.Event) error { return apply(ctx, in(tx), events) })
+	c, err := consumer.New(etcd, hub, events, &consumer.Options{Options: member, Concurrency: 8, SkipAfter: 1})
+	if err != nil {
+		return err
+	}
+	ended := make(chan error, 1)
+	go func() {
+		err := j.Run(ctx)
+		log.Info("job ended", zap.Error(err))
+		ended <- err
+	}()
+	return errors.Join(c.Run(ctx), <-ended)
 }
