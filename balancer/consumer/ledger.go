@@ -20,11 +20,12 @@ type Ledger[T any] interface {
 	// Resume is called first, with the stored checkpoint and the version that was stored with it. The checkpoint is zero
 	// if there is none, and the version is empty after a reset, or if no ledger has written the checkpoint.
 	//
-	// Reading resumes after the result, which is normally the checkpoint. Any other result rewinds: the consumer forgets
-	// which later events were processed, and stores the result with the current Version before it reads.
+	// It returns the zero position to continue at the checkpoint. Any other result rewinds: the consumer forgets which
+	// later events were processed, stores the result with the current Version, and reads the events after it. That can be
+	// the checkpoint itself, if the record lacks only events that were processed ahead of it.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
-	Resume(ctx context.Context, checkpoint tenure.Position, version string) (tenure.Position, error)
+	Resume(ctx context.Context, checkpoint tenure.Position, version string) (rewindTo tenure.Position, err error)
 
 	// Apply is like the function of [Batch]. With [Options].Concurrency, it is called concurrently.
 	Apply(ctx context.Context, events []Event[T]) error
@@ -114,17 +115,13 @@ func (d *delivery[T]) intoLedger() error {
 	return d.deliver(d.apply)
 }
 
-// resume asks the ledger where reading resumes, and stores the answer if it is not the checkpoint.
+// resume asks the ledger whether to rewind, and stores the new checkpoint.
 func (d *delivery[T]) resume() error {
 	from := d.start
 	err := d.guard("resume the ledger", func() error {
 		at, err := d.ledger.Resume(d.stopping, d.start.Position, d.start.Ledger)
-		switch {
-		case err != nil || at == d.start.Position:
+		if err != nil || at.IsZero() {
 			return err
-		case at.IsZero():
-			return fmt.Errorf("got the zero position, want the checkpoint (%v) or one to rewind to, such as tenure.Earliest",
-				d.start.Position)
 		}
 		from = seam.Progress{Position: at, Ledger: d.ledger.Version()}
 		return nil

@@ -97,7 +97,7 @@ func (l *ledger) Resume(_ context.Context, checkpoint tenure.Position, version s
 	l.resumes = append(l.resumes, fmt.Sprintf("%d %q", checkpoint.SequenceNumber(), version))
 	l.latest.Store(int64(l.version))
 	if stored, _ := strconv.Atoi(version); stored <= l.version {
-		return checkpoint, nil
+		return tenure.Position{}, nil
 	}
 	missing := int64(0)
 	for l.applied[missing] {
@@ -197,6 +197,27 @@ func TestALedgerRewinds(t *testing.T) {
 		}
 		w.start(backlog(30), db.handler(), options{})
 		db.awaitAll(30)
+	})
+}
+
+// The database lacks only events that were processed ahead of the checkpoint, so the ledger rewinds to the checkpoint.
+func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		restore := db.backup()
+		w.rewrite(-1)
+		p := w.start(backlog(10, keys(10)),
+			consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+				db.open++
+				return failingAt{&ledger{database: db}, 0}, nil
+			}), options{Concurrency: 4})
+		w.awaitHandled(9)
+		require.NoError(t, p.stop())
+		require.Equal(t, []ahead.Run{{From: 1, To: 9}}, w.checkpoint().handledAhead())
+
+		restore()
+		w.start(backlog(10), db.handler(), options{})
+		db.awaitAll(10)
 	})
 }
 
