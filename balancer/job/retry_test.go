@@ -203,6 +203,28 @@ func TestStallLimitAppliesToEachCall(t *testing.T) {
 	})
 }
 
+// A call ignores that the stall limit has canceled it. Its part is not started again meanwhile, but the others are.
+func TestACallThatNeverReturnsDoesNotBlockOthers(t *testing.T) {
+	run(t, 3, func(t *testing.T, f *fleet) {
+		var calls tally
+		proceed := make(chan struct{})
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			if calls.add(part.ID); part.ID == "0" {
+				select {
+				case <-proceed:
+				case <-t.Context().Done():
+				}
+			}
+			return nil
+		}), parallelism(1), func(o *Options) { o.StallLimit = 3 * time.Second })
+		f.await("the other parts are done", func(s *groups.Snapshot) bool { return len(s.Controls.Finished) == 2 })
+		require.Equal(t, once(f.ids...), calls.all())
+		close(proceed)
+		require.NoError(t, p.result())
+		require.Equal(t, 2, calls.all()["0"])
+	})
+}
+
 // A call that takes long is published with its duration and the earlier tries, until it ends.
 func TestAPartThatHangsIsPublished(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
