@@ -84,7 +84,7 @@ func TestValuesPrintWhatTheyAre(t *testing.T) {
 		},
 		"sequence number 41, offset 4100": balancer.PositionOf(at),
 		"local/orders/billing/0 at sequence number 8: no JSON": groups.SkippedEvent{
-			Group: group, PartitionID: "0", SequenceNumber: 8, Reason: "no JSON",
+			Group: group, PartitionID: "0", SequenceNumber: 8, Error: "no JSON",
 		},
 		"[local/orders/billing/a%2Fb at sequence number 41, offset 4100]": []balancertest.Checkpoint{{Checkpoint: at}},
 	} {

@@ -175,8 +175,8 @@ func (w *worker) isJobComplete(now time.Time) bool {
 			if !finished {
 				return
 			}
-			if control.Reason != "" {
-				failed[id], _, _ = strings.Cut(control.Reason, "\n")
+			if control.Failed {
+				failed[id], _, _ = strings.Cut(control.Error, "\n")
 			}
 		}
 		w.job.complete, w.job.failed = true, failed
@@ -208,8 +208,8 @@ func (w *worker) findUnfinished() {
 		switch control, finished := group.Controls.Finished[id]; {
 		case !finished:
 			w.job.left = append(w.job.left, id)
-		case control.Reason != "":
-			reason, _, _ := strings.Cut(control.Reason, "\n")
+		case control.Failed:
+			reason, _, _ := strings.Cut(control.Error, "\n")
 			w.job.left = append(w.job.left, id+" has failed: "+reason)
 		}
 	}

@@ -43,10 +43,10 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, all, 2)
 	require.Equal(t, int64(20), all[0].SequenceNumber)
-	require.Equal(t, "event 20 is poisoned", all[0].Reason)
+	require.Equal(t, "event 20 is poisoned", all[0].Error)
 	require.Equal(t, "a", all[0].OwnerID)
 	require.Equal(t, int64(40), all[1].SequenceNumber)
-	require.Contains(t, all[1].Reason, "panicked")
+	require.Contains(t, all[1].Error, "panicked")
 	require.NoError(t, store.ForgetSkipped(t.Context(), all[0]))
 	left, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
@@ -122,7 +122,7 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 	all, err := openStore(t, s).ListSkipped(t.Context(), s.group().Fold())
 	require.NoError(t, err)
 	require.Len(t, all, 1)
-	require.Contains(t, all[0].Reason, "cannot be decoded")
+	require.Contains(t, all[0].Error, "cannot be decoded")
 }
 
 // failAtFour is a handler that always fails at event 4.

@@ -424,7 +424,7 @@ func (d *delivery) skipEvent(ctx context.Context, call *schedule.Call, reason st
 	if err == nil {
 		err = d.checkpointCall(ctx, call, event.SequenceNumber, d.records.PutSkipped(groups.SkippedEvent{
 			Group: d.group, PartitionID: d.partition.ID(), SequenceNumber: event.SequenceNumber,
-			Offset: record.Offset(event.Offset), Stream: d.reader.stream, Reason: reason,
+			Offset: record.Offset(event.Offset), Stream: d.reader.stream, Error: reason,
 			OwnerID: d.partition.Ownership().OwnerID, Time: time.Now(),
 		}))
 	}

@@ -55,9 +55,9 @@ func (c *Client) renew(ctx context.Context, used *azeventhubs.ConsumerClient, wh
 			return err
 		}
 		if fileErr := c.reloadClient(); fileErr != nil {
-			err = fmt.Errorf("%w: %s: %w: %w", ErrUnauthorized, c.login, fileErr, err)
-			refusal.Of(ctx).Refused(what, err)
-			return err
+			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.login, fileErr)
+			refusal.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
+			return fmt.Errorf("%w: %w", remedy, err)
 		}
 		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
 	}

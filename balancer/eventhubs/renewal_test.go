@@ -43,10 +43,12 @@ func TestRefusedKey(t *testing.T) {
 			require.ErrorIs(t, err, ErrUnauthorized)
 			require.ErrorContains(t, err, file)
 			require.ErrorContains(t, err, words)
+			require.ErrorIs(t, err, unauthorized{})
 			require.NotContains(t, err.Error(), "b2xk")
 			<-time.After(refusal.Limit)
 		}
 		require.ErrorContains(t, log.Err(), file)
+		require.NotContains(t, log.Err().Error(), unauthorized{}.Error(), "health checks are public")
 
 		write(namespace + "bmV3")
 		used := client.SDK()

@@ -214,6 +214,13 @@ func All() []Defect {
 			all[owner] = a`, `		case true:
 			all[owner] = a`),
 		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
+		{"The reason of an exclusion quotes the handler's error", []build.Edit{
+			edit("balancer", "failure.go", `times in a row", f.withoutProgress)`,
+				`times in a row: %v", f.withoutProgress, err)`),
+		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
+		{"Anonymous clients get the whole history of a partition", []build.Edit{
+			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),
+		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
 		{"A process of tenure run counts as dead while its workers still run", []build.Edit{
 			edit("cmd/tenure/internal/supervise/guard", "guard.go", `inherited = append(inherited, g.lock)`, `_ = inherited`),
 		}, Finder{"cmd/tenure", "TestNobodyTakesOverFromWorkersThatRun"}},

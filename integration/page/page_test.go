@@ -356,13 +356,16 @@ func TestErrorsAreForOperators(t *testing.T) {
 	f.fill(4, 2)
 	const secret = "boom of customer 7" // It is in all places where members write errors.
 	f.put("condition/2", map[string]any{
-		"owner_id": owner(0), "count": 7, "reason": secret + "\n" + secret, "since": time.Now(),
+		"owner_id": owner(0), "count": 7, "error": secret + "\n" + secret, "since": time.Now(),
 	})
-	f.put("control/exclude/1/"+owner(0), map[string]any{"reason": secret})
-	f.put("control/exclude/2/"+owner(1), map[string]any{"reason": secret})
-	f.put("control/finished/3", map[string]any{"reason": secret})
+	f.put("control/exclude/1/"+owner(0), map[string]any{"error": secret})
+	f.put("control/exclude/2/"+owner(1), map[string]any{"error": secret})
+	f.put("control/finished/3", map[string]any{"failed": true, "error": secret})
 	f.put("condition/1", secret) // is corrupt
 	f.remove("ownership/3")
+	f.put("control/exclude/2/"+owner(0), map[string]any{"error": "boom that moved it"})
+	f.remove("ownership/2")
+	f.put("ownership/2", map[string]any{"owner_id": owner(1), "reason": "its handler failed"})
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	require.NoError(t, os.WriteFile(tokens, []byte("ann "+token+"\n"), 0o600))
 	url, _ := monitor(t, etcd.Endpoints(), "--token-file", tokens)
@@ -393,7 +396,7 @@ func TestErrorsAreForOperators(t *testing.T) {
 	b.Shows("#findings", "it cannot be decoded")
 	b.Shows("#partitions", "FAILED")
 	b.Await(`!document.body.innerText.includes("boom")`)
-	f.put("control/exclude/0/"+owner(1), map[string]any{"reason": secret})
+	f.put("control/exclude/0/"+owner(1), map[string]any{"error": secret})
 	f.put("control/pause/1", map[string]any{"reason": "for maintenance", "set_by": "ann", "set_at": time.Now()})
 	b.Shows("#changes", "partition 0 is excluded from billing-1")
 	b.Shows("#changes", "for maintenance") // An operator wrote it for others.
@@ -404,6 +407,7 @@ func TestErrorsAreForOperators(t *testing.T) {
 	b.Press("Enter")
 	b.Shows("#partition dl", secret)
 	b.Shows("#changes", secret)
+	b.Shows("#partition .moves", "its handler failed: boom that moved it")
 	b.Await(`document.querySelector("#partition .actions").hidden`)
 	require.NoError(t, os.WriteFile(tokens, []byte("# nobody\n"), 0o600))
 	b.Shows("#partition dl", "Log in to see the error.")

@@ -11,24 +11,32 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
+// FailedOwnership is an ownership whose handler keeps failing.
+type FailedOwnership struct {
+	// Ownership has the [Control].Reason in its Reason.
+	tenure.Ownership
+
+	// Error becomes the [Control].Error.
+	Error string
+}
+
 // Exclude excludes owners from their partitions while another member can own them. It lasts until [Store.Readmit], or
-// until the store's lease ends. The Reason of each ownership is informational. Exclude ignores ownerships that have
-// changed, and returns the others. Members that exclude themselves at the same time do not delay each other.
+// until the store's lease ends. Exclude ignores ownerships that have changed, and returns the others. Members that
+// exclude themselves at the same time do not delay each other.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. With an error, Exclude returns the ownerships for which it has succeeded.
-func (s *Store) Exclude(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
-	return s.putReasons(ctx, Exclude, ownerships)
+func (s *Store) Exclude(ctx context.Context, ownerships []FailedOwnership) ([]FailedOwnership, error) {
+	return s.putFailed(ctx, Exclude, ownerships)
 }
 
 // MarkFailed records that parts of a job have failed permanently. The planner does not assign them until
-// [Store.RetryFailed]. The Reason of each ownership is the last error and must not be empty. MarkFailed ignores
-// ownerships that have changed, and returns the others.
+// [Store.RetryFailed]. MarkFailed ignores ownerships that have changed, and returns the others.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [tenure.ErrClosed]; ctx's error;
 // [tenure.ErrPermissionDenied]. With an error, MarkFailed returns the ownerships for which it has succeeded.
-func (s *Store) MarkFailed(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
-	return s.putReasons(ctx, Finished, ownerships)
+func (s *Store) MarkFailed(ctx context.Context, ownerships []FailedOwnership) ([]FailedOwnership, error) {
+	return s.putFailed(ctx, Finished, ownerships)
 }
 
 // RetryFailed makes the planner assign the parts of a job again that have failed permanently.
@@ -47,7 +55,7 @@ func (s *Store) RetryFailed(ctx context.Context, group tenure.Group) error {
 	}
 	var removals []txn.Cond
 	for _, kv := range found.Kvs {
-		if control, err := record.Decode[Control](kv.Value); err == nil && control.Reason != "" && isRecord(s.Keys, kv) {
+		if control, err := record.Decode[Control](kv.Value); err == nil && control.Failed && isRecord(s.Keys, kv) {
 			_, _, part, _ := s.Keys.Parse(string(kv.Key))
 			_, names := record.SplitControl(part)
 			removal := txn.DeleteIf(string(kv.Key), kv.ModRevision)
@@ -60,11 +68,11 @@ func (s *Store) RetryFailed(ctx context.Context, group tenure.Group) error {
 	return err
 }
 
-// putReasons puts a control with the Reason of each ownership, and exclusions on the store's lease. It ignores
-// ownerships that have changed, and returns the others.
-func (s *Store) putReasons(
-	ctx context.Context, kind ControlKind, ownerships []tenure.Ownership,
-) ([]tenure.Ownership, error) {
+// putFailed puts a control for each ownership, and exclusions on the store's lease. It ignores ownerships that have
+// changed, and returns the others.
+func (s *Store) putFailed(
+	ctx context.Context, kind ControlKind, ownerships []FailedOwnership,
+) ([]FailedOwnership, error) {
 	p := new(record.Problems)
 	for i, o := range ownerships {
 		p.Element("ownerships", i)
@@ -74,12 +82,9 @@ func (s *Store) putReasons(
 		if etag, ok := record.ParseETag(o.ETag); !ok || etag == 0 {
 			p.Add("ETag", o.ETag, "the etag of a claimed ownership")
 		}
-		validateReason(p, Control{Reason: o.Reason})
-		if kind == Finished && o.Reason == "" { // It distinguishes failed parts from those that are done.
-			p.Add("Reason", "", "the last error")
-		}
+		validateReason(p, Control{Reason: o.Reason, Error: o.Error})
 		o.Reason = ""
-		p.Ownership(s.Keys, o)
+		p.Ownership(s.Keys, o.Ownership)
 	}
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
@@ -100,13 +105,14 @@ func (s *Store) putReasons(
 		if kind == Exclude {
 			key = s.exclusionKey(o.Group, o.PartitionID, o.OwnerID)
 		}
+		control := Control{Reason: o.Reason, Failed: kind == Finished, Error: o.Error}
 		conds[i] = txn.Cond{
-			If:   []clientv3.Cmp{s.Fence(o)}, // It also rejects delayed copies, once the partition has moved.
-			Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(Control{Reason: o.Reason})), options...)},
+			If:   []clientv3.Cmp{s.Fence(o.Ownership)}, // It also rejects delayed copies, once the partition has moved.
+			Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(control)), options...)},
 		}
 	}
 	results, err := s.CommitEach(ctx, "requests", conds)
-	put := make([]tenure.Ownership, 0, len(ownerships))
+	put := make([]FailedOwnership, 0, len(ownerships))
 	for i, result := range results {
 		if result.Succeeded {
 			put = append(put, ownerships[i])

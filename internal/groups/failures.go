@@ -19,9 +19,9 @@ type Failure struct {
 	// once the next owner has written a checkpoint.
 	OwnerID string `json:"owner_id"`
 
-	// Count is the number of consecutive failures, and Reason the last error.
-	Count  int    `json:"count"`
-	Reason string `json:"reason,omitzero"`
+	// Count is the number of consecutive failures, and Error the last of them. Error is confidential.
+	Count int    `json:"count"`
+	Error string `json:"error,omitzero"`
 
 	// Since is the time of the first failure since the partition last worked, also on another owner, by that owner's
 	// clock. SetFailures takes it from the former owner's record, unless the owner Replaces its own.
@@ -50,7 +50,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Element("failures", i)
 		p.Name("PartitionID", f.PartitionID)
 		p.Name("OwnerID", f.OwnerID)
-		p.Text("Reason", f.Reason)
+		p.Text("Error", f.Error)
 	}
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {

@@ -21,14 +21,14 @@ func TestForeignKeysSurvive(t *testing.T) {
 	const expiring = `{"set_at":"2026-03-01T12:00:00Z","expires_at":"2026-03-01T13:00:00Z"}`
 	foreign := map[string]string{
 		"settings":             "on",
-		"aside/0/first":        `{"reason":"x"}`,
+		"aside/0/first":        `{"error":"x"}`,
 		"assignment/notes":     `{"colour":"blue"}`,
 		"checkpoint/0.bak":     "41",
 		"condition/weather":    `{"colour":"blue"}`,
 		"control/banner/x":     expiring,
 		"control/consumer/x/y": "{}",
 		"control/exclude/0":    "{}",
-		"control/finished/0/x": `{"reason":"x"}`,
+		"control/finished/0/x": `{"failed":true}`,
 		"grace/period":         `{"days":3}`,
 		"member/list":          `{"owner_id":"ann"}`,
 		"ownership/team":       "billing",
@@ -41,7 +41,7 @@ func TestForeignKeysSurvive(t *testing.T) {
 		foreign["billing/checkpoint/"+strconv.Itoa(i)] = `{"sequence_number":1}`
 	}
 	records := map[string]string{
-		"aside/0/7":           `{"reason":"x"}`,
+		"aside/0/7":           `{"error":"x"}`,
 		"assignment/a":        `{"partitions":["0"]}`,
 		"checkpoint/0":        `{"sequence_number":1}`,
 		"checkpoint/1":        `{"sequence_number":1}`,
@@ -49,7 +49,7 @@ func TestForeignKeysSurvive(t *testing.T) {
 		"control/changes":     `{"write_id":"x"}`,
 		"control/consumer/x":  "{}",
 		"control/exclude/0/a": `{"reason":"x"}`,
-		"control/finished/0":  `{"reason":"x"}`,
+		"control/finished/0":  `{"failed":true}`,
 		"control/partitions":  `{"partitions":["0"]}`,
 		"control/pin/0":       `{"owner_id":"a"}`,
 		"control/running/0":   `{"etag":"1"}`,

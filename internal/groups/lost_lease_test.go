@@ -48,7 +48,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))
 	require.NoError(t, s.SetFailures(ctx, group, []Failure{{PartitionID: "1", OwnerID: "a", Count: 2}}, nil))
 	owned[1].Reason = "its handler fails"
-	_, err = s.Exclude(ctx, owned[1:])
+	_, err = s.Exclude(ctx, failed(owned[1:]))
 	require.NoError(t, err)
 	planner, err := s.BecomePlanner(ctx, group, "a", "")
 	require.NoError(t, err)

@@ -168,16 +168,16 @@ func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 		for i := range owned {
 			owned[i].Reason = reason
 		}
-		excluded, err := s.Exclude(harness.Context(t), owned)
+		excluded, err := s.Exclude(harness.Context(t), failed(owned))
 		require.NoError(t, err)
-		require.Equal(t, owned, excluded)
+		require.Equal(t, failed(owned), excluded)
 	}
 	owned := recordsOf(claimAll(t, s, harness.Claims(group, "pod/1", many)))
 	exclude(owned, "it fails")
 	renewed := recordsOf(claimAll(t, s, owned[300:301]))
-	excluded, err := s.Exclude(harness.Context(t), owned[299:301])
+	excluded, err := s.Exclude(harness.Context(t), failed(owned[299:301]))
 	require.NoError(t, err)
-	require.Equal(t, owned[299:300], excluded, "the other has moved on")
+	require.Equal(t, failed(owned[299:300]), excluded, "the other has moved on")
 	renewed[0].OwnerID = "pod/2"
 	exclude(renewed, "")
 	all := map[string]map[string]Control{}
@@ -199,7 +199,7 @@ func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 	require.NoError(t, keeper.Close(harness.Context(t)))
 	await(map[string]map[string]Control{})
 
-	_, err = looking.Exclude(harness.Context(t), owned)
+	_, err = looking.Exclude(harness.Context(t), failed(owned))
 	require.ErrorIs(t, err, lease.ErrNoKeeper)
 	noHub := tenure.Group{FullyQualifiedNamespace: "ns", ConsumerGroup: "group"}
 	for field, err := range map[string]error{
@@ -214,19 +214,27 @@ func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 	}
 }
 
+// failed returns ownerships whose handlers have failed with an empty error.
+func failed(owned []tenure.Ownership) (all []FailedOwnership) {
+	for _, o := range owned {
+		all = append(all, FailedOwnership{Ownership: o})
+	}
+	return all
+}
+
 func TestExcludeRefusesWhatNoRecordCanHold(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
 	before := revisionNow(t, client)
 	long := strings.Repeat("x", record.MaxBytes)
-	_, err := s.Exclude(harness.Context(t), []tenure.Ownership{
-		{Group: group, PartitionID: "0", OwnerID: "a\xff", ETag: "7", Reason: "\xff"},
-		{Group: group, OwnerID: "", ETag: "007", Reason: long},
+	_, err := s.Exclude(harness.Context(t), []FailedOwnership{
+		{tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "a\xff", ETag: "7", Reason: "\xff"}, "\xff"},
+		{tenure.Ownership{Group: group, OwnerID: "", ETag: "007", Reason: long}, ""},
 	})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	for _, field := range []string{
-		"[0].OwnerID", "[0].Reason", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason",
+		"[0].OwnerID", "[0].Reason", "[0].Error", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason",
 	} {
 		require.ErrorContains(t, err, "ownerships"+field)
 	}
@@ -241,7 +249,7 @@ func TestExcludeUnderALostLease(t *testing.T) {
 	owned := recordsOf(claimAll(t, s, harness.Claims(group, "a", harness.Partitions(3))))
 	_, err := client.Revoke(harness.Context(t), leaseOf(t, s))
 	require.NoError(t, err)
-	excluded, err := s.Exclude(harness.Context(t), owned)
+	excluded, err := s.Exclude(harness.Context(t), failed(owned))
 	require.NoError(t, err)
 	require.Empty(t, excluded, "the partitions have gone with it")
 }

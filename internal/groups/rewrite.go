@@ -207,8 +207,8 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 	// The planner does not read checkpoints. A control tells it which partitions are finished.
 	finished := s.Keys.Control(r.Group, string(Finished), r.PartitionID)
 	control, was := since.Controls.Finished[r.PartitionID]
-	switch failed := control.Reason != ""; {
-	case r.Finished && (!was || failed): // A part that had failed counts as done from now on.
+	switch {
+	case r.Finished && (!was || control.Failed): // A part that had failed counts as done from now on.
 		ops = append(ops, clientv3.OpPut(finished, "{}"))
 	case !r.Finished && was:
 		ops = append(ops, clientv3.OpDelete(finished))

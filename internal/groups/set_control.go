@@ -91,8 +91,10 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 func validateReason(p *record.Problems, control Control) {
 	p.Text("Reason", control.Reason)
 	p.Text("SetBy", control.SetBy)
-	if size := len(control.Reason) + len(control.SetBy); size > record.MaxBytes/2 { // The names need space, too.
-		p.Add("Reason", strconv.Itoa(size)+" bytes with SetBy", strconv.Itoa(record.MaxBytes/2)+" bytes at most")
+	p.Text("Error", control.Error)
+	size := len(control.Reason) + len(control.SetBy) + len(control.Error)
+	if size > record.MaxBytes/2 { // The names need space, too.
+		p.Add("Reason", strconv.Itoa(size)+" bytes with SetBy and Error", strconv.Itoa(record.MaxBytes/2)+" bytes at most")
 	}
 }
 

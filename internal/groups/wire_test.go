@@ -20,7 +20,7 @@ func TestVectorsOfFailures(t *testing.T) {
 		decodeFailure,
 		record.Encode[Failure],
 		func(v vectors.Failure) Failure {
-			return Failure{OwnerID: v.OwnerID, Count: v.Count, Reason: v.Reason, Since: v.Since}
+			return Failure{OwnerID: v.OwnerID, Count: v.Count, Error: v.Error, Since: v.Since}
 		},
 	)
 	vectors.RequireBadValues(t, all.BadFailures, decodeFailure)

@@ -54,7 +54,7 @@ func All() []Trouble {
 			loose: "member/c",
 			Cause: "1 record has no lease, as after a copy from another etcd: member/c", Next: "The planner deletes them"},
 		{Group: "partition/fails", records: with(group(none), "condition/0",
-			`{"owner_id":"a","count":7,"reason":"certificate has expired\nof db-1","since":"`+at(-time.Hour)+`"}`),
+			`{"owner_id":"a","count":7,"error":"certificate has expired\nof db-1","since":"`+at(-time.Hour)+`"}`),
 			Cause: "partition 0 is failing: certificate has expired", Next: "tenure partition release local/partition/fails 0"},
 		{Group: "clock/wrong", records: with(group(none),
 			"checkpoint/0", `{"sequence_number":1,"owner_id":"a","last_modified_time":"`+at(29*time.Hour+30*time.Minute)+`"}`),

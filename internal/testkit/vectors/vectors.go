@@ -109,6 +109,8 @@ type Member struct {
 type Control struct {
 	OwnerID   string    `json:"owner_id"`
 	Reason    string    `json:"reason"`
+	Failed    bool      `json:"failed"`
+	Error     string    `json:"error"`
 	SetBy     string    `json:"set_by"`
 	SetAt     time.Time `json:"set_at"`
 	ExpiresAt time.Time `json:"expires_at"`
@@ -117,7 +119,7 @@ type Control struct {
 // Failure is the content of a failure record.
 type Failure struct {
 	OwnerID string `json:"owner_id"`
-	Reason  string
+	Error   string
 	Count   int
 	Since   time.Time
 }

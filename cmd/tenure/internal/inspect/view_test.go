@@ -19,18 +19,18 @@ func TestAPartitionFailsAfterAMove(t *testing.T) {
 	s := &groups.Snapshot{
 		Members:     map[string]groups.Member{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
 		Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "b", Since: claimed}},
-		Failures:    map[string]groups.Failure{"7": {OwnerID: "a", Count: 5, Reason: "no database"}},
+		Failures:    map[string]groups.Failure{"7": {OwnerID: "a", Count: 5, Error: "no database"}},
 		Checkpoints: map[string]tenure.Checkpoint{"7": {OwnerID: "b", LastModifiedTime: claimed.Add(-time.Hour)}},
 	}
 	s.Controls.Partitions = []string{"7"}
-	s.Controls.Excluded = map[string]map[string]groups.Control{"7": {"a": {OwnerID: "a", Reason: "no database"}}}
+	s.Controls.Excluded = map[string]map[string]groups.Control{"7": {"a": {OwnerID: "a", Error: "no database"}}}
 	v := New(s)
 	require.Equal(t, 1, v.Summary.Failing)
 	require.True(t, v.Partitions[0].NeedsAttention)
 	require.Equal(t, "FAILING", v.Partitions[0].State)
 	require.Equal(t, "partition 7 is failing: no database", v.Of(v.Partitions[0], time.Now())[0].What)
 
-	s.Failures["7"] = groups.Failure{OwnerID: "a", Count: 5, Reason: "failed to connect to `shop`:\n\t[::1]:5432: refused"}
+	s.Failures["7"] = groups.Failure{OwnerID: "a", Count: 5, Error: "failed to connect to `shop`:\n\t[::1]:5432: refused"}
 	require.Equal(t, "failing: failed to connect to `shop`: [::1]:5432: refused", New(s).Partitions[0].Condition.String())
 	s.Checkpoints["7"] = tenure.Checkpoint{OwnerID: "b", LastModifiedTime: claimed.Add(time.Second)}
 	require.Empty(t, New(s).Partitions[0].State)
@@ -181,8 +181,10 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 			Controls:    groups.Controls{Finished: control("7", "")},
 			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7", Offset: new("")}},
 		},
-		"failed: no database": {Controls: groups.Controls{Finished: control("7", "no database")}},
-		"waiting":             {Members: map[string]groups.Member{"a": {OwnerID: "a", Job: true}}},
+		"failed: no database": {
+			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},
+		},
+		"waiting": {Members: map[string]groups.Member{"a": {OwnerID: "a", Job: true}}},
 		"unowned: listed by b, but not by a": {
 			Members: map[string]groups.Member{"a": {Lacks: []string{"7"}}, "b": {}}, Assignments: assigned("a"),
 		},
@@ -192,7 +194,7 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		"removed": {
 			Members: map[string]groups.Member{"a": {Lacks: []string{"7"}}, "b": {Lacks: []string{"6", "7"}}},
 			Controls: groups.Controls{Excluded: map[string]map[string]groups.Control{
-				"7": {"a": {Reason: "there is no such partition"}, "b": {Reason: "there is no such partition"}},
+				"7": {"a": {Error: "there is no such partition"}, "b": {Error: "there is no such partition"}},
 			}},
 		},
 		"removed from the list": {

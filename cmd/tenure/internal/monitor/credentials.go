@@ -30,6 +30,8 @@ type Secrets struct {
 // Any reports whether there are any credentials.
 func (s Secrets) Any() bool { return s.Folder != "" || s.Hub.ConnectionString != "" || s.Identity }
 
+var errNoConnectionString = errors.New("there is no connection string")
+
 // Open implements [Credentials].
 //
 //nolint:ireturn // The interface requires it.
@@ -47,7 +49,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	}
 	switch {
 	case !s.Identity:
-		return nil, fmt.Errorf("there is no connection string for event hub %s in %s: see tenure monitor --help",
+		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
 			group.EventHubName, group.FullyQualifiedNamespace)
 	case !azure.MatchString(strings.ToLower(group.FullyQualifiedNamespace)):
 		return nil, fmt.Errorf("%s is not a namespace of Event Hubs, and must not get a token of the Azure identity",

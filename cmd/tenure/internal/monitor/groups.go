@@ -14,10 +14,10 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Groups has the latest state of each group that shares an etcd, and what happened in the last minutes. It leaves out
-// the errors of handlers: they are texts of other programs, and everybody who can connect may read the rest.
+// Groups has the latest state of each group that shares an etcd, and what happened in the last minutes. It has only
+// what every client may read, see [publicSnapshot].
 type Groups struct {
-	complete *Groups // the same with the errors of handlers; nil if no client may see them
+	complete *Groups // the same with all fields, such as the errors of handlers; nil if no client may see them
 
 	mu      sync.Mutex
 	all     map[tenure.Group]*inspect.History
@@ -81,7 +81,7 @@ func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
 	if g.complete != nil {
 		g.complete.update(s, now)
 	}
-	g.update(withoutErrors(s), now)
+	g.update(publicSnapshot(s), now)
 }
 
 func (g *Groups) update(s *groups.Snapshot, now time.Time) {

@@ -47,8 +47,15 @@ type histories struct {
 	queues [64]*semaphore.Weighted
 	seed   maphash.Seed
 
-	cache sync.Map // responses, by the group, partition, owner and Since of an ownership
+	cache sync.Map // responses, by historyKey
 	size  int      // of the cache; changed only during a scan
+}
+
+// historyKey identifies a response.
+type historyKey struct {
+	tenure.Ownership // only its group, partition, owner and Since
+
+	errors bool // the client may see the errors of handlers
 }
 
 func newHistories(page *Page) *histories {
@@ -67,6 +74,11 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		http.Error(response, err.Error(), http.StatusBadRequest)
 		return
 	}
+	visible, err := h.page.audience(request)
+	if err != nil {
+		http.Error(response, err.Error(), http.StatusUnauthorized)
+		return
+	}
 	id, now := request.URL.Query().Get("partition"), h.page.Groups.Of(group)
 	if now == nil || !hasPartition(now, id) {
 		http.Error(response, fmt.Sprintf("there is no partition %.100q in the group", id), http.StatusNotFound)
@@ -78,7 +90,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 	}
 	ctx, cancel := context.WithTimeout(request.Context(), historyTimeout)
 	defer cancel()
-	answer, err := h.get(ctx, connlimit.Client(ctx), of)
+	answer, err := h.get(ctx, connlimit.Client(ctx), historyKey{of, visible != h.page.Groups})
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -88,7 +100,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 
 var errScanning = errors.New("etcd is busy with the history of other partitions")
 
-func (h *histories) get(ctx context.Context, client netip.Prefix, of tenure.Ownership) (any, error) {
+func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey) (any, error) {
 	if answer, known := h.cache.Load(of); known {
 		return answer, nil
 	}
@@ -108,6 +120,9 @@ func (h *histories) get(ctx context.Context, client netip.Prefix, of tenure.Owne
 	all, since, err := h.list(ctx, of.Group, of.PartitionID)
 	if err != nil {
 		return nil, err
+	}
+	if !of.errors {
+		all = publicMoves(all)
 	}
 	moves := inspect.Moves(all)
 	answer := map[string]any{"moves": slices.Clone(moves[max(0, len(moves)-maxMoves):]), "since": since}

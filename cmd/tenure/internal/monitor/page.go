@@ -94,27 +94,39 @@ func GroupPage(
 	return page
 }
 
-// Handler returns the page's HTTP handler.
-func (p *Page) Handler() http.Handler {
+// Routes returns all handlers of a page, by their patterns for [http.ServeMux]. Those that this page does not serve are
+// nil.
+func (p *Page) Routes() map[string]http.Handler {
 	assets, err := fs.Sub(files, "page")
 	if err != nil {
 		panic(err) // The folder is embedded.
 	}
 	static := http.FileServerFS(assets)
+	only := func(enabled bool, handler http.Handler) http.Handler {
+		if enabled {
+			return handler
+		}
+		return nil
+	}
+	return map[string]http.Handler{
+		"GET /{$}":      static,
+		"GET /page.js":  static,
+		"GET /page.css": static,
+		"GET /state":    http.HandlerFunc(p.state),
+		"GET /moves":    newHistories(p),
+		"GET /replicas": only(p.Hubs != nil, http.HandlerFunc(p.replicas)),
+		"POST /login":   only(p.Logins != nil, p.handle(func(string, *http.Request) error { return nil })),
+		"POST /change":  only(p.Logins != nil && p.AllowChanges, p.handle(p.change)),
+	}
+}
+
+// Handler returns the page's HTTP handler.
+func (p *Page) Handler() http.Handler {
 	mux := http.NewServeMux()
-	for _, name := range []string{"/{$}", "/page.js", "/page.css"} {
-		mux.Handle("GET "+name, static)
-	}
-	mux.HandleFunc("GET /state", p.state)
-	mux.Handle("GET /moves", newHistories(p))
-	if p.Hubs != nil {
-		mux.HandleFunc("GET /replicas", p.replicas)
-	}
-	if p.Logins != nil {
-		mux.Handle("POST /login", p.handle(func(string, *http.Request) error { return nil }))
-	}
-	if p.Logins != nil && p.AllowChanges {
-		mux.Handle("POST /change", p.handle(p.change))
+	for pattern, handler := range p.Routes() {
+		if handler != nil {
+			mux.Handle(pattern, handler)
+		}
 	}
 	p.states = make(map[view]state)
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {

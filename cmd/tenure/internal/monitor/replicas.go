@@ -61,16 +61,26 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 	if err != nil {
 		// KEDA logs only the status.
 		p.Hubs.unknownLog.Warn("request for replicas failed", zap.String("error", connlimit.Truncate(err.Error())))
+		if errors.Is(err, errHubFailed) {
+			err = errHubFailed
+		}
 		http.Error(response, err.Error(), status)
 		return
 	}
 	writeJSON(response, map[string]float64{"replicas": needed})
 }
 
+// errHubFailed is all that clients learn of a failed query. The errors of Event Hubs and of Azure's identities can name
+// tenants, principals and addresses.
+var errHubFailed = errors.New("the event hub cannot be queried, see the monitor's log")
+
 func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error) {
 	ends, err := p.Hubs.Ends(ctx, s.group)
-	if err != nil {
+	switch {
+	case errors.Is(err, errNoConnectionString):
 		return 0, err
+	case err != nil:
+		return 0, fmt.Errorf("%w: %w", errHubFailed, err)
 	}
 	if err := p.Pulse.Err(); err != nil {
 		return 0, err

@@ -307,7 +307,13 @@ func TestUnknownReplicasAreAnError(t *testing.T) {
 	}
 	t.Run("the hub does not answer", func(t *testing.T) {
 		t.Parallel()
-		requireUnknown(t, watch(t, &fakeHub{failure: errors.New("no way there")}), scalingQuery, "no way there")
+		w := watch(t, &fakeHub{failure: errors.New("no way there")})
+		core, logs := observer.New(zap.WarnLevel)
+		w.page.Hubs.unknownLog = zap.New(core)
+		status, body := w.replicas(scalingQuery)
+		require.Equal(t, http.StatusServiceUnavailable, status)
+		require.Equal(t, errHubFailed.Error(), body, "the hub's error is not public")
+		require.Contains(t, logs.All()[0].ContextMap()["error"], "no way there")
 	})
 	t.Run("a checkpoint cannot be read", func(t *testing.T) {
 		t.Parallel()

@@ -191,7 +191,8 @@ func TestHistoriesAreReadInTurn(t *testing.T) {
 			return nil, 1, nil
 		}
 		ask := func(client netip.Prefix, partition string) error {
-			_, err := h.get(t.Context(), client, tenure.Ownership{Group: hubGroup, PartitionID: partition})
+			_, err := h.get(t.Context(), client,
+				historyKey{Ownership: tenure.Ownership{Group: hubGroup, PartitionID: partition}})
 			return err
 		}
 		busy, other := netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("10.0.0.2/32")

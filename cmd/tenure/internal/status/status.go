@@ -70,6 +70,7 @@ type Source struct {
 type Server struct {
 	url      string
 	registry *prometheus.Registry
+	metrics  http.Handler
 	server   *http.Server
 	served   chan struct{}
 
@@ -107,10 +108,11 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	s.metrics = metrics(s.registry)
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", metrics(s.registry))
-	mux.HandleFunc("GET /healthz", s.healthz)
-	mux.HandleFunc("GET /readyz", s.readyz)
+	for pattern, handler := range s.Routes() {
+		mux.Handle(pattern, handler)
+	}
 	mux.HandleFunc("/", s.page)
 	s.server = &http.Server{
 		Handler:           http.MaxBytesHandler(access.checkHost(mux), maxBodyBytes),
@@ -132,6 +134,15 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 	}()
 	log.Info("serving /metrics, /healthz and /readyz", zap.Stringer("address", listener.Addr()))
 	return s
+}
+
+// Routes returns the server's own handlers, by their patterns for [http.ServeMux]. [Source].Page serves all other paths.
+func (s *Server) Routes() map[string]http.Handler {
+	return map[string]http.Handler{
+		"GET /metrics": s.metrics,
+		"GET /healthz": http.HandlerFunc(s.healthz),
+		"GET /readyz":  http.HandlerFunc(s.readyz),
+	}
 }
 
 // metrics serves the metrics of a registry. It encodes them for one client at a time. For a client that reads slowly,

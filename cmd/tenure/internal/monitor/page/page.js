@@ -165,7 +165,7 @@ const partitions = new Table($("#partitions"), [
   load,
   { title: "Checkpoint", number: true, wide: true, by: (p) => -written(p), text: (p) => ago(written(p)) || "–" },
   { title: "State", class: "state", text: (p) => p.state ?? "" },
-  { title: "Why", wide: true, class: "why", text: (p) => p.condition?.reason ?? p.reason },
+  { title: "Why", wide: true, class: "why", text: (p) => p.condition?.error ?? p.condition?.reason ?? p.reason },
 ], "partition_id");
 const members = new Table($("#members"), [
   { title: "Member", text: (m) => m.owner_id, fill: (cell, m) => withSwatch(cell, m.owner_id, m.owner_id) },
@@ -394,6 +394,7 @@ const loggedIn = (name) => {
   if (token) sessionStorage.setItem("token", token); else sessionStorage.removeItem("token");
   setText($("#who span"), name);
   setText($("#who button"), name ? "Log out" : "Log in");
+  if (chosen && asked) askMoves(); // Only operators see the errors that caused them.
   dirty = true;
   draw();
 };
@@ -430,8 +431,9 @@ const showPartition = () => {
   $("#partition").hidden = !p;
   if (!p) return;
   setText($("#partition-title"), `Partition ${p.partition_id}`);
-  const hidden = /failing|failed/i.test(p.condition?.state) && !$("#who").hidden && !user;
-  const facts = [["State", p.state], ["Reason", hidden ? "Log in to see the error." : p.condition?.reason], ["Details", p.condition?.output], ["What to do", p.next],
+  const hint = !$("#who").hidden && !user ? "Log in to see the error." : '"tenure partition show" has the error.';
+  const error = /failing|failed/.test(p.condition?.state) && (p.condition.error ?? hint);
+  const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
     ["Owner", p.owner_id || "unowned"], ["Since", ago(time(p.since))], ["It moved", p.reason],
     ["Checkpoint", p.checkpoint ? `sequence number ${p.checkpoint.sequence_number ?? "–"}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
     ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
@@ -440,14 +442,15 @@ const showPartition = () => {
   showActions(p);
 };
 const askMoves = async () => {
-  const of = asked = chosen, list = $("#partition .moves");
+  const of = asked = chosen, by = user, list = $("#partition .moves");
   list.replaceChildren(make("li", {}, "Loading ..."));
-  const show = (...items) => { if (of === chosen) list.replaceChildren(...items); };
+  const show = (...items) => { if (of === chosen && by === user) list.replaceChildren(...items); };
   try {
-    const { moves } = await ask(`moves?${new URLSearchParams({ group, partition: of })}`);
+    const { moves } = await ask(`moves?${new URLSearchParams({ group, partition: of, ...(user && { errors: "" }) })}`,
+      { headers: user ? authorization() : {} });
     if (!moves.length) return show(make("li", {}, "None since etcd's last compaction."));
     show(...moves.reverse().map((m) => make("li", {}, m.time ? make("time", {}, clock(time(m.time))) : "",
-      [m.owner_id || "unowned", m.reason || (m.owner_id ? "" : "released by its owner")].filter(Boolean).join(": "))));
+      [m.owner_id || "unowned", m.reason || (m.owner_id ? "" : "released by its owner"), m.error].filter(Boolean).join(": "))));
   } catch (error) {
     show(make("li", { class: "bad" }, error.message));
   }

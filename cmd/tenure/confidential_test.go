@@ -1,0 +1,276 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+)
+
+const (
+	// marker is in every text that anonymous clients must not read.
+	marker = "CONFIDENTIAL"
+
+	operatorToken = "a-token-of-the-operator" // made up
+)
+
+// Each group fails in another way, with the marker. Operators find it, and no route of the monitor or of a member shows
+// it to anonymous clients.
+func TestFailuresAreConfidential(t *testing.T) {
+	t.Parallel()
+	s := startSurvey(t)
+	planted := errors.New("cannot charge " + marker)
+	idle := func(ctx context.Context, _ *balancer.Partition) error {
+		<-ctx.Done()
+		return nil
+	}
+	const failingWorker = `[ $TENURE_WORKER_PARTITION = 1 ] && exec sleep 600; echo "no ` + marker + `" >&2; exit 3`
+
+	// The partition moves after five failures, which takes 15 s. The other groups are checked in the meantime.
+	for _, id := range []string{"a", "b"} {
+		s.runWorkers("move", "--owner-id", id, "--partitions", "1", "--", "sh", "-c", failingWorker)
+	}
+	s.runWorkers("job", "--partitions", "2", "--capacity", "2", "--on-exit", "finish", "--max-attempts", "1", "--",
+		"sh", "-c", failingWorker)
+	s.join("error", nil, nil, func(context.Context, *balancer.Partition) error { return planted })
+	s.join("panic", nil, nil, func(context.Context, *balancer.Partition) error { panic(planted) })
+	s.join("event", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
+		if _, restarted := p.Start(); !restarted {
+			if err := p.Checkpoint(ctx, balancer.Position{SequenceNumber: new(int64(6))}); err != nil {
+				return err
+			}
+		}
+		p.SetFailing(2, "event 7: "+planted.Error())
+		return idle(ctx, p)
+	})
+	s.join("offset", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
+		return errors.Join(p.Checkpoint(ctx, balancer.Position{Offset: new(marker)}), idle(ctx, p))
+	})
+	for name, value := range map[string]string{
+		"corrupt-record": marker,
+		"corrupt-value":  `{"sequence_number":"` + marker + `"}`,
+		"corrupt-name":   `{"` + marker + `":1,"` + marker + `":2}`,
+	} {
+		_, err := s.client.Put(t.Context(), defaultPrefix+"/local/fails/"+name+"/checkpoint/0", value)
+		require.NoError(t, err)
+		s.join(name, nil, nil, idle)
+	}
+	var listed atomic.Bool
+	sourceLog := s.join("source", func(context.Context) ([]string, error) {
+		if listed.Swap(true) { // The member asks again when a handler fails.
+			return nil, planted
+		}
+		return []string{"0"}, nil
+	}, nil, func(context.Context, *balancer.Partition) error { return io.EOF })
+	lagLog := s.join("lag", nil, &balancer.Options{
+		Lag: func(context.Context, string, *tenure.Checkpoint) (int64, error) { return 0, planted },
+	}, idle)
+
+	for _, name := range []string{"error", "panic", "event", "corrupt-record", "corrupt-value", "corrupt-name"} {
+		s.requireConfidential(name, "state", `"state":"failing"`)
+	}
+	s.requireConfidential("offset", "state", `"checkpoint":{`)
+	s.requireConfidential("job", "state", `"state":"failed"`)
+	s.requireConfidential("job", "moves", "failed permanently")
+	for name, log := range map[string]*syncBuffer{"source": sourceLog, "lag": lagLog} {
+		s.await(name+" is logged", func() bool { return strings.Contains(log.String(), marker) })
+		s.crawl(name, "state", `"partition_id":"0"`)
+	}
+	s.operate("event skip fails/event 0 7").require(t, exitOK)
+	require.Contains(t, s.operate("event list fails/event").stdout, marker)
+	s.crawl("event", "moves", "an operator has reset it")
+	const moved = ": its handler failed 5 times in a row"
+	s.requireConfidential("move", "state", "reassigned from ")
+	s.requireConfidential("move", "moves", moved)
+	require.Regexp(t, "reassigned from [ab]"+moved+": .*"+marker, s.operate("partition show fails/move 0").stdout)
+
+	for _, pattern := range routes() {
+		require.True(t, s.reached[pattern], "no request has reached %s: add its parameters to crawl", pattern)
+	}
+	s.requireOnlyInErrorFields()
+}
+
+// routes returns the patterns of all routes of the monitor and of members.
+func routes() []string {
+	return slices.AppendSeq(slices.Collect(maps.Keys(new(status.Server).Routes())), maps.Keys(new(monitor.Page).Routes()))
+}
+
+// survey is a monitor and groups named fails/NAME, whose members have status ports.
+type survey struct {
+	*fleet
+
+	client  *clientv3.Client
+	monitor string              // its URL
+	members map[string][]string // their URLs, by the name of the group
+	reached map[string]bool     // patterns of routes that have accepted a request's parameters
+}
+
+func startSurvey(t *testing.T) *survey {
+	t.Helper()
+	s := &survey{fleet: newFleet(t, 0), members: make(map[string][]string), reached: make(map[string]bool)}
+	s.client = etcdtest.NewClient(t, strings.Split(s.endpoints, ","))
+	tokens, address := filepath.Join(t.TempDir(), "tokens"), etcdtest.FreeAddress(t)
+	require.NoError(t, os.WriteFile(tokens, []byte("ann "+operatorToken), 0o600))
+	s.start("monitor", "--metrics-addr", address, "--token-file", tokens, "--allow-changes").logged("serving page", 1)
+	s.monitor = "http://" + address
+	return s
+}
+
+// runWorkers starts "tenure run" as a member of a group.
+func (s *survey) runWorkers(name string, args ...string) {
+	s.t.Helper()
+	address := etcdtest.FreeAddress(s.t)
+	s.start(append([]string{"run", "--group", "fails/" + name, "--ttl", s.ttl.String(), "--metrics-addr", address},
+		args...)...).logged("serving /metrics", 1)
+	s.members[name] = append(s.members[name], "http://"+address)
+}
+
+// join starts a member with a Go handler, as "tenure consume" does, and returns its log. source and options may be nil.
+func (s *survey) join(
+	name string, source balancer.Source, options *balancer.Options, handler balancer.Handler,
+) *syncBuffer {
+	t, log := s.t, new(syncBuffer)
+	t.Helper()
+	if source == nil {
+		source = func(context.Context) ([]string, error) { return []string{"0"}, nil }
+	}
+	if options == nil {
+		options = new(balancer.Options)
+	}
+	options.Logger = zap.New(zapcore.NewCore(
+		zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(log), zap.WarnLevel))
+	group, err := parseGroup("fails/" + name)
+	require.NoError(t, err)
+	store, err := etcdstore.New(t.Context(), s.client, &etcdstore.Options{LeaseTTL: s.ttl})
+	require.NoError(t, err)
+	member, err := balancer.New(store, group, source, handler, options, false)
+	require.NoError(t, err)
+	a, flags := &app{log: zap.NewNop()}, statusFlags{metricsAddr: "127.0.0.1:0"}
+	a.etcd.Prefix = defaultPrefix
+	server, err := a.serveStatus(t.Context(), flags, nil)
+	require.NoError(t, err)
+	t.Cleanup(server.Close)
+	server.SetSource(a.ofMember(flags, store, group, member))
+	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) { _ = member.Run(ctx) }))
+	s.members[name] = append(s.members[name], server.URL())
+	return log
+}
+
+// await polls in the test's goroutine, so that the condition can fail the test.
+func (s *survey) await(what string, condition func() bool) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Minute)
+	defer cancel()
+	for !condition() {
+		require.True(s.t, background.Pause(ctx, 200*time.Millisecond), "timed out: %s", what)
+	}
+}
+
+// request returns the status and the whole response. Without a token, it must not have the marker.
+func (s *survey) request(method, url, token string) (int, string) {
+	s.t.Helper()
+	request, err := http.NewRequestWithContext(s.t.Context(), method, url, nil)
+	require.NoError(s.t, err)
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(s.t, err)
+	var text strings.Builder
+	_, err = io.Copy(&text, response.Body) // The client decompresses it.
+	require.NoError(s.t, errors.Join(err, response.Header.Write(&text), response.Body.Close()))
+	if token == "" {
+		require.NotContains(s.t, text.String(), marker, "%s %s", method, url)
+	}
+	return response.StatusCode, text.String()
+}
+
+func partitionQuery(name string) string { return "?partition=0&group=fails/" + name }
+
+// requireConfidential waits until a path of the monitor shows an operator a text and the marker. Then it crawls.
+func (s *survey) requireConfidential(name, path, text string) {
+	s.t.Helper()
+	s.await("an operator sees the marker in "+path+" of "+name, func() bool {
+		_, body := s.request(http.MethodGet, s.monitor+"/"+path+partitionQuery(name)+"&errors", operatorToken)
+		return strings.Contains(body, text) && strings.Contains(body, marker)
+	})
+	s.crawl(name, path, text)
+}
+
+// crawl sends anonymous requests to all routes of the monitor and of a group's members. It first waits until a path
+// shows a text, which proves that the server knows of the failure.
+func (s *survey) crawl(name, path, text string) {
+	s.t.Helper()
+	query := partitionQuery(name)
+	for _, server := range append([]string{s.monitor}, s.members[name]...) {
+		s.await(server+" shows "+text+" in "+path+" of "+name, func() bool {
+			s.request(http.MethodGet, server+"/state"+query, "") // A member follows its group only while a page is open.
+			_, body := s.request(http.MethodGet, server+"/"+path+query, "")
+			return strings.Contains(body, text)
+		})
+		for _, pattern := range routes() {
+			method, route, _ := strings.Cut(strings.TrimSuffix(pattern, "{$}"), " ")
+			for _, query := range []string{"", query, query + "&errors", "?lagPerReplica=1&group=ns/fails/" + name} {
+				switch code, _ := s.request(method, server+route+query, ""); code {
+				case http.StatusOK, http.StatusServiceUnavailable:
+					s.reached[pattern] = true
+				case http.StatusUnauthorized:
+					s.reached[pattern] = s.reached[pattern] || !strings.Contains(query, "errors")
+				}
+			}
+		}
+	}
+}
+
+// requireOnlyInErrorFields checks all records that etcd has ever had: apart from the checkpoints in which the test has
+// planted it, the marker is only in fields named "error".
+func (s *survey) requireOnlyInErrorFields() {
+	s.t.Helper()
+	const last = defaultPrefix + "/end-of-the-test"
+	_, err := s.client.Put(s.t.Context(), last, "")
+	require.NoError(s.t, err)
+	kinds := make(map[string]bool)
+	for response := range s.client.Watch(s.t.Context(), defaultPrefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
+		require.NoError(s.t, response.Err())
+		for _, event := range response.Events {
+			key, value := string(event.Kv.Key), event.Kv.Value
+			if key == last {
+				require.ElementsMatch(s.t, []string{"aside", "condition", "exclude", "finished"},
+					slices.Collect(maps.Keys(kinds)))
+				return
+			}
+			if strings.Contains(key, "/checkpoint/") || !strings.Contains(string(value), marker) {
+				continue
+			}
+			var fields map[string]json.RawMessage
+			require.NoError(s.t, json.Unmarshal(value, &fields), key)
+			for name, field := range fields {
+				require.True(s.t, name == "error" || !strings.Contains(string(field), marker), "%s: %s", key, value)
+			}
+			kinds[strings.Split(strings.Replace(key, "/control/", "/", 1), "/")[6]] = true
+		}
+	}
+	s.t.Fatal("the watch has ended")
+}

@@ -1,0 +1,93 @@
+package monitor
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// Each field of each record is either on the allowlist of public.go or in this test's list. A new field is in neither.
+func TestEachFieldIsPublicOrPrivate(t *testing.T) {
+	t.Parallel()
+	private := []string{
+		// Texts of other programs.
+		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset",
+		"RecordError.Field", "RecordError.Value", "RecordError.Err",
+		// No page needs these.
+		"Failure.Replaces", "Member.Lock", "Member.Replaced", "PlannerRecord.Lock",
+		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
+		"Assignment.Mixed", "Assignment.Finished",
+	}
+	var compare func(field string, all, public reflect.Value)
+	compare = func(field string, all, public reflect.Value) {
+		switch isPrivate := slices.Contains(private, field); {
+		case isPrivate:
+			require.NotEqual(t, all.Interface(), public.Interface(), "%s is private", field)
+		case all.Kind() == reflect.Struct && all.Type() != reflect.TypeFor[time.Time]():
+			for f, value := range all.Fields() {
+				if f.IsExported() {
+					compare(all.Type().Name()+"."+f.Name, value, public.FieldByIndex(f.Index))
+				}
+			}
+		case public.IsZero():
+			t.Errorf("decide whether anonymous clients may read %s: add it to public.go, or to the list in this test", field)
+		case all.Kind() == reflect.Pointer:
+			compare(field, all.Elem(), public.Elem())
+		case all.Kind() == reflect.Slice:
+			compare(field, all.Index(0), public.Index(0))
+		case all.Kind() == reflect.Map:
+			compare(field, all.MapIndex(all.MapKeys()[0]), public.MapIndex(all.MapKeys()[0]))
+		default:
+			require.Equal(t, all.Interface(), public.Interface(), field)
+		}
+	}
+	var snapshot *groups.Snapshot
+	fill(t, reflect.ValueOf(&snapshot).Elem())
+	compare("Snapshot", reflect.ValueOf(snapshot), reflect.ValueOf(publicSnapshot(snapshot)))
+	var moves []groups.Move
+	fill(t, reflect.ValueOf(&moves).Elem())
+	compare("Moves", reflect.ValueOf(moves), reflect.ValueOf(publicMoves(moves)))
+}
+
+// fill sets all exported fields to values that are not zero. Maps and slices get one element.
+func fill(t *testing.T, v reflect.Value) {
+	t.Helper()
+	filled := func(of reflect.Type) reflect.Value {
+		element := reflect.New(of).Elem()
+		fill(t, element)
+		return element
+	}
+	switch kind := v.Kind(); {
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(time.Unix(1, 0)))
+	case v.Type() == reflect.TypeFor[error]():
+		v.Set(reflect.ValueOf(errors.New("x")))
+	case kind == reflect.String:
+		v.SetString("x")
+	case kind == reflect.Bool:
+		v.SetBool(true)
+	case v.CanInt():
+		v.SetInt(1)
+	case kind == reflect.Pointer:
+		v.Set(filled(v.Type().Elem()).Addr())
+	case kind == reflect.Slice:
+		v.Set(reflect.Append(v, filled(v.Type().Elem())))
+	case kind == reflect.Map:
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(filled(v.Type().Key()), filled(v.Type().Elem()))
+	case kind == reflect.Struct:
+		for f, value := range v.Fields() {
+			if f.IsExported() {
+				fill(t, value)
+			}
+		}
+	default:
+		t.Fatalf("fill does not support %v yet", v.Type())
+	}
+}
