@@ -138,7 +138,7 @@ func (a *app) monitorGroups(
 	defer hubs.Close()
 	defer background.Start(ctx, pulse.Follow)()
 	if f.secrets.Any() {
-		defer background.Start(ctx, func(ctx context.Context) { hubs.Follow(ctx) })()
+		hubs.Start()
 	}
 	page := monitor.Page{
 		Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup,

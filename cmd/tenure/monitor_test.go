@@ -1,12 +1,19 @@
 package main
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // The page needs logins for changes, and logins need TLS. Its names are host names.
@@ -31,4 +38,33 @@ func TestTheMonitorIsProtected(t *testing.T) {
 		require.Contains(t, []int{exitUsage, exitEtcd}, r.status, args)
 		require.Contains(t, r.stderr, words, args)
 	}
+}
+
+// A monitor that has lost its network does not wait for its query of an event hub, nor for etcd.
+func TestTheMonitorStopsWithoutANetwork(t *testing.T) {
+	t.Parallel()
+	timetest.Within(t, 10*time.Second, func(t *testing.T) time.Duration {
+		f, secrets := newFleet(t, 0), t.TempDir()
+		hub, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+		require.NoError(t, err)
+		defer hub.Close() //nolint:errcheck // Nothing was written.
+		require.NoError(t, os.WriteFile(filepath.Join(secrets, "hub"),
+			[]byte(strings.Replace(connectionString, "localhost:1", hub.Addr().String(), 1)), 0o600))
+		_, err = etcdtest.NewClient(t, strings.Split(f.endpoints, ",")).Put(t.Context(),
+			defaultPrefix+"/127.0.0.1/orders/billing/checkpoint/0", `{"sequence_number":1}`)
+		require.NoError(t, err)
+		etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))
+		f.endpoints = etcd.Addr()
+		monitor := f.start("monitor", "--metrics-addr", "127.0.0.1:0", "--connection-string-dir", secrets)
+
+		require.NoError(t, hub.SetDeadline(time.Now().Add(time.Minute)))
+		query, err := hub.Accept()
+		require.NoError(t, err)
+		defer query.Close() //nolint:errcheck // Nothing was written.
+		etcd.Silence()
+		began := time.Now()
+		monitor.signal(syscall.SIGTERM)
+		require.NoError(t, monitor.ended())
+		return time.Since(began)
+	})
 }

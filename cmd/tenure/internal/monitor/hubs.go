@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/internal/blocking"
 )
 
 const (
@@ -41,6 +42,9 @@ const (
 
 	// maxUnknownHubs is how many hubs without a group are queried at the same time.
 	maxUnknownHubs = 64
+
+	// closeTimeout bounds the closing of a client, and of all of them.
+	closeTimeout = time.Second
 )
 
 // Hub is a client of an event hub.
@@ -89,6 +93,7 @@ type Hubs struct {
 	log         *zap.Logger
 	ctx         context.Context
 	cancel      context.CancelFunc
+	running     sync.WaitGroup // the goroutines of Start and Close
 
 	unknown    *connlimit.Limit // queries of hubs without a group
 	unknownLog *zap.Logger
@@ -284,14 +289,16 @@ func (e *Ends) arrivedSince(before *Ends) map[string]int64 {
 	return all
 }
 
-// Follow queries the hubs of all groups periodically until ctx ends.
-func (h *Hubs) Follow(ctx context.Context) {
+// Start queries the hubs of all groups periodically until Close.
+func (h *Hubs) Start() { h.running.Go(func() { h.follow(h.ctx) }) }
+
+func (h *Hubs) follow(ctx context.Context) {
 	for pause := time.Duration(0); background.Pause(ctx, pause); {
 		var queries errgroup.Group
 		queries.SetLimit(hubsAtOnce)
 		pause = time.Second // Do not wait a whole interval after the start.
 		for _, v := range h.groups.All() {
-			if group := v.Snapshot.Group; IsHub(group) {
+			if group := v.Snapshot.Group; IsHub(group) && ctx.Err() == nil {
 				pause = hubInterval
 				queries.Go(func() error {
 					_, _ = h.Ends(ctx, group) // query has logged the error
@@ -303,15 +310,18 @@ func (h *Hubs) Follow(ctx context.Context) {
 	}
 }
 
-// Close cancels all queries and closes the clients.
+// Close cancels all queries and closes the clients. It returns after closeTimeout even if a client ignores its context.
 func (h *Hubs) Close() {
 	h.cancel()
 	h.mu.Lock()
-	defer h.mu.Unlock()
 	for _, one := range h.hubs {
-		one.turn <- struct{}{} // It is not returned: nobody uses the hub any more.
-		h.close(one.client)
+		h.running.Go(func() {
+			one.turn <- struct{}{} // It is not returned: the hub is not used any more.
+			h.close(one.client)
+		})
 	}
+	h.mu.Unlock()
+	blocking.New(closeTimeout, func(int) {}).Do(h.running.Wait)
 }
 
 // close closes the client of a hub, which may be nil.
@@ -320,7 +330,7 @@ func (h *Hubs) close(client Hub) {
 		return
 	}
 	_ = background.Contain(h.log, func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		return client.Close(ctx) // The hub was only read, and nobody needs the error.
 	})

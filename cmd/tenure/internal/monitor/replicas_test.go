@@ -194,7 +194,7 @@ func TestAFleetThatKeepsUpNeedsOneReplica(t *testing.T) {
 				}, time.Now())
 			}
 		}
-		defer background.Start(t.Context(), hubs.Follow)()
+		hubs.Start()
 		defer background.Start(t.Context(), page.Pulse.Follow)()
 		second(0, true)
 		_, err := page.needed(t.Context(), scaling{group: hubGroup, lag: 10})

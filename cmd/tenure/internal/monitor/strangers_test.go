@@ -97,6 +97,44 @@ func TestFewInventedHubsAreAsked(t *testing.T) {
 	})
 }
 
+// stuckHub is a silentHub whose Close ignores its context.
+type stuckHub struct {
+	silentHub
+
+	closing atomic.Int32
+	release chan struct{}
+}
+
+//nolint:ireturn // The interface requires it.
+func (h *stuckHub) Open(tenure.Group) (Hub, error) { return h, nil }
+
+func (h *stuckHub) Close(context.Context) error {
+	h.closing.Add(1)
+	<-h.release
+	return nil
+}
+
+// Close cancels the queries, and waits only briefly for clients, no matter how many there are.
+func TestClosingHubsIsBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		all, hub := NewGroups(), &stuckHub{release: make(chan struct{})}
+		defer close(hub.release)
+		for i := range 3 * hubsAtOnce {
+			all.Update(&groups.Snapshot{Group: invented(i), Controls: groups.Controls{Partitions: []string{"0"}}}, time.Now())
+		}
+		hubs := NewHubs(t.Context(), hub, all, zap.NewNop())
+		hubs.Start()
+		synctest.Wait()
+		require.Equal(t, int32(hubsAtOnce), hub.queries.Load())
+		began := time.Now()
+		hubs.Close()
+		require.LessOrEqual(t, time.Since(began), closeTimeout)
+		require.Zero(t, hub.queries.Load())
+		require.Equal(t, int32(hubsAtOnce), hub.closing.Load())
+	})
+}
+
 // brokenHub panics wherever it can.
 type brokenHub struct {
 	*fakeHub
