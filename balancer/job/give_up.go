@@ -19,22 +19,19 @@ import (
 // hopeless is an owned part that this process does not try again.
 type hopeless struct {
 	run       seam.Run
-	reason    string
+	lastError string
 	permanent bool // the handler has said that no other machine would succeed
 	recorded  bool // etcd has the part as given up, or is about to
 }
 
-// maxReason is the maximum length in bytes of an error in a record, because every member reads the records.
-const maxReason = 500
+// maxErrorText is the maximum length in bytes of an error in a record, because every member reads the records.
+const maxErrorText = 500
 
 // giveUp stops working on a part, and returns when ctx is canceled. The part drains when it is given up for the whole
 // group, and when it moves to a member that has not tried it.
 func (r *partRun) giveUp(ctx context.Context, err error) {
 	class, _ := retry.ClassOf(err)
-	h := hopeless{run: r.run, reason: redact.Short(err.Error(), maxReason), permanent: class == retry.Permanent}
-	if h.reason == "" { // An empty reason means done.
-		h.reason = "an error without a text"
-	}
+	h := hopeless{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
 	trouble := seam.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
 	r.run.Report(trouble)
 	r.job.mu.Lock()
@@ -86,19 +83,19 @@ func (j *Job) recordFailed(ctx context.Context, parts []hopeless) error {
 	if _, err := group.Read(ctx); err != nil {
 		return err
 	}
-	var failed []tenure.Ownership
+	var failed []groups.FailedOwnership
 	for _, h := range parts {
 		o := h.run.Ownership()
 		_, finished := group.Controls.Finished[o.PartitionID]
 		if !finished && (h.permanent || isPermanent(group.Snapshot, o)) {
-			o.Reason = h.reason
-			failed = append(failed, o)
+			o.Reason = "" // It was the reason of the claim.
+			failed = append(failed, groups.FailedOwnership{Ownership: o, Error: h.lastError})
 			j.setRecorded(o.PartitionID) // The part may drain before the response arrives.
 		}
 	}
 	recorded, err := records.MarkFailed(ctx, failed)
 	for _, o := range recorded {
-		j.log.Error("part failed permanently", zap.String("partition", o.PartitionID), zap.String("error", o.Reason))
+		j.log.Error("part failed permanently", zap.String("partition", o.PartitionID), zap.String("error", o.Error))
 	}
 	return err
 }

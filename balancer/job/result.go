@@ -79,10 +79,10 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 		switch control, finished := group.Controls.Finished[id]; {
 		case !finished:
 			s.open = append(s.open, id)
-		case control.Reason == "":
+		case !control.Failed:
 			s.done = append(s.done, id)
 		default:
-			s.failed[id], _, _ = strings.Cut(control.Reason, "\n")
+			s.failed[id], _, _ = strings.Cut(control.Error, "\n")
 		}
 	}
 	return s, nil
