@@ -8,12 +8,13 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A program reads its share of a hub until it is stopped. The directory example contains it as a command.
+// A program reads its share of a hub until it is stopped. examples/printing in the repository is such a command.
 func Example() {
 	connectionString, stop := startHub()
 	defer stop()
@@ -25,26 +26,23 @@ func Example() {
 		log.Panic(err)
 	}
 	defer func() { _ = etcd.Close() }()
-	hub, err := eventhubs.NewClientFromConnectionString(connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
+	stream, err := eventhubs.FromConnectionString(connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
 	if err != nil {
 		log.Panic(err)
 	}
-	defer func() { _ = hub.Close(context.Background()) }()
+	defer func() { _ = stream.Close() }()
 
-	handle := func(ctx context.Context, p eventhubs.Partition, events []*azeventhubs.ReceivedEventData) error {
-		for _, event := range events {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			fmt.Printf("partition %s, event %d: %s\n", p.ID(), event.SequenceNumber, event.Body)
-			if event.SequenceNumber == 2 {
-				cancel() // stop the program
-			}
+	c, err := consumer.New(etcd, stream, consumer.Each(func(_ context.Context, event eventhubs.Event) error {
+		fmt.Printf("partition %s, event %d: %s\n", event.Partition.ID, event.Value.SequenceNumber, event.Value.Body)
+		if event.Value.SequenceNumber == 2 {
+			cancel() // SIGTERM arrives.
 		}
 		return nil
+	}), nil)
+	if err != nil {
+		log.Panic(err)
 	}
-	err = eventhubs.Run(ctx, etcd, hub, handle, &eventhubs.Options{})
-	fmt.Println("stopped:", err)
+	fmt.Println("stopped:", c.Run(ctx))
 
 	// The next owner of the partition resumes from this checkpoint.
 	reader, err := etcdstore.New(context.Background(), etcd, nil)
@@ -52,7 +50,7 @@ func Example() {
 		log.Panic(err)
 	}
 	defer func() { _ = reader.Close(context.Background()) }()
-	checkpoints, err := reader.ListCheckpoints(context.Background(), hub.Group())
+	checkpoints, err := reader.ListCheckpoints(context.Background(), stream.Group())
 	if err != nil {
 		log.Panic(err)
 	}

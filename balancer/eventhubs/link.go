@@ -4,40 +4,111 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/hub"
+	"github.com/tenure-go/tenure/internal/refusal"
 )
 
-// errFull ends a link when more events are in flight than fit into the buffer.
-var errFull = errors.New("the events are larger than expected: the buffer has no space for all that were requested")
+const (
+	// pageWait is how long a page waits for events that are already in flight. Without it, pages are small, and each event
+	// costs more CPU time.
+	pageWait = 5 * time.Millisecond
 
-// errSilent ends a link that delivers no events.
-var errSilent = errors.New("the link is open but delivers no events, although the event hub has more")
+	// minPage is how many events are worth that wait. A larger limit is filled by half, so that the service keeps sending
+	// while the page is processed.
+	minPage = 300
 
-// link receives events of a partition. It requests as many events at a time as fit into the buffer. The buffer is
-// limited in bytes but the service counts events, so the link estimates their size from the latest ones.
+	// creditLimit is the SDK's limit for a single request of events without a prefetch.
+	creditLimit = 5000
+)
+
+// link receives the events of a partition. It requests only as many as its reader is allowed to.
 type link struct {
-	*azeventhubs.PartitionClient
+	reader    *reader
+	sdk       *azeventhubs.ConsumerClient
+	receiver  *azeventhubs.PartitionClient
+	requested int // events that may be in flight
 
-	reader *reader
-	asked  int             // maximum number of events in flight
-	ended  context.Context // an expired context, to receive without waiting
+	purpose  string      // for package refusal
+	accepted *time.Timer // nil once the link has delivered an event
 }
 
-func newLink(client *azeventhubs.PartitionClient, r *reader) *link {
-	ended, end := context.WithCancel(context.Background())
-	end()
-	return &link{PartitionClient: client, reader: r, ended: ended}
+func (r *reader) openLink(ctx context.Context) (*link, error) {
+	group, level := r.Group(), r.ownerLevel()
+	l := &link{
+		reader: r, sdk: r.client.SDK(),
+		purpose: "reading event hub " + group.FullyQualifiedNamespace + "/" + group.EventHubName,
+	}
+	var err error
+	l.receiver, err = l.sdk.NewPartitionClient(r.partition.ID, &azeventhubs.PartitionClientOptions{
+		StartPosition: r.start, OwnerLevel: level, Prefetch: -1,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("create the partition client: %w", err)
+	}
+	r.env.Log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
+	l.accepted = time.AfterFunc(hub.LinkOpens, func() { refusal.Of(ctx).Accepted(l.purpose) })
+	return l, nil
 }
 
-// receive waits for an event, requests as many more as fit into the buffer, and returns those that arrive at the same
-// time. The service keeps sending while these are handled.
+// ownerLevel returns the owner level for a new link, or nil for none. While the group includes an SDK Processor, it is
+// the Processor's own level, because the Processor could not take over a link with a higher one.
+func (r *reader) ownerLevel() *int64 {
+	switch {
+	case r.partition.FencingToken == 0:
+		return nil
+	case r.env.Mixed():
+		return new(int64(0))
+	}
+	return new(r.partition.FencingToken)
+}
+
+// receive waits for an event, requests up to limit, and returns those that arrive at the same time.
 //
 // Only the first of the three calls may open the link, because the SDK must not be interrupted while it does.
-func (l *link) receive(ctx context.Context) ([]*azeventhubs.ReceivedEventData, error) {
-	waiting, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	l.reader.watchSilence(waiting, end)
+func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedEventData, error) {
+	events, err := l.awaitEvent(ctx)
+	if err != nil {
+		return nil, l.reader.client.Renew(ctx, l.sdk, l.purpose, err)
+	}
+	if l.accepted != nil {
+		l.accepted.Reset(0)
+		l.accepted = nil
+	}
+	if limit = min(limit, creditLimit); limit <= len(events) {
+		return events, nil
+	}
+	immediately, cancel := context.WithCancel(ctx)
+	cancel()
+	more, err := l.take(immediately, limit-len(events))
+	events = append(events, more...)
+	wanted := max(min(limit, minPage), limit/2)
+	if err != nil && !errors.Is(err, context.Canceled) || len(events) >= wanted {
+		return events, nil // If the link has failed, the next call returns the error.
+	}
+	briefly, cancel := context.WithTimeout(ctx, pageWait)
+	defer cancel()
+	more, _ = l.take(briefly, wanted-len(events))
+	return append(events, more...), nil
+}
+
+// awaitEvent waits for one event, unless the link turns out to be silent.
+func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData, error) {
+	waiting, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(func() {
+		if l.reader.awaitSilence(waiting) {
+			cancel(errSilent)
+		}
+	})
 	events, err := l.take(waiting, 1)
 	switch {
 	case err != nil && errors.Is(context.Cause(waiting), errSilent):
@@ -45,27 +116,41 @@ func (l *link) receive(ctx context.Context) ([]*azeventhubs.ReceivedEventData, e
 	case err != nil:
 		return nil, fmt.Errorf("receive: %w", err)
 	}
-	room, size := l.reader.room(), l.reader.options.BatchSize
-	if room <= 1 || size == 1 && l.reader.options.Prefetch < 0 {
-		return events, nil
+	return events, nil
+}
+
+// awaitSilence reports whether the hub has had more events for a whole SilenceLimit, before ctx was canceled.
+func (r *reader) awaitSilence(ctx context.Context) bool {
+	if !r.last.HasSequenceNumber() && !isSet(r.start.Earliest) {
+		return false // The next event may be in the distant future.
 	}
-	wanted := min(room, size*max(1, room/2/size)) // full batches, so that no small one is left over
-	more, err := l.take(l.ended, room-len(events))
-	events = append(events, more...)
-	if err != nil && !errors.Is(err, context.Canceled) || size == 1 || len(events) >= wanted {
-		return events, nil // If the link has failed, the next call returns the error.
+	for behind := false; backoff.Sleep(ctx, r.options.SilenceLimit) == nil; {
+		if behind {
+			return true
+		}
+		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, time.Now().Add(-r.options.SilenceLimit))
+		behind = err == nil && hub.LagAfter(properties, r.generation, r.last, nil) > 0
 	}
-	briefly, cancel := context.WithTimeout(ctx, l.reader.options.BatchWait)
-	defer cancel()
-	more, _ = l.take(briefly, wanted-len(events))
-	return append(events, more...), nil
+	return false
 }
 
 // take raises the SDK's credit to the given number of events, unless it is higher already, and waits for them until ctx
-// ends. If ctx has already ended, it returns the events that are there.
+// is canceled. If it is canceled already, take returns the events that have arrived.
 func (l *link) take(ctx context.Context, most int) ([]*azeventhubs.ReceivedEventData, error) {
-	l.asked = max(l.asked, most)
-	events, err := l.ReceiveEvents(ctx, most, nil)
-	l.asked -= len(events)
-	return events, err //nolint:wrapcheck // receive adds the context.
+	l.requested = max(l.requested, most)
+	events, err := l.receiver.ReceiveEvents(ctx, most, nil)
+	l.requested -= len(events)
+	return events, err //nolint:wrapcheck // awaitEvent adds the context.
+}
+
+func (l *link) close() error {
+	if l.accepted != nil {
+		l.accepted.Stop()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	if err := l.receiver.Close(ctx); err != nil {
+		return fmt.Errorf("close the link: %w", err)
+	}
+	return nil
 }

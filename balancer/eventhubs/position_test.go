@@ -7,25 +7,26 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure"
 )
 
 func TestAfterACheckpoint(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		sequenceNumber *int64
-		offset         *string
-		want           string
+		at   tenure.Position
+		want string
 	}{
-		"offset and sequence number": {new(int64(7)), new("4200"), "after offset 4200"},
-		"offset":                     {nil, new("opaque:1"), "after offset opaque:1"},
-		"empty offset":               {new(int64(7)), new(""), "after offset "},
-		"sequence number":            {new(int64(7)), nil, "after sequence number 7"},
-		"zero":                       {new(int64(0)), nil, "after sequence number 0"},
+		"offset and sequence number":  {tenure.At(7).WithOffset("4200"), "after offset 4200"},
+		"offset":                      {tenure.AtOffset("opaque:1"), "after offset opaque:1"},
+		"sequence number":             {tenure.At(7), "after sequence number 7"},
+		"zero":                        {tenure.At(0), "after sequence number 0"},
+		"earliest":                    {tenure.Earliest(), "at the earliest event"},
+		"the offset before the first": {tenure.At(7).WithOffset("-1"), "at the earliest event"},
+		"a placeholder":               {tenure.At(7).WithOffset("None"), "after sequence number 7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			start := after(balancer.Position{SequenceNumber: test.sequenceNumber, Offset: test.offset})
+			start := startAfter(withoutPlaceholders(test.at))
 			require.Equal(t, test.want, describe(start))
 			require.False(t, isLatest(start))
 			require.False(t, start.Inclusive)

@@ -18,6 +18,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -32,11 +33,11 @@ func main() {
 }
 
 func run(ctx context.Context, connectionString string, etcdEndpoints []string) error {
-	hub, err := eventhubs.NewClientFromConnectionString(connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
+	stream, err := eventhubs.FromConnectionString(connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = hub.Close(context.Background()) }()
+	defer func() { _ = stream.Close() }()
 
 	etcd, err := clientv3.New(clientv3.Config{
 		Endpoints:            etcdEndpoints,
@@ -48,15 +49,15 @@ func run(ctx context.Context, connectionString string, etcdEndpoints []string) e
 		return fmt.Errorf("make the etcd client: %w", err)
 	}
 	defer func() { _ = etcd.Close() }()
-	return eventhubs.Run(ctx, etcd, hub, handle, nil)
+
+	c, err := consumer.New(etcd, stream, consumer.Each(show), nil)
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
 }
 
-func handle(ctx context.Context, p eventhubs.Partition, events []*azeventhubs.ReceivedEventData) error {
-	for _, event := range events {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		fmt.Printf("%s %d %s\n", p.ID(), event.SequenceNumber, event.Body)
-	}
-	return nil
+func show(_ context.Context, event eventhubs.Event) error {
+	_, err := fmt.Printf("%s %d %s\n", event.Partition.ID, event.Value.SequenceNumber, event.Value.Body)
+	return err
 }

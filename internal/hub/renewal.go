@@ -1,4 +1,4 @@
-package eventhubs
+package hub
 
 import (
 	"context"
@@ -13,11 +13,15 @@ import (
 	"github.com/tenure-go/tenure/internal/refusal"
 )
 
-// linkOpens is how long a link must be open without an event to count as accepted: Event Hubs rejects a link at once.
-const linkOpens = 10 * time.Second
+// LinkOpens is how long a link must be open without an event to count as accepted: Event Hubs rejects a link at once.
+const LinkOpens = 10 * time.Second
 
-// errRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
-var errRenewed = errors.New("the connection string has been replaced")
+// ErrUnauthorized means that Event Hubs rejects the client's key, SAS token or identity, or that the client lacks the
+// permission to read.
+var ErrUnauthorized = errors.New("event hubs rejects the client")
+
+// ErrRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
+var ErrRenewed = errors.New("the connection string has been replaced")
 
 // isRefused reports whether Event Hubs rejects the client's key, token or identity, or whether that lacks a permission.
 // For queries, the SDK does not export the type of the error.
@@ -38,16 +42,16 @@ func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerCli
 			refusal.Of(ctx).Accepted(what)
 			return nil
 		}
-		if err = c.renew(ctx, used, what, err); !errors.Is(err, errRenewed) {
+		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
 			return err
 		}
 	}
 }
 
-// renew handles the failure of a call with the client used. If Event Hubs has rejected the connection string and its
-// file has changed, it creates a new client. It returns errRenewed if the current client is not the one used. Otherwise
+// Renew handles the failure of a call with the client used. If Event Hubs has rejected the connection string and its
+// file has changed, it creates a new client. It returns ErrRenewed if the current client is not the one used. Otherwise
 // it returns the error, with a remedy if the client was rejected.
-func (c *Client) renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
+func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
 	if c.SDK() == used {
@@ -62,7 +66,7 @@ func (c *Client) renew(ctx context.Context, used *azeventhubs.ConsumerClient, wh
 		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
 	}
 	refusal.Of(ctx).Accepted(what)
-	return errRenewed
+	return ErrRenewed
 }
 
 // reloadClient creates a new client if the file with the connection string has changed. Otherwise it returns an error

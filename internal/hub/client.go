@@ -1,4 +1,6 @@
-package eventhubs
+// Package hub has the connection to Azure Event Hubs that package eventhubs and the command share: credentials that can
+// be replaced, events that can always be read, and cached properties.
+package hub
 
 import (
 	"context"
@@ -25,7 +27,7 @@ import (
 type Client struct {
 	group     tenure.Group
 	transport *transport
-	hub       hub
+	cache     cache
 
 	// login describes the credentials, for errors. file is the file that holds the connection string, if any.
 	login, file string
@@ -114,7 +116,7 @@ func readSecret(name string) (string, error) {
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
 	group := tenure.Group{FullyQualifiedNamespace: to.namespace, EventHubName: eventHub, ConsumerGroup: consumerGroup}
 	c := &Client{
-		group: group.Fold(), transport: to, hub: hub{asking: semaphore.NewWeighted(1)}, login: "the Azure identity",
+		group: group.Fold(), transport: to, cache: cache{asking: semaphore.NewWeighted(1)}, login: "the Azure identity",
 	}
 	c.current.Store(client)
 	return c
@@ -150,7 +152,7 @@ func (c *Client) GetEventHubProperties(
 		return err //nolint:wrapcheck // It is the SDK's.
 	})
 	if err == nil {
-		c.hub.stream.Store(StreamOf(properties))
+		c.cache.generation.Store(GenerationOf(properties))
 	}
 	return properties, err
 }

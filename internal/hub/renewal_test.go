@@ -1,4 +1,4 @@
-package eventhubs
+package hub
 
 import (
 	"os"
@@ -39,7 +39,7 @@ func TestRefusedKey(t *testing.T) {
 			"Endpoint=sb://other/;SharedAccessKey=": "no valid connection string",
 		} {
 			write(text)
-			err := client.renew(ctx, client.SDK(), "reading", unauthorized{})
+			err := client.Renew(ctx, client.SDK(), "reading", unauthorized{})
 			require.ErrorIs(t, err, ErrUnauthorized)
 			require.ErrorContains(t, err, file)
 			require.ErrorContains(t, err, words)
@@ -52,7 +52,7 @@ func TestRefusedKey(t *testing.T) {
 
 		write(namespace + "bmV3")
 		used := client.SDK()
-		require.ErrorIs(t, client.renew(ctx, used, "reading", unauthorized{}), errRenewed)
+		require.ErrorIs(t, client.Renew(ctx, used, "reading", unauthorized{}), ErrRenewed)
 		require.NotSame(t, used, client.SDK())
 		require.Equal(t, used.InstanceID(), client.InstanceID())
 		require.NoError(t, log.Err())

@@ -1,0 +1,61 @@
+package hub
+
+import (
+	"context"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/ahead"
+)
+
+// lagHubAge is how old the hub's properties may be for Lag. A hub that was deleted and recreated can go unnoticed for
+// that long.
+const lagHubAge = time.Minute
+
+// Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any consumer
+// group.
+func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+	properties, err := c.PartitionProperties(ctx, partition, time.Now())
+	if err != nil || properties.IsEmpty {
+		return 0, err
+	}
+	generation := ""
+	if after.HasSequenceNumber() {
+		hub, err := c.HubProperties(ctx, time.Now().Add(-lagHubAge))
+		if err != nil {
+			return 0, err
+		}
+		generation = GenerationOf(hub)
+	}
+	return LagAfter(properties, generation, after, nil), nil
+}
+
+// LagAfter returns the number of a partition's events after a position, without those that are processed already or have
+// expired. generation is the hub's current one. All events count if the position has no sequence number, or belongs to an
+// earlier hub of the same name.
+//
+// Query Event Hubs after reading the position, see [IsOfEarlierHub].
+func LagAfter(
+	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []ahead.Run,
+) int64 {
+	if partition.IsEmpty {
+		return 0
+	}
+	before, last := partition.BeginningSequenceNumber-1, partition.LastEnqueuedSequenceNumber
+	if !after.HasSequenceNumber() || IsOfEarlierHub(partition, generation, after) {
+		return max(0, last-before)
+	}
+	before = max(before, after.SequenceNumber())
+	return max(0, last-before-ahead.Count(processed, before, last))
+}
+
+// IsOfEarlierHub reports whether a position is known to belong to an earlier hub of the same name. One without a
+// generation does if it is past the partition's end.
+func IsOfEarlierHub(partition azeventhubs.PartitionProperties, generation string, at tenure.Position) bool {
+	if at.Generation() != "" {
+		return at.Generation() != generation
+	}
+	return at.SequenceNumber() > partition.LastEnqueuedSequenceNumber
+}

@@ -1,0 +1,82 @@
+package hub
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"golang.org/x/sync/semaphore"
+)
+
+// cache has the properties of the client's hub. One query serves all partitions.
+type cache struct {
+	asking     *semaphore.Weighted // guards asked and properties
+	asked      time.Time
+	properties azeventhubs.EventHubProperties
+
+	generation atomic.Value // of the latest properties, a string
+	partitions sync.Map     // cachedPartition, by partition id
+}
+
+// HubProperties returns the hub's properties. They may be cached if they were queried after the given time.
+func (c *Client) HubProperties(ctx context.Context, since time.Time) (azeventhubs.EventHubProperties, error) {
+	if c.cache.asking.Acquire(ctx, 1) != nil {
+		return azeventhubs.EventHubProperties{}, context.Cause(ctx)
+	}
+	defer c.cache.asking.Release(1)
+	if c.cache.asked.After(since) {
+		return c.cache.properties, nil
+	}
+	asked := time.Now()
+	properties, err := c.GetEventHubProperties(ctx, nil)
+	if err != nil {
+		return properties, fmt.Errorf("get the properties of event hub %s: %w", c.group.EventHubName, err)
+	}
+	c.cache.asked, c.cache.properties = asked, properties
+	return properties, nil
+}
+
+// cachedPartition is the cached properties of a partition.
+type cachedPartition struct {
+	asked      time.Time
+	properties azeventhubs.PartitionProperties
+}
+
+// PartitionProperties returns a partition's properties. They may be cached if they were queried after the given time.
+func (c *Client) PartitionProperties(
+	ctx context.Context, id string, since time.Time,
+) (azeventhubs.PartitionProperties, error) {
+	known, _ := c.cache.partitions.Load(id)
+	if last, found := known.(cachedPartition); found && last.asked.After(since) {
+		return last.properties, nil
+	}
+	asked := time.Now()
+	properties, err := c.GetPartitionProperties(ctx, id, nil)
+	if err != nil {
+		return properties, fmt.Errorf("get the properties of partition %s: %w", id, err)
+	}
+	c.cache.partitions.Store(id, cachedPartition{asked, properties})
+	return properties, nil
+}
+
+// GenerationOf returns the hub's creation time, as the generation of a position. It distinguishes the hub from earlier ones
+// of the same name. It returns "" if Event Hubs does not report the time.
+func GenerationOf(properties azeventhubs.EventHubProperties) string {
+	if properties.CreatedOn.IsZero() {
+		return ""
+	}
+	return properties.CreatedOn.UTC().Format(time.RFC3339Nano)
+}
+
+// Generation returns [GenerationOf] the client's hub, as of the latest query to Event Hubs, or "" before the first one.
+// It sends no request.
+func (c *Client) Generation() string {
+	generation, _ := c.cache.generation.Load().(string)
+	return generation
+}
+
+// Dialed returns when the latest connection was made. The SDK reconnects silently, perhaps to a recreated hub.
+func (c *Client) Dialed() time.Time { return *c.transport.dialed.Load() }
