@@ -7,14 +7,18 @@
 #
 # To add a measurement, write a test in paths_test.go that prints "FIGURES" and numbers of which less is better. Then add
 # here what they are, and the name of the test. Each build runs it with its own packages, and with its own command as
-# TENURE_COMMAND.
+# TENURE_COMMAND. A commit with an older API has a folder in testdata, with the files that are different for it.
+#
+# ONLY is a regular expression for the titles to measure. It defaults to all.
 set -euo pipefail
 commit=${1:?"which commit is to be compared with? Give BEFORE=COMMIT"} rounds=${ROUNDS:-3} slower=()
 cd "$(dirname "$0")"
 folder=$(mktemp -d)
 trap 'git worktree remove --force "$folder/before"; rm -rf "$folder"' EXIT
 git worktree add --quiet --detach "$folder/before" "$commit"
-cp before_test.go at_rest_test.go paths_test.go "$folder/before/integration/compare/"
+older=testdata/$(git rev-parse --short=8 "$commit") files=(before_test.go at_rest_test.go paths_test.go)
+[ ! -d "$older" ] || files=("$older"/*)
+cp consumers_test.go "${files[@]}" "$folder/before/integration/compare/"
 build() { # name, folder of the repository
 	(cd "$2" && go build -o "$folder/$1.tenure" ./cmd/tenure)
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
@@ -51,7 +55,9 @@ compare() { # title, build; prints a table of this build beside that one
 		fi
 	done
 }
+isWanted() { [[ $1 =~ ${ONLY:-.} ]]; }
 measure() { # title, test
+	isWanted "$1" || return 0
 	for ((i = 0; i < rounds; i++)); do
 		run before "$2" "$1"
 		run now "$2" "$1"
@@ -61,6 +67,14 @@ measure() { # title, test
 
 names=("processor time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a line of a file, by tenure consume" TestLinesOfFiles
+names=("time, µs")
+rounds=${ROUNDS:-5} measure "an event of a hub, in batches" TestEventsOfAHub
+rounds=${ROUNDS:-5} measure "an event of 10 ms, 64 keys at a time" TestKeysAtATime
+rounds=${ROUNDS:-5} measure "an event, exactly once in Postgres" TestEventsExactlyOnce
+names=("time, ms")
+rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestPoisonEvents # Timers decide, not the machine.
+names=("etcd's CPU time, %" "Raft entries a second")
+measure "500 plain handlers with a position every 5 s" TestPositionsOfPlainHandlers
 names=("time, s" "times as long as fork and exec")
 rounds=${ROUNDS:-5} measure "start of 1,000 workers, by tenure run" TestStartOfWorkers
 
@@ -76,13 +90,15 @@ rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestListOfOwnerships
 names=("etcd's processor time, %" "members' processor time, %" "requests a second for each member")
 title="400 members at rest"
 rounds=${ROUNDS:-5} # Their processor times vary by a tenth.
-for ((i = 0; i < rounds; i++)); do
-	TENURE_AT_REST='{"Members":400,"For":"20s"}' run before TestClientsAtRest "$title"
-	TENURE_AT_REST='{"Bare":400,"For":"20s"}' run "bare clients" TestClientsAtRest "$title"
-	TENURE_AT_REST='{"Members":400,"For":"20s"}' run now TestClientsAtRest "$title"
-done
-compare "$title" before
-compare "$title" "bare clients"
+if isWanted "$title"; then
+	for ((i = 0; i < rounds; i++)); do
+		TENURE_AT_REST='{"Members":400,"For":"20s"}' run before TestClientsAtRest "$title"
+		TENURE_AT_REST='{"Bare":400,"For":"20s"}' run "bare clients" TestClientsAtRest "$title"
+		TENURE_AT_REST='{"Members":400,"For":"20s"}' run now TestClientsAtRest "$title"
+	done
+	compare "$title" before
+	compare "$title" "bare clients"
+fi
 
 rounds=${ROUNDS:-3}
 names=("cold start, s" "members' processor time for it, s" "etcd's, s" "etcd has sent, MB" "heap a member, MiB" "more members have their share, s")
@@ -102,6 +118,7 @@ partition is a ratio: 1.5 times the rate of commit 4d065a4.
 |---|--:|--:|---|
 END
 target() { # title, column, limit, what the figure is
+	isWanted "$1" || return 0
 	now=$(column=$2 median "now.$1")
 	verdict=$(awk -v now="$now" -v limit="$3" 'BEGIN { print now != "" && now <= limit ? "met" : "**missed**" }')
 	printf '| %s: %s | %s | %s | %s |\n' "$1" "$4" "$3" "$now" "$verdict"

@@ -1,17 +1,14 @@
 package compare_test
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 )
 
@@ -66,17 +63,19 @@ func (r *reading) handled(t *testing.T, concurrency int, work time.Duration, eve
 	used := processorTimeNow(t)
 	took := time.Duration(0)
 	allocations := mallocs(func() {
-		stop := r.consumeWith(t, func(ctx context.Context, _ eventhubs.Partition, batch []*azeventhubs.ReceivedEventData) error {
-			for range batch {
-				counted.add(1)
-				if work > 0 && ctx.Err() == nil {
-					<-time.After(work)
-				}
+		p := program{
+			batch: 300, concurrency: concurrency,
+			key: func(e hubEvent) string { return keys[e.SequenceNumber*31%int64(len(keys))] },
+		}
+		if work > 0 {
+			p.batch = 1
+		}
+		stop := r.consumeWith(t, p, func(hubEvent) error {
+			counted.add(1)
+			if work > 0 {
+				<-time.After(work)
 			}
 			return nil
-		}, &eventhubs.Options{
-			Concurrency: concurrency, StartPositions: azeventhubs.StartPositions{Default: atFirst},
-			Key: func(e *azeventhubs.ReceivedEventData) string { return keys[e.SequenceNumber*31%int64(len(keys))] },
 		})
 		counted.rate(t)
 		took = time.Since(counted.began)

@@ -10,18 +10,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-const aboutExactlyOnce = "A function inserts a row for each event. Package exactlyonce calls it with a transaction that " +
+const aboutExactlyOnce = "A function inserts a row for each event. A consumer calls it with a transaction that " +
 	"also records the event. It is compared with the same function in a plain transaction of pgx. Postgres runs on the " +
 	"same machine, and does not wait for its disk. "
 
@@ -96,11 +97,7 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 		all.Wait()
 		return measures{rate: float64(handled.Load()) / time.Since(began).Seconds()}
 	}
-	handler := exactlyonce.Handler(db, "effects",
-		func(ctx context.Context, tx pgx.Tx, _ exactlyonce.Partition, events []*azeventhubs.ReceivedEventData) error {
-			return insert(ctx, tx, events[0].SequenceNumber)
-		})
-	var partition eventhubs.Partition = balancertest.NewPartition("0", nil)
+	etcd := etcdtest.Start(t).Client(t)
 	name := fmt.Sprintf("Exactly once in Postgres, %d calls at a time", calls)
 	if calls == 1 {
 		name = "Exactly once in Postgres, one call at a time"
@@ -114,9 +111,23 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 	return comparison{
 		name: name, about: about,
 		candidates: []candidate{{"Tenure", func(t *testing.T) measures {
-			return measure(t, func(ctx context.Context, event int64) error {
-				return handler(ctx, partition, []*azeventhubs.ReceivedEventData{{SequenceNumber: event}})
-			})
+			var applied atomic.Int64
+			started := make(chan struct{})
+			handler := exactlyonce.Events(db, "effects", 1, 0,
+				func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+					if applied.Add(1) == 1 {
+						close(started)
+					}
+					return insert(ctx, tx, events[0].Value)
+				})
+			stream := consumer.Poll(groupOf(fmt.Sprint("turn-", latest.Add(1))), balancer.Fixed("0"), time.Second, endless)
+			c, err := consumer.New(etcd, stream, handler, &consumer.Options{Concurrency: calls})
+			require.NoError(t, err)
+			defer inBackground(t, c.Run)()
+			<-started
+			began := time.Now()
+			<-time.After(turn)
+			return measures{rate: float64(applied.Load()) / time.Since(began).Seconds()}
 		}}, {plain, func(t *testing.T) measures {
 			return measure(t, func(ctx context.Context, event int64) error {
 				return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return insert(ctx, tx, event) })
@@ -124,6 +135,14 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 		}}},
 		rows: []row{{measure: rate, unit: "events per second", scale: 1, peer: plain, target: target}},
 	}
+}
+
+// endless fetches the next events of a stream that never runs out.
+func endless(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], _ error) {
+	for n := after.SequenceNumber() + 1; len(page.Events) < 500; n++ {
+		page.Events = append(page.Events, consumer.Event[int64]{Value: n, Position: tenure.At(n)})
+	}
+	return page, nil
 }
 
 // comparisonsOfExactlyOnce returns the comparisons that are published.

@@ -77,7 +77,7 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 		}
 		return ids, nil
 	}
-	handler := func(ctx context.Context, p *balancer.Partition) error {
+	handler := func(ctx context.Context, _ *balancer.Partition) error {
 		if handled.Add(1) == loginMembers {
 			select {
 			case all <- struct{}{}:
@@ -85,15 +85,12 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 			}
 		}
 		defer handled.Add(-1)
-		select {
-		case <-p.Draining():
-		case <-ctx.Done():
-		}
+		<-ctx.Done()
 		return nil
 	}
 	var running errgroup.Group
 	began := time.Now()
-	for range loginMembers {
+	for i := range loginMembers {
 		running.Go(func() error {
 			config := config
 			config.DialOptions = lease.DialOptions()
@@ -102,7 +99,12 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 				return err
 			}
 			defer func() { _ = client.Close() }()
-			return balancer.Run(ctx, client, tenure.NewGroup("logins", name), partitions, handler, nil)
+			member, err := balancer.New(client, tenure.NewGroup("logins", name), partitions, handler,
+				&balancer.Options{OwnerID: strconv.Itoa(i)})
+			if err != nil {
+				return err
+			}
+			return member.Run(ctx)
 		})
 	}
 	select {

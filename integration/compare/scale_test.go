@@ -176,11 +176,11 @@ func runMember(text string) error {
 	if err != nil {
 		return err
 	}
-	member, err := spec.member(context.Background(), client)
+	run, err := spec.member(context.Background(), client)
 	if err != nil {
 		return err
 	}
-	return member.Run(context.Background())
+	return run(context.Background())
 }
 
 // costTable returns a table of costs in Markdown.
