@@ -56,6 +56,22 @@ func TestPartsLeaveABrokenMachine(t *testing.T) {
 	})
 }
 
+// A process has joined, but gets no parts yet. A part that has used up its attempts waits for it.
+func TestPartIsNotGivenUpBeforeAnotherProcessHasTried(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		slowly := func(o *Options) { o.RebalanceDelay = time.Minute }
+		broken := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			return errors.Join(work(ctx, 10*time.Second), errBroken)
+		}), maxAttempts(1), slowly)
+		f.awaitOwned(1)
+		var count tally
+		working := f.start("b", count.handler(), slowly)
+		require.NoError(t, broken.result())
+		require.NoError(t, working.result())
+		require.Equal(t, once("0"), count.all())
+	})
+}
+
 // Two parts fail halfway with the same error. Each is given up after its own attempts, and continues from its cursor
 // when the job is run again.
 func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {

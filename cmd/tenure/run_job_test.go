@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -59,7 +60,7 @@ func TestADeployDoesNotInterruptAJob(t *testing.T) {
 	first := f.runJob(transfer)
 	first.awaitTransfer()
 	first.signal(syscall.SIGTERM)
-	first.logged("draining", 1)
+	first.logged("waiting for the worker", 1)
 	f.proceed()
 	first.requireStopped("1")
 	require.Equal(t, []string{"0"}, f.paid())
@@ -78,6 +79,20 @@ func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
 	f.proceed()
 	require.NoError(t, f.runJob(transfer).ended())
 	require.Equal(t, []string{"0"}, f.paid())
+}
+
+// The second signal ends a worker that the drain waits for, long before the lease would.
+func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.ttl = 10 * time.Minute
+	r := f.runJob("trap '' TERM" + transfer)
+	worker, _ := r.awaitTransfer()
+	r.signal(syscall.SIGTERM)
+	r.logged("waiting for the worker", 1)
+	<-time.After(2 * duplicateWindow) // An earlier one would count as a duplicate.
+	r.signal(syscall.SIGTERM)
+	require.Eventually(t, func() bool { return syscall.Kill(worker, 0) != nil }, time.Minute, 10*time.Millisecond)
 }
 
 // An interruptible worker gets SIGTERM, and the next one continues from its last checkpoint.

@@ -14,7 +14,7 @@ func jobs() []Defect {
 		}, Finder{job, "TestStepsContinueAfterEachShutdown"}},
 		{"A part is given up although only its machine is broken", []build.Edit{
 			edit(job, "give_up.go", `(h.permanent || isPermanent(group.Snapshot, o))`, `true`),
-		}, Finder{job, "TestPartFailsPermanently"}},
+		}, Finder{job, "TestPartIsNotGivenUpBeforeAnotherProcessHasTried"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{
 			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),
 		}, Finder{job, "TestPartsThatTheLedgerLacksAreReopened"}},

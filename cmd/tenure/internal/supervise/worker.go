@@ -199,6 +199,7 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 func (w *worker) drain(ctx context.Context) {
 	if w.waitedFor {
 		w.process.Drain()
+		w.log.Info("waiting for the worker to finish its part")
 	} else {
 		w.process.Terminate()
 	}
