@@ -165,7 +165,7 @@ func TestPermanentErrorGivesUpImmediately(t *testing.T) {
 			return tenure.Permanent(errors.New(map[string]string{"0": "no such country\ndetails"}[part.ID]))
 		})
 		for _, p := range []*process{f.start("a", do), f.start("b", do)} {
-			require.Equal(t, map[string]string{"0": "no such country", "1": "an error without a text"}, p.failed())
+			require.Equal(t, map[string]string{"0": "no such country", "1": ""}, p.failed())
 		}
 		require.Equal(t, once("0", "1"), calls.all())
 	})
