@@ -136,7 +136,7 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 	return s
 }
 
-// Routes returns the server's own handlers, by their patterns for [http.ServeMux]. [Source].Page serves all other paths.
+// Routes returns the server's own handlers, by their patterns for [http.ServeMux]. [Source].Page serves other paths.
 func (s *Server) Routes() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET /metrics": s.metrics,
