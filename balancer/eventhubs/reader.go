@@ -157,14 +157,14 @@ func (r *reader) readLink(ctx context.Context) (received bool, err error) {
 	used, what := r.client.SDK(), "reading event hub "+r.group.FullyQualifiedNamespace+"/"+r.group.EventHubName
 	client, err := used.NewPartitionClient(r.partition.ID(), &azeventhubs.PartitionClientOptions{
 		StartPosition: r.start,
-		OwnerLevel:    &level,
+		OwnerLevel:    level,
 		Prefetch:      -1, // the link requests events itself
 	})
 	if err != nil {
 		return false, fmt.Errorf("create the partition client: %w", err)
 	}
 	defer r.close(ctx, client)
-	r.log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64("owner_level", level))
+	r.log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
 	accepted := func() { refusal.Of(ctx).Accepted(what) }
 	defer time.AfterFunc(linkOpens, accepted).Stop()
 	for link := newLink(client, r); ; {
@@ -271,13 +271,16 @@ func (r *reader) awaitRoom(ctx context.Context) error {
 	return nil
 }
 
-// ownerLevel returns the owner level for a new link. While the group includes an SDK Processor, it is the Processor's
-// own level, because the Processor could not take over a link with a higher one.
-func (r *reader) ownerLevel() int64 {
-	if r.partition.HasOtherConsumers() {
-		return 0
+// ownerLevel returns the owner level for a new link, or nil for none. While the group includes an SDK Processor, it is
+// the Processor's own level, because the Processor could not take over a link with a higher one.
+func (r *reader) ownerLevel() *int64 {
+	switch omits := r.command.OmitsOwnerLevel; {
+	case omits != nil && omits():
+		return nil
+	case r.partition.HasOtherConsumers():
+		return new(int64(0))
 	}
-	return r.partition.FencingToken()
+	return new(r.partition.FencingToken())
 }
 
 func (r *reader) close(ctx context.Context, link *azeventhubs.PartitionClient) {

@@ -3,7 +3,6 @@ package groups
 import (
 	"context"
 	"errors"
-	"strconv"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -26,9 +25,9 @@ const graceRenewalsPerTTL = 3
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
-func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, ownerID string, grace time.Duration) error {
+func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member, grace time.Duration) error {
 	p := record.Validate(group)
-	p.At("ownerID").Name("OwnerID", ownerID)
+	p.At("member").Name("OwnerID", member.OwnerID)
 	if grace < time.Second || grace%time.Second != 0 {
 		p.At("grace").Add("", grace.String(), "whole seconds, at least 1 s")
 	}
@@ -42,7 +41,7 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, ownerID strin
 		return err
 	}
 	r := &graceRecord{
-		store: s, key: s.Keys.Key(group, record.KindGrace, ownerID),
+		store: s, key: s.Keys.Key(group, record.KindGrace, member.OwnerID), command: member.Command,
 		seconds: int64((term.TTL() + grace) / time.Second), // The grace starts when the member's lease expires.
 	}
 	err = r.put(entered)
@@ -78,9 +77,16 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, ownerID strin
 type graceRecord struct {
 	store    *Store
 	key      string
+	command  string
 	seconds  int64 // TTL of the lease
 	lease    clientv3.LeaseID
 	revision int64
+}
+
+// graceValue is the value of a grace record.
+type graceValue struct {
+	Seconds int64  `json:"seconds"`
+	Command string `json:"command,omitzero"` // see [Member]
 }
 
 // put puts the record on a new lease.
@@ -90,7 +96,7 @@ func (r *graceRecord) put(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	put := clientv3.OpPut(r.key, `{"seconds":`+strconv.FormatInt(r.seconds, 10)+`}`, clientv3.WithLease(granted))
+	put := clientv3.OpPut(r.key, string(record.Encode(graceValue{r.seconds, r.command})), clientv3.WithLease(granted))
 	last := &mvccpb.KeyValue{ModRevision: r.revision, Lease: int64(r.lease)}
 	r.revision, err = s.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		// The first put may replace the record of an earlier process.

@@ -93,6 +93,7 @@ type Member struct {
 	StartedAt time.Time `json:"started_at"`
 	Leaving   bool      `json:"leaving"`
 	Job       bool      `json:"job"`
+	Command   string    `json:"command"`
 	Lacks     []string  `json:"lacks"`
 	Overdue   []string  `json:"overdue"`
 	Lock      string    `json:"lock"`
