@@ -133,7 +133,8 @@ func failAtFour(_ context.Context, _ eventhubs.Partition, event *azeventhubs.Rec
 	return nil
 }
 
-// "tenure event replay" prints skipped events and deletes their records, also while a member handles the partition.
+// "tenure event replay" prints skipped events and deletes their records. With --force it does so while a
+// member handles the partition.
 func TestSkippedEventsAreReplayed(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
@@ -150,7 +151,7 @@ func TestSkippedEventsAreReplayed(t *testing.T) {
 	}
 	require.Contains(t, run("event", "list", group), errHandler.Error())
 	var event printedEvent
-	require.NoError(t, json.Unmarshal([]byte(run("event", "replay", group)), &event))
+	require.NoError(t, json.Unmarshal([]byte(run("event", "replay", group, "--force")), &event))
 	require.Equal(t, printedEvent{Partition: "0", SequenceNumber: 4, Body: `{"partition":"0","n":4}`}, event)
 	require.NotContains(t, run("event", "list", group), errHandler.Error())
 	s.hub.Append("0", 5)

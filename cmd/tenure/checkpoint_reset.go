@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -136,26 +137,33 @@ func (f *rewriteFlags) checkpointsFor(
 	}
 	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
 		found, err := stream.PositionBefore(ctx, id, before)
+		if err != nil {
+			found = balancer.Position{}
+		}
 		set(i, found)
-		return err
+		return f.tolerate(id, err)
 	})
 }
 
 // completeFrom adds to checkpoints what the stream knows of their positions, and warns about those of event hubs that
 // still have no offset. The stream is nil without --source.
-func (a *app) completeFrom(ctx context.Context, stream consume.Stream, wanted []tenure.Checkpoint) error {
+func (a *app) completeFrom(
+	ctx context.Context, f *rewriteFlags, stream consume.Stream, wanted []tenure.Checkpoint,
+) error {
 	if stream != nil {
 		ids := lists.Map(wanted, func(c tenure.Checkpoint) string { return c.PartitionID })
-		err := eachPartition(ctx, ids, func(ctx context.Context, i int, _ string) (err error) {
-			wanted[i], err = stream.Complete(ctx, wanted[i])
-			return err
+		err := eachPartition(ctx, ids, func(ctx context.Context, i int, id string) (err error) {
+			if !f.isUnread(id) {
+				wanted[i], err = stream.Complete(ctx, wanted[i])
+			}
+			return f.tolerate(id, err)
 		})
 		if err != nil {
 			return err
 		}
 	}
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		return monitor.IsHub(c.Group) && c.SequenceNumber != nil && c.Offset == nil
+		return monitor.IsHub(c.Group) && c.SequenceNumber != nil && c.Offset == nil && !f.isUnread(c.PartitionID)
 	})
 	if len(without) == 0 {
 		return nil
@@ -177,7 +185,8 @@ once, and stops its handler. The next owner starts at the new checkpoint. If tha
 its handler may run beside the old one for a moment. This does not work for processors of an Event
 Hubs SDK, which would continue at their own position. Stop them instead.
 
---dry-run shows the changes without making them. The command writes in batches, and fails if the
+--dry-run shows the changes without making them, and disconnects no reader, even with --force. If it
+cannot read a position without that, it says so. The command writes in batches, and fails if the
 group changes at the same time. You can then run it again.`
 
 // rewriteFlags are the flags of commands that change checkpoints.
@@ -188,6 +197,8 @@ type rewriteFlags struct {
 
 	deletes bool // delete the checkpoints
 	to      string
+
+	unread sync.Map // the partitions whose events a dry run could not read
 }
 
 func (f *rewriteFlags) define(flags *pflag.FlagSet) {
@@ -201,10 +212,25 @@ func (f *rewriteFlags) defineAll(flags *pflag.FlagSet) {
 
 // interruptible returns the ownerships whose readers the command may disconnect to find a position.
 func (f *rewriteFlags) interruptible(s *groups.Snapshot) map[string]tenure.Ownership {
-	if f.force {
-		return s.Ownerships
+	if f.force && !f.dryRun {
+		return ownedByMembers(s)
 	}
 	return nil
+}
+
+// tolerate returns the error of a request to the stream for a partition. If a dry run would need a link that has an
+// owner, it records the partition instead.
+func (f *rewriteFlags) tolerate(partition string, err error) error {
+	if f.dryRun && errors.Is(err, consume.ErrLinkOwned) {
+		f.unread.Store(partition, true)
+		return nil
+	}
+	return err
+}
+
+func (f *rewriteFlags) isUnread(partition string) bool {
+	_, unread := f.unread.Load(partition)
+	return unread
 }
 
 // rewritePartitions sets the checkpoints of the selected partitions to one position, or deletes them.
@@ -237,7 +263,7 @@ func (a *app) rewritePartitions(
 		}
 		wanted, err := f.checkpointsFor(ctx, stream, snapshot.Group, ids, to)
 		if err == nil {
-			err = a.completeFrom(ctx, stream, wanted)
+			err = a.completeFrom(ctx, f, stream, wanted)
 		}
 		if err != nil {
 			return err
@@ -313,6 +339,7 @@ func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 // showRewrites prints the changes that --dry-run does not make.
 func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
+	var unread []string
 	for _, c := range wanted {
 		owner, action := since.Ownerships[c.PartitionID].OwnerID, "set"
 		if f.deletes {
@@ -320,7 +347,7 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		}
 		_, isMember := since.Members[owner]
 		switch {
-		case isDone(c, since):
+		case isDone(c, since) && !f.isUnread(c.PartitionID):
 			action = "none"
 		case owner != "" && !f.force:
 			action = "refuse: it has an owner"
@@ -329,10 +356,24 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		case owner != "":
 			action += ", and take it from its owner"
 		}
-		now := since.Checkpoints[c.PartitionID]
-		t.Add(c.PartitionID, positionWords(now), positionWords(c), cmp.Or(owner, "unowned"), action)
+		now, next := positionWords(since.Checkpoints[c.PartitionID]), positionWords(c)
+		if f.isUnread(c.PartitionID) {
+			unread, next = append(unread, c.PartitionID), "unknown"
+			if c.SequenceNumber != nil {
+				next = positionWords(c) + " offset:unknown"
+			}
+		}
+		t.Add(c.PartitionID, now, next, cmp.Or(owner, "unowned"), action)
 	}
-	return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })
+	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
+		page.Table(t)
+		if len(unread) > 0 {
+			page.Linef("")
+			page.Linef("Unknown positions (%s): reading them needs a link that has an owner, in consumer group %s.",
+				inspect.Some(unread, 8), azeventhubs.DefaultConsumerGroup)
+			page.Linef("A dry run takes no link. A real run with --force disconnects this group's members if necessary.")
+		}
+	})
 }
 
 // positionWords returns a position in the form of --to.

@@ -277,7 +277,7 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 	for i := range wanted {
 		wanted[i].Group, wanted[i].OwnerID = s.group, operator() // A partition's history says who has set its checkpoint.
 	}
-	if err := s.completeFrom(s.ctx, stream, wanted); err != nil {
+	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {
 		return err
 	}
 	return s.rewrite(f, s.mirror.Snapshot(), wanted)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // The command reports all mistakes together.
@@ -139,4 +140,65 @@ func TestDevEtcdInheritsNoDescriptors(t *testing.T) {
 	require.False(t, ended, "etcd still runs")
 	_, err = server.TryLockContext(t.Context(), 20*time.Millisecond)
 	require.NoError(t, err)
+}
+
+// The command does not join a group in which the records show another program, and writes nothing.
+func TestConsumeRefusesOtherPrograms(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	dir := folderWith(t, map[string]string{"a": "one\n"})
+	for name, other := range map[string]struct{ key, value, kind string }{
+		// Only "command" counts: a program's file may have any name.
+		"member":    {"member/x", `{"owner_id":"x","program":"tenure"}`, "member"},
+		"leaving":   {"member/x", `{"owner_id":"x","leaving":true}`, "member"},
+		"away":      {"grace/x", `{"seconds":40}`, "away within its grace"},
+		"processor": {"ownership/b", `{"owner_id":"x","processor":true}`, "SDK client"},
+		"owner":     {"ownership/b", `{"owner_id":"x"}`, "owns partitions"},
+	} {
+		prefix := "/tenure/v1/local/others/" + name + "/"
+		s.put(prefix+other.key, other.value)
+		r := s.start("consume", "--source", "files:"+dir, "--group", "others/"+name)
+		_, err := r.stdout.ReadByte()
+		require.ErrorIs(t, err, io.EOF, "%s: it has printed an event", name)
+		require.EqualError(t, r.ended(), "exit status 2")
+		for _, words := range []string{"other programs consume", "x (" + other.kind + ")", "tenure peek", "--share-group"} {
+			require.Contains(t, r.stderr.String(), words)
+		}
+		found, err := s.client.Get(t.Context(), prefix, clientv3.WithPrefix())
+		require.NoError(t, err)
+		require.Len(t, found.Kvs, 1, name)
+	}
+}
+
+func (s *seen) start(args ...string) *runner {
+	s.t.Helper()
+	return (&fleet{t: s.t, endpoints: s.endpoints}).start(args...)
+}
+
+// Processes of the command do not count as other programs, even in their grace. When another program joins, those
+// without --share-group leave.
+func TestConsumeLeavesWhenAnotherProgramJoins(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	dir := folderWith(t, map[string]string{"0": "one\n"})
+	consume := func(args ...string) *runner {
+		r := f.start(append([]string{"consume", "--source", "files:" + dir, "--group", "orders/billing"}, args...)...)
+		r.logged("joined the group", 1)
+		return r
+	}
+	away := consume("--owner-id", "away", "--grace", "600s")
+	away.says(`{"partition":"0","sequence_number":0,"offset":"4","body":"one"}`)
+	away.signal(syscall.SIGTERM)
+	require.NoError(t, away.ended())
+	sharing, plain := consume("--share-group"), consume()
+
+	f.run("--owner-id", "worker", "--", "sleep", "600")
+	plain.logged("left group", 1)
+	require.EqualError(t, plain.ended(), "exit status 2")
+	require.Contains(t, plain.stderr.String(), "other programs have joined it: worker (member)\n")
+	late := consume("--share-group")
+	for _, r := range []*runner{sharing, late} {
+		r.signal(syscall.SIGTERM)
+		require.NoError(t, r.ended())
+	}
 }

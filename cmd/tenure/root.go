@@ -35,7 +35,7 @@ ETCDCTL_CACERT, ETCDCTL_USER, ...). A flag overrides a variable. --log-level inf
 variables were used.
 
 Logs go to standard error. Exit status:
-    0  done; also if a signal has stopped consume, run, serve or monitor
+    0  done; also if a signal has stopped consume, run, serve, monitor or peek --follow
     1  failed
     2  wrong flag, argument or environment variable
     3  etcd cannot be used: unreachable, wrong login or TLS, too old, or out of space
@@ -44,13 +44,16 @@ Logs go to standard error. Exit status:
   126  "tenure run" cannot execute its program; 127: it cannot find it
   130  a signal stopped a job or another command before it was done, or a second SIGINT ended the
        command at once (143: a second SIGTERM)
-  141  the reader of standard output has ended, as in "tenure consume ... | head"`
+  141  the reader of standard output has ended, as in "tenure peek ... | head"`
 
 const examples = `  # See what Tenure does
   tenure demo
 
   # Run a program for each of 16 partitions. Run the same in a second terminal to share them
   tenure run --dev --group orders/billing --partitions 16 -- sleep 600
+
+  # Look at the last events of an event hub, without consuming them
+  tenure peek --group orders/support --last 10
 
   # Find out what is wrong with etcd or a group
   tenure doctor --endpoints localhost:2379
@@ -120,7 +123,7 @@ func (a *app) rootCommand() *cobra.Command {
 	}
 	add("Try Tenure and develop with it:", a.demoCommand(), a.devCommand())
 	add("Handle events:", a.runCommand(), a.consumeCommand(), a.serveCommand())
-	add("Find problems:", a.doctorCommand(), a.topCommand(), a.monitorCommand())
+	add("Find problems:", a.peekCommand(), a.doctorCommand(), a.topCommand(), a.monitorCommand())
 	add("Show and control a fleet:", a.groupCommand(), a.memberCommand(), a.partitionCommand(), a.checkpointCommand(),
 		a.eventCommand())
 	root.AddCommand(a.versionCommand(), a.devEtcdCommand(), a.manCommand())
@@ -231,7 +234,14 @@ func (a *app) prepare(command *cobra.Command) error {
 	}
 	a.etcd.Prefix = prefix
 	if a.etcd.Dev {
-		return a.prepareDev()
+		if err := a.prepareDev(); err != nil {
+			return err
+		}
+		if dryRun, _ := command.Flags().GetBool("dry-run"); dryRun && !devetcd.Exists(a.etcd.DevDir) {
+			return problem.Misuse("there is no etcd of --dev in "+a.etcd.DevDir+", and --dry-run does not create one",
+				"Check --dev-dir. To create an empty one: tenure group list --dev")
+		}
+		return nil
 	}
 	a.preparePassword()
 	return nil

@@ -54,6 +54,18 @@ func (a *app) request(group tenure.Group, owners map[string]tenure.Ownership) co
 	return consume.Request{Group: group, Owners: owners, Lookup: a.lookup.get, Log: a.log}
 }
 
+// ownedByMembers returns the ownerships of the group's members. It is never nil. Commands do not disconnect processors
+// of an Event Hubs SDK, whose checkpoints they cannot change anyway.
+func ownedByMembers(s *groups.Snapshot) map[string]tenure.Ownership {
+	owned := make(map[string]tenure.Ownership)
+	for id, o := range s.Ownerships {
+		if _, isMember := s.Members[o.OwnerID]; isMember {
+			owned[id] = o
+		}
+	}
+	return owned
+}
+
 // lagsOf reads the lag of each partition of a group from its stream. If some lags cannot be read, it returns the
 // others, and the first error.
 func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[string]*int64, error) {

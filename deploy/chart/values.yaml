@@ -47,6 +47,7 @@ fleet:
     - consume
     - --source=eventhubs
     - --group=orders/printer
+    - --exclusive
   program: []
   # The image, such as registry.example.com/billing-worker:1.0.0, and the path of tenure in it. Defaults to the image above.
   image: ""

@@ -67,6 +67,7 @@ spec:
             - consume
             - --source=eventhubs
             - --group=orders/printer
+            - --exclusive # locks other readers out of the consumer group
             - --owner-id=$(POD_NAME)
             - --ttl=10s
             - --drain-timeout=30s

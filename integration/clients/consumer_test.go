@@ -193,7 +193,7 @@ func (s *hubTest) startPython(name, kind string) *consumer {
 func (s *hubTest) tenureConsume(name string) *consumer {
 	s.t.Helper()
 	return s.start(name, s.tenure, "consume", "--owner-id", name, "--ttl", "2s", "--from", "earliest",
-		"--group", s.hub.Hub()+"/$Default")
+		"--group", s.hub.Hub()+"/$Default", "--share-group")
 }
 
 func encode(t *testing.T, settings any) string {

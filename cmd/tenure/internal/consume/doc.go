@@ -1,5 +1,5 @@
 // Package consume implements "tenure consume": as a member of a group, it prints the events of the partitions that it
-// owns.
+// owns. It also implements "tenure peek", which prints events in the same format without a group.
 //
 // Events come from a [Stream], which all commands with --source use. Each kind has its own files here: hub*.go for
 // event hubs, files.go for folders.

@@ -46,7 +46,9 @@ type Files struct {
 	*filestream.Folder
 
 	group tenure.Group
-	from  filestream.Place
+	start azeventhubs.StartPosition
+	from  filestream.Place // of start
+	log   *zap.Logger
 }
 
 // OpenFiles opens the folder of a group.
@@ -60,21 +62,18 @@ func OpenFiles(dir string, r Request) (*Files, error) {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--source files:" + dir + " cannot be read", Err: err,
 			Do: "Give a folder that this user can read. It may be empty."}
 	}
-	return &Files{folder, r.Group, from}, nil
+	return &Files{folder, r.Group, r.From, from, r.Log}, nil
 }
 
 // Consume implements [Stream].
 func (f *Files) Consume(ctx context.Context, config Config) error {
-	records := groups.New(config.Store.Session())
-	mirror, err := records.Watch(ctx, f.group, nil)
-	switch {
-	case ctx.Err() != nil:
-		return nil
-	case err != nil:
-		return fmt.Errorf("read the group: %w", err)
-	}
-	defer mirror.Close()
-	c := &filesConsumer{Config: config, Files: f, records: records, mirror: mirror}
+	return config.guarded(ctx, f.group, func(ctx context.Context, g *guard) error {
+		return f.printLines(ctx, config, g.mirror)
+	})
+}
+
+func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
+	c := &filesConsumer{Config: config, Files: f, records: groups.New(config.Store.Session()), mirror: mirror}
 	c.Balancer.SourceInterval = sourceInterval
 	c.Balancer.Lag = func(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after)

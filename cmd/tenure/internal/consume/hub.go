@@ -29,11 +29,10 @@ const hubTimeout = 30 * time.Second
 // HubHelp describes --source eventhubs.
 const HubHelp = `Event Hubs: --group has the names of the event hub and of its consumer group, such as
 'orders/$Default'. Set EVENTHUB_CONNECTION_STRING, or put the connection string into a file that
---connection-string-file or EVENTHUB_CONNECTION_STRING_FILE names. The command reads this file again
-if Event Hubs rejects the key. To use this machine's Azure identity instead (environment, workload
-identity, managed identity, az login), give --group as NAMESPACE/HUB/GROUP. If only port 443 is
-open, add TransportType=AmqpWebSockets to the connection string. The command then also uses
-HTTPS_PROXY.`
+--connection-string-file or EVENTHUB_CONNECTION_STRING_FILE names. To use this machine's Azure
+identity instead (environment, workload identity, managed identity, az login), give --group as
+NAMESPACE/HUB/GROUP. If only port 443 is open, add TransportType=AmqpWebSockets to the connection
+string. The command then also uses HTTPS_PROXY.`
 
 // DefineConnectionString defines the flag for a file with a connection string.
 func DefineConnectionString(flags *pflag.FlagSet, file *string) {
@@ -49,6 +48,14 @@ func OpenHub(file string, r Request) (*Client, error) {
 	}
 	if r.Group.FullyQualifiedNamespace == tenure.NewGroup("", "").FullyQualifiedNamespace {
 		r.Group.FullyQualifiedNamespace = "" // GROUP was given without a namespace.
+	}
+	if r.Group.EventHubName == "" {
+		parsed, _ := azeventhubs.ParseConnectionString(hub.ConnectionString)
+		if parsed.EntityPath == nil {
+			return nil, problem.Misuse("--group is missing, and no connection string names an event hub",
+				"Give the event hub and a consumer group, such as --group orders/support. For files, give --source files:DIR.")
+		}
+		r.Group.EventHubName, r.Group.ConsumerGroup = *parsed.EntityPath, azeventhubs.DefaultConsumerGroup
 	}
 	if r.OwnerID == "" && r.Owners == nil {
 		// Positions are the same in all consumer groups. In the group's own one, only the owner of a partition can read it.
@@ -225,6 +232,25 @@ func (c *Client) explain(err error) error {
 			"Check the network, and that Event Hubs listens there. --log-level debug logs what the SDK tries.")
 	}
 	return hubError(fmt.Sprintf("event hub %q in %s cannot be used", hub, namespace), "")
+}
+
+// ErrLinkOwned means that Event Hubs refuses a link, because another reader has the partition with an owner level.
+var ErrLinkOwned = errors.New("another program reads it exclusively (with an owner level)")
+
+// inUse returns a [problem.Error] that matches [ErrLinkOwned].
+func (c *Client) inUse(partition, do string) error {
+	return &problem.Error{
+		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: do,
+		What: fmt.Sprintf("Event Hubs refuses a link to partition %s in consumer group %s", partition,
+			c.Group().ConsumerGroup),
+	}
+}
+
+// isLinkOwned reports whether Event Hubs has refused or closed a link because of another reader's owner level.
+func isLinkOwned(err error) bool {
+	service, ok := errors.AsType[*azeventhubs.Error](err)
+	return ok && service.Code == azeventhubs.ErrorCodeOwnershipLost ||
+		err != nil && strings.Contains(err.Error(), "amqp:link:stolen") // The SDK has no code if the attach fails.
 }
 
 // isNotFound reports whether the service has no such event hub.

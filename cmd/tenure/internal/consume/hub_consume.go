@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"errors"
 
 	azlog "github.com/Azure/azure-sdk-for-go/sdk/azcore/log"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -31,6 +32,12 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 	case err != nil:
 		return err
 	}
+	return config.guarded(ctx, c.Group(), func(ctx context.Context, g *guard) error {
+		return c.printEvents(ctx, config, g)
+	})
+}
+
+func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error {
 	return config.consume(ctx, func(out *output) (*balancer.Member, func(context.Context) error, error) {
 		handle := func(ctx context.Context, owned eventhubs.Partition, received []*azeventhubs.ReceivedEventData) error {
 			// When this function returns nil, the consumer may checkpoint the events.
@@ -38,10 +45,24 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 		}
 		options := config.Options
 		options.StartPositions.Default, options.BatchSize, options.Prefetch = c.from, maxHubBatch, maxHubBatch
+		// A process that is refused from the start ends. One that has worked waits, because the other reader may leave.
+		refused, refuse := context.WithCancelCause(context.Background())
+		options.Balancer.Hooks.Failed = func(e balancer.Event) {
+			if errors.Is(e.Err, eventhubs.ErrLinkStolen) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
+				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
+					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
+			}
+		}
 		consumer, err := eventhubs.NewConsumer(config.Store, c.Client, handle, &options)
 		if err != nil {
 			return nil, nil, err
 		}
-		return consumer.Member(), func(ctx context.Context) error { return explainEnd(consumer.Run(ctx)) }, nil
+		return consumer.Member(), func(ctx context.Context) error {
+			running, end := context.WithCancel(ctx)
+			defer end()
+			defer context.AfterFunc(refused, end)()
+			err := explainEnd(consumer.Run(running))
+			return errors.Join(context.Cause(refused), err)
+		}, nil
 	})
 }

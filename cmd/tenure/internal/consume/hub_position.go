@@ -11,7 +11,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.
@@ -70,44 +69,51 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	return at, nil
 }
 
-// receiveOne receives the first event at a position.
+// receiveOne receives the first event at a position. It disconnects the partition's owner only if Event Hubs refuses a
+// link without an owner level, and [Request].Owners allows it. Otherwise the error matches [ErrLinkOwned].
 func (c *Client) receiveOne(
 	ctx context.Context, partition string, from azeventhubs.StartPosition,
 ) (*azeventhubs.ReceivedEventData, error) {
-	var level *int64
-	if fence, err := strconv.ParseInt(c.owners[partition].ETag, 10, 64); err == nil && c.owners[partition].OwnerID != "" {
-		level = &fence // This disconnects the owner's receiver, which reconnects after a second.
+	events, err := c.receiveAt(ctx, partition, from, nil)
+	owner := c.owners[partition]
+	if fence, invalid := strconv.ParseInt(owner.ETag, 10, 64); isLinkOwned(err) && invalid == nil && owner.OwnerID != "" {
+		events, err = c.receiveAt(ctx, partition, from, &fence) // The owner reconnects after a second.
 	}
-	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
-		StartPosition: from, OwnerLevel: level, Prefetch: -1,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("create the partition's client: %w", err)
-	}
-	defer func() {
-		closing, stop := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer stop()
-		_ = link.Close(closing) // It has only received.
-	}()
-	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
-	defer cancel()
-	events, err := link.ReceiveEvents(bounded, 1, nil)
-	service, refused := errors.AsType[*azeventhubs.Error](err)
-	isHeld := refused && service.Code == azeventhubs.ErrorCodeOwnershipLost
 	switch {
-	case (errors.Is(err, context.DeadlineExceeded) || isHeld) && ctx.Err() == nil:
-		return nil, &problem.Error{
-			Kind: problem.EventHubs, What: "the events of partition " + partition + " cannot be read", Err: err,
-			Do: "Members of the consumer group " + c.Group().ConsumerGroup + " do not let other clients read. If there are " +
-				"any, stop them, or pause the partition first (tenure partition pause). To take it from them for a reset, add " +
-				"--force.",
+	case isLinkOwned(err):
+		do := "Stop that program, or pause the partition first (tenure partition pause)."
+		if c.owners == nil {
+			do += " To disconnect the members of this group for a second, add --force."
 		}
+		return nil, c.inUse(partition, do)
 	case err != nil:
 		return nil, c.explain(err)
 	case len(events) == 0:
 		return nil, errors.New("partition " + partition + " has events at this position, but Event Hubs sent none")
 	}
 	return events[0], nil
+}
+
+// receiveAt opens a link, and receives one event. level may be nil.
+func (c *Client) receiveAt(
+	ctx context.Context, partition string, from azeventhubs.StartPosition, level *int64,
+) ([]*azeventhubs.ReceivedEventData, error) {
+	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
+		StartPosition: from, OwnerLevel: level, Prefetch: -1,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("create the partition's client: %w", err)
+	}
+	defer closeLink(ctx, link)
+	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+	return link.ReceiveEvents(bounded, 1, nil) //nolint:wrapcheck // The caller explains it.
+}
+
+func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
+	closing, stop := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer stop()
+	_ = link.Close(closing) // It has only received.
 }
 
 // Lag implements [Stream].

@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -18,9 +19,11 @@ import (
 
 // Request says which stream to open, and for whom.
 type Request struct {
+	// Group may be zero for [Stream.Peek], if the stream does not need it.
 	Group tenure.Group
 
-	// OwnerID is the member that will call [Stream.Consume]. It is empty if a command only asks for positions.
+	// OwnerID names the reader that will call [Stream.Consume] or [Stream.Peek]. It is empty if a command only asks for
+	// positions.
 	OwnerID string
 
 	// From is where a member begins partitions without a checkpoint.
@@ -44,6 +47,9 @@ type Stream interface {
 	// Consume joins the group and prints events until ctx ends. Then it checkpoints the printed events, releases its
 	// partitions and returns nil. It returns an error earlier if the output or the member fails.
 	Consume(ctx context.Context, config Config) error
+
+	// Peek prints events without joining the group. It writes nothing else, and disconnects no reader.
+	Peek(ctx context.Context, to io.Writer, w Window) error
 
 	// Lag returns how many events a partition has after a checkpoint, or how many it has if the checkpoint is nil.
 	Lag(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error)
@@ -73,13 +79,16 @@ func (f *Flags) Define(flags *pflag.FlagSet, value, purpose string) {
 // Given reports whether there is a --source.
 func (f *Flags) Given() bool { return f.source != "" }
 
+// IsHub reports whether --source selects Event Hubs.
+func (f *Flags) IsHub() bool { return f.source == "eventhubs" }
+
 // Open opens the stream that --source selects, without connecting to it.
 //
 //nolint:ireturn // The type depends on the source.
 func (f *Flags) Open(r Request) (Stream, error) {
 	dir, isFolder := strings.CutPrefix(f.source, "files:")
 	switch {
-	case f.source == "eventhubs":
+	case f.IsHub():
 		return OpenHub(f.connectionStringFile, r)
 	case !isFolder:
 		return nil, problem.Misuse(fmt.Sprintf("--source must be eventhubs or files:DIR, not %q", f.source), "")

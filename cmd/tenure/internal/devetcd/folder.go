@@ -17,6 +17,12 @@ func (f folder) lock(name string) *flock.Flock { return flock.New(f.path(name)) 
 func (f folder) logFile() string               { return f.path("log") }
 func (f folder) socket() string                { return f.path("socket") }
 
+// Exists reports whether a server has run in a folder, or is starting there.
+func Exists(dir string) bool {
+	_, err := os.Stat(folder(dir).path("data"))
+	return err == nil
+}
+
 // maxSocketPath is the maximum length of a socket's path on macOS. Linux allows 4 bytes more.
 const maxSocketPath = 103
 

@@ -167,6 +167,31 @@ func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64,
 	return end.Line - at.Line, err
 }
 
+// Read calls each with the complete lines of a partition from a place on, some at a time. It returns at the size that
+// the file has now, even if it keeps growing.
+func (f *Folder) Read(ctx context.Context, name string, from Place, each func([]Line) error) error {
+	file, at, err := f.openAt(ctx, name, from)
+	if err != nil {
+		return err
+	}
+	defer f.close(file)
+	info, err := file.Stat()
+	if err != nil {
+		return err //nolint:wrapcheck // It names the path.
+	}
+	for p := (&part{}); at.Offset < info.Size() && ctx.Err() == nil; {
+		lines, err := p.next(file, at)
+		if len(lines) == 0 || err != nil {
+			return err
+		}
+		if err := each(lines); err != nil {
+			return err
+		}
+		at = lines[len(lines)-1].After()
+	}
+	return ctx.Err()
+}
+
 // End returns the place after a partition's last complete line.
 func (f *Folder) End(ctx context.Context, name string) (Place, error) {
 	file, end, err := f.openAt(ctx, name, Latest())

@@ -1,0 +1,168 @@
+package consume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+)
+
+const (
+	// peekPrefetch limits the events of a partition that are in flight. They count against the namespace's throughput.
+	peekPrefetch = 300
+
+	hubListInterval = 30 * time.Second // between two checks for new partitions
+	reopenPause     = time.Second      // before a lost link is reopened
+)
+
+// Peek implements [Stream].
+func (c *Client) Peek(ctx context.Context, to io.Writer, w Window) error {
+	return peek(ctx, to, c.log, peekable{
+		list: func(ctx context.Context) ([]string, error) {
+			bounded, cancel := context.WithTimeout(ctx, hubTimeout)
+			defer cancel()
+			properties, err := c.GetEventHubProperties(bounded, nil)
+			if err != nil {
+				return nil, c.explain(err)
+			}
+			return properties.PartitionIDs, nil
+		},
+		interval: hubListInterval, read: c.peekPartition,
+	}, c.from, w)
+}
+
+// span is the part of a partition that is still to be printed.
+type span struct {
+	start       azeventhubs.StartPosition // of the next link
+	first, last int64                     // sequence numbers
+}
+
+// spanOf returns the events of a window in a partition. It resolves the start to a sequence number if it can: Event
+// Hubs rejects one after the last event, and a reopened link at "latest" would omit events.
+func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w Window) span {
+	s, next := span{start: from, last: p.LastEnqueuedSequenceNumber}, p.LastEnqueuedSequenceNumber+1
+	switch {
+	case w.Last > 0:
+		s.first = next - w.Last
+	case from.SequenceNumber != nil:
+		s.first = *from.SequenceNumber
+	case from.Latest != nil:
+		s.first = next
+	case from.EnqueuedTime != nil && p.LastEnqueuedOn.Before(from.EnqueuedTime.Truncate(time.Millisecond)):
+		s.first = next
+	}
+	switch {
+	case from.EnqueuedTime != nil, from.Offset != nil && !p.IsEmpty:
+	case p.IsEmpty, s.first <= p.BeginningSequenceNumber:
+		s.start = azeventhubs.StartPosition{Earliest: new(true)}
+	default:
+		s.start = azeventhubs.StartPosition{SequenceNumber: new(min(s.first, next) - 1)}
+	}
+	if p.IsEmpty {
+		s.first = max(s.first, next)
+	}
+	if w.Follow {
+		s.last = math.MaxInt64
+	}
+	return s
+}
+
+func (c *Client) peekPartition(
+	ctx context.Context, partition string, from azeventhubs.StartPosition, w Window, emit emitter,
+) error {
+	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
+	defer cancel()
+	properties, err := c.GetPartitionProperties(bounded, partition, nil)
+	if err != nil {
+		return c.explain(err)
+	}
+	for s := spanOf(properties, from, w); s.first <= s.last; {
+		hubErr, err := c.peekLink(ctx, partition, &s, w, emit)
+		switch {
+		case hubErr == nil || ctx.Err() != nil:
+			return errors.Join(err, ctx.Err())
+		case isLinkOwned(hubErr):
+			return c.inUse(partition, "Looking needs a consumer group of its own. Create one, and give it as --group "+
+				c.Group().EventHubName+"/NAME.\n  The other program was not disturbed.")
+		case isNotFound(hubErr):
+			return &problem.Error{
+				Kind: problem.EventHubs, Do: "Check --group, or create the consumer group.",
+				What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().EventHubName, c.Group().ConsumerGroup),
+			}
+		case from.Offset != nil && strings.Contains(hubErr.Error(), "com.microsoft:argument-error"):
+			return problem.Misuse(fmt.Sprintf("--from: partition %s has no offset %s", partition, *from.Offset),
+				"Each partition has its own offsets. Select one with --partition.")
+		case !w.Follow || !isAway(hubErr):
+			return c.explain(hubErr)
+		}
+		c.log.Warn("link failed (will retry)", zap.String("partition", partition), zap.Error(hubErr))
+		background.Pause(ctx, reopenPause)
+	}
+	return nil
+}
+
+// peekLink opens a link without an owner level, emits the events of the span, and advances the span. It returns the
+// link's error or that of emit.
+func (c *Client) peekLink(
+	ctx context.Context, partition string, s *span, w Window, emit emitter,
+) (hubErr, emitErr error) {
+	prefetch := min(peekPrefetch-1, s.last-max(s.first, 0)) + 1
+	if w.Count > 0 {
+		prefetch = min(prefetch, w.Count)
+	}
+	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
+		StartPosition: s.start, Prefetch: int32(prefetch), //nolint:gosec // It is at most peekPrefetch.
+	})
+	if err != nil {
+		return fmt.Errorf("create the partition's client: %w", err), nil
+	}
+	defer closeLink(ctx, link)
+	var lines bytes.Buffer
+	for encoder := newEncoder(&lines); s.first <= s.last; lines.Reset() {
+		events, err := receiveSome(ctx, link, w.Follow)
+		if err != nil {
+			return err, nil
+		}
+		for _, e := range events {
+			if s.first <= e.SequenceNumber && e.SequenceNumber <= s.last {
+				hubEvent(partition, e).encode(encoder)
+			}
+			s.first = max(s.first, e.SequenceNumber+1)
+			s.start = azeventhubs.StartPosition{SequenceNumber: &e.SequenceNumber}
+		}
+		if err := emit(lines.Bytes()); err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// receiveSome waits for an event, and returns it with those that have already arrived. Without follow the event
+// exists, so the wait has a timeout.
+func receiveSome(
+	ctx context.Context, link *azeventhubs.PartitionClient, follow bool,
+) ([]*azeventhubs.ReceivedEventData, error) {
+	if !follow {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, hubTimeout)
+		defer cancel()
+	}
+	events, err := link.ReceiveEvents(ctx, 1, nil)
+	if err != nil {
+		return nil, err //nolint:wrapcheck // The caller explains it.
+	}
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	more, _ := link.ReceiveEvents(canceled, peekPrefetch, nil) // If the link has failed, the next call reports it.
+	return append(events, more...), nil
+}

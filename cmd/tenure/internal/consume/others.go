@@ -1,0 +1,147 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/command"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+const (
+	// commandName identifies the processes of "tenure consume" in their records.
+	commandName = "consume"
+
+	// guardInterval is the shortest time between two checks of the group. Each check decodes all its ownerships.
+	guardInterval = 200 * time.Millisecond
+)
+
+// guard keeps a member from consuming the events of other programs, and from disconnecting their readers.
+type guard struct {
+	config *Config
+	mirror *groups.Mirror
+
+	// hadOthers stays set when the other programs have left: one whose lease has expired may still have its links.
+	hadOthers atomic.Bool
+}
+
+// guarded calls run, unless other programs consume in the group. If one joins later, it cancels the context of run. In
+// both cases it returns an error that names them. With ShareGroup it allows them.
+func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
+	mirror, err := groups.New(c.Store.Session()).Watch(ctx, group, nil)
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		return fmt.Errorf("read the group: %w", err)
+	}
+	defer mirror.Close()
+	g := &guard{config: c, mirror: mirror}
+	seen := mirror.Snapshot()
+	if others := g.forbidden(seen); len(others) > 0 {
+		return sharedProblem(fmt.Sprintf("other programs consume in group %v", group), others)
+	}
+	running, end := context.WithCancel(ctx)
+	defer end()
+	var joined []string
+	stop := background.Start(running, func(ctx context.Context) {
+		if joined = g.awaitForbidden(ctx, seen); len(joined) > 0 {
+			end()
+		}
+	})
+	err = run(command.With(running, command.Settings{Name: commandName, OmitsOwnerLevel: g.omitsOwnerLevel}), g)
+	if stop(); len(joined) > 0 {
+		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
+		return errors.Join(sharedProblem(what, joined), err)
+	}
+	return err
+}
+
+func sharedProblem(what string, others []string) error {
+	return problem.Misuse(what+": "+inspect.Some(others, 4),
+		"They would never get the events that this command prints. To look at events, use: tenure peek\n"+
+			"  To consume all events, use a --group of your own. To split them with these programs, add --share-group.")
+}
+
+// forbidden returns the other programs with which the member must not share the group.
+func (g *guard) forbidden(s *groups.Snapshot) []string {
+	others := otherPrograms(s)
+	if len(others) > 0 && g.config.ShareGroup {
+		g.hadOthers.Store(true)
+		return nil
+	}
+	return others
+}
+
+// awaitForbidden waits until [guard.forbidden] has a result. It returns nil if ctx is canceled or the store is closed.
+func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []string {
+	for g.mirror.Err() == nil && background.Pause(ctx, guardInterval) {
+		select {
+		case <-seen.Changed():
+		case <-ctx.Done():
+			return nil
+		}
+		seen = g.mirror.Snapshot()
+		if others := g.forbidden(seen); len(others) > 0 {
+			return others
+		}
+	}
+	return nil
+}
+
+// omitsOwnerLevel implements [command.Settings]. Processes of this command need no owner level among themselves: links
+// without one do not exclude each other, so the link of a paused process does not block the next owner. The links of
+// other programs have one, and do. See decision 56.
+func (g *guard) omitsOwnerLevel() bool {
+	if g.config.ShareGroup {
+		g.forbidden(g.mirror.Snapshot()) // The last check may be older than this member's claim.
+	}
+	return !g.config.Exclusive && !g.hadOthers.Load()
+}
+
+// isAlone reports whether etcd knows of no other reader in the group, present or past.
+func (g *guard) isAlone() bool {
+	s := g.mirror.Snapshot()
+	return len(s.Members) <= 1 && len(s.Gone) == 0 && len(otherPrograms(s)) == 0
+}
+
+// otherPrograms describes the members and owners that are not processes of "tenure consume", in the order of their IDs.
+// It includes members that are away within their grace.
+func otherPrograms(s *groups.Snapshot) []string {
+	kinds := make(map[string]string) // by owner ID
+	for _, o := range s.Ownerships {
+		_, isMember := s.Members[o.OwnerID]
+		switch {
+		case o.OwnerID == "":
+		case o.Processor:
+			kinds[o.OwnerID] = "SDK client"
+		// A member that leaves can delete its record before it has released all partitions.
+		case !isMember && !s.Graces[o.OwnerID] && s.Gone[o.OwnerID].Command != commandName:
+			kinds[o.OwnerID] = "owns partitions"
+		}
+	}
+	for id := range s.Graces {
+		if _, isMember := s.Members[id]; !isMember && s.GraceCommands[id] != commandName {
+			kinds[id] = "away within its grace"
+		}
+	}
+	for id, m := range s.Members {
+		if m.Command != commandName {
+			kinds[id] = "member"
+		}
+	}
+	var others []string
+	for _, id := range slices.Sorted(maps.Keys(kinds)) {
+		others = append(others, id+" ("+kinds[id]+")")
+	}
+	return others
+}

@@ -1,0 +1,136 @@
+package consume
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+)
+
+// Window selects the events that [Stream.Peek] prints. They start at [Request].From, unless Last is set.
+type Window struct {
+	Partitions []string // Defaults to all.
+	Last       int64    // start this many events before the end of each partition, if it is above 0
+	Count      int64    // stop after this many events in total, if it is above 0
+	Follow     bool     // wait for new events at the end of each partition
+}
+
+// peekable is what [peek] needs of a stream.
+type peekable struct {
+	list     func(context.Context) ([]string, error)
+	interval time.Duration // between two calls of list, with Follow
+
+	// read emits a partition's events as lines. It starts at from unless w.Last is set, and obeys w.Follow.
+	read func(ctx context.Context, partition string, from azeventhubs.StartPosition, w Window, emit emitter) error
+}
+
+// emitter prints complete lines. It is safe for concurrent use.
+type emitter func(lines []byte) error
+
+// errEnough ends a peek that has printed [Window].Count events.
+var errEnough = errors.New("all requested events are printed")
+
+// peek prints the events in a window. If ctx is canceled, it returns the cause.
+func peek(
+	ctx context.Context, to io.Writer, log *zap.Logger, s peekable, from azeventhubs.StartPosition, w Window,
+) error {
+	ids, err := s.list(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range w.Partitions {
+		if !slices.Contains(ids, id) {
+			return problem.Misuse("--partition: the stream has no partition "+inspect.Quoted(id),
+				"Its partitions are: "+cmp.Or(inspect.Some(ids, 16), "none"))
+		}
+	}
+	if len(w.Partitions) > 0 {
+		ids = slices.DeleteFunc(ids, func(id string) bool { return !slices.Contains(w.Partitions, id) })
+	}
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	var out *output
+	out = newOutput(to, log, func() { end(out.failure()) })
+	defer out.watchPipe()()
+	emit := newEmitter(ctx, out, w.Count)
+	if w.Follow {
+		s.follow(ctx, end, ids, from, w, emit)
+		err = ctx.Err()
+	}
+	for i := 0; i < len(ids) && err == nil; i++ {
+		err = s.read(ctx, ids[i], from, w, emit)
+	}
+	if err != nil && !errors.Is(err, errEnough) && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if file, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, errOutput) {
+		return &problem.Error{What: "standard output cannot be written", Err: file.Err}
+	}
+	if errors.Is(err, errEnough) {
+		return nil
+	}
+	return err
+}
+
+// follow reads partitions concurrently until ctx is canceled. It calls end with the first error. Unless the window
+// names its partitions, it also reads those that are added later, from their first event.
+func (s peekable) follow(
+	ctx context.Context, end context.CancelCauseFunc, ids []string, from azeventhubs.StartPosition, w Window, emit emitter,
+) {
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	reading := make(map[string]bool)
+	start := func(ids []string, from azeventhubs.StartPosition, w Window) {
+		for _, id := range ids {
+			if !reading[id] {
+				reading[id] = true
+				readers.Go(func() { end(s.read(ctx, id, from, w, emit)) })
+			}
+		}
+	}
+	start(ids, from, w)
+	for len(w.Partitions) == 0 && background.Pause(ctx, s.interval) {
+		listed, _ := s.list(ctx) // The readers report a stream that is unavailable.
+		start(listed, azeventhubs.StartPosition{Earliest: new(true)}, Window{Follow: true})
+	}
+}
+
+// newEmitter returns an emitter that returns errEnough once it has printed count lines. 0 is no limit.
+func newEmitter(ctx context.Context, out *output, count int64) emitter {
+	var mu sync.Mutex
+	var printed int64
+	return func(lines []byte) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if count > 0 {
+			size := 0
+			for ; printed < count && size < len(lines); printed++ {
+				size += bytes.IndexByte(lines[size:], '\n') + 1
+			}
+			lines = lines[:size]
+		}
+		for len(lines) > 0 {
+			n, _, err := out.write(ctx, lines)
+			if n == 0 {
+				return cmp.Or(err, context.Cause(ctx))
+			}
+			lines = lines[n:]
+		}
+		if count > 0 && printed == count {
+			return errEnough
+		}
+		return nil
+	}
+}

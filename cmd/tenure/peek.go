@@ -1,0 +1,120 @@
+package main
+
+import (
+	"context"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/internal/identity"
+)
+
+const peekHelp = `Print events of an event hub or of files without consuming them, one JSON object on each line, in
+the format of "tenure consume". The command needs no etcd, joins no group, writes no checkpoint,
+and disconnects no reader.
+
+It prints one partition after the other, each up to its current end, and exits. With --follow, it
+reads all partitions concurrently, and waits for new events until you press Ctrl-C.
+
+Start: --from applies to each partition. With offset:N or sequence:N, the first event is the one
+with this offset or sequence number. For files, N is the byte at which a line starts, or the number
+of a line. --from latest prints only new events, and so implies --follow.
+
+` + consume.HubHelp + `
+
+Consumer group: Event Hubs refuses the command in a consumer group that has an exclusive reader,
+such as a Go program with Tenure or the processor of an SDK. Looking then needs a consumer group of
+its own. That is best in any case, because a consumer group allows only five readers of a partition.
+If the connection string has an EntityPath, --group defaults to that event hub and $Default.
+
+Files: With --source files:DIR, each file of a folder is a partition, and each complete line an
+event. Files need no --group.`
+
+const peekExamples = `  # Print the last 10 events of each partition of the event hub orders
+  export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...'
+  tenure peek --group orders/support --last 10
+
+  # Watch the bodies of new events
+  tenure peek --group orders/support --from latest | jq -r .body
+
+  # Print event 812 of partition 7
+  tenure peek --group orders/support --partition 7 --from sequence:812 --count 1
+
+  # Print the lines of a folder's files, and wait for more
+  tenure peek --source files:./orders --follow`
+
+func (a *app) peekCommand() *cobra.Command {
+	var f peekFlags
+	command := &cobra.Command{
+		Use: "peek", Short: "Print events without consuming them", Long: peekHelp, Example: peekExamples,
+		SuggestFor: []string{"tail", "cat", "look"},
+		RunE: func(command *cobra.Command, _ []string) error {
+			if err := f.check(command.Flags().Changed); err != nil {
+				return err
+			}
+			return a.peek(command.Context(), f)
+		},
+	}
+	f.define(command.Flags())
+	return command
+}
+
+func (a *app) peek(ctx context.Context, f peekFlags) error {
+	stream, err := f.source.Open(consume.Request{
+		Group: f.group, OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
+	})
+	if err != nil {
+		return err
+	}
+	defer closeStream(stream)
+	err = stream.Peek(ctx, a.stdout, f.window)
+	if f.window.Follow {
+		return unlessEnded(ctx, err)
+	}
+	return stopped(ctx, err)
+}
+
+// peekFlags are the flags of "tenure peek".
+type peekFlags struct {
+	source consume.Flags
+	window consume.Window
+
+	groupText, from string
+	group           tenure.Group
+	position        azeventhubs.StartPosition
+}
+
+func (f *peekFlags) define(flags *pflag.FlagSet) {
+	f.source.Define(flags, "eventhubs", "the stream")
+	flags.StringVar(&f.groupText, "group", "",
+		"`hub/group`, the event hub and the consumer group to read through, or namespace/hub/group")
+	flags.Var(&listValue{all: &f.window.Partitions}, "partition",
+		"print only these `partitions`, separated by commas (default: all)")
+	flags.StringVar(&f.from, "from", "earliest",
+		"start of each partition: earliest, latest, offset:N, sequence:N or a time (RFC 3339)")
+	flags.Int64Var(&f.window.Last, "last", 0, "start at the last `N` events of each partition")
+	flags.Int64VarP(&f.window.Count, "count", "n", 0, "exit after `N` events in total")
+	flags.BoolVarP(&f.window.Follow, "follow", "f", false, "wait for new events")
+}
+
+// check returns an error with all mistakes in the flags.
+func (f *peekFlags) check(given func(flag string) bool) error {
+	p := &problems{given: given}
+	var err error
+	if given("group") {
+		f.group, err = parseGroup(f.groupText)
+		p.wantf(err == nil, "--group must be hub/group or namespace/hub/group, such as orders/support, not %q%s",
+			f.groupText, lostToShell(f.groupText))
+	}
+	f.position, err = consume.ParsePosition(f.from)
+	p.wantf(err == nil, "--from: %w", err)
+	p.wantf(!given("from") || !given("last"), "--from and --last exclude each other")
+	p.wantf(f.window.Last > 0 || !given("last"), "--last must be at least 1, not %d", f.window.Last)
+	p.wantf(f.window.Count > 0 || !given("count"), "--count must be at least 1, not %d", f.window.Count)
+	p.wantf(len(f.window.Partitions) > 0 || !given("partition"), "--partition must not be empty; omit it for all")
+	f.window.Follow = f.window.Follow || f.position.Latest != nil
+	return p.err()
+}

@@ -1,0 +1,240 @@
+package integration_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// outcome is what a command has printed, and its exit status.
+type outcome struct {
+	stdout, stderr string
+	status         int
+}
+
+// execute runs a command with the hub's connection string. It adds no --endpoints.
+func (s *hubTest) execute(stdin string, arguments ...string) outcome {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
+	defer cancel()
+	command := exec.CommandContext(ctx, tenureBinary(s.t), arguments...)
+	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
+	var stdout, stderr strings.Builder
+	command.Stdin, command.Stdout, command.Stderr = strings.NewReader(stdin), &stdout, &stderr
+	_ = command.Run() // The exit status has the result.
+	return outcome{stdout.String(), stderr.String(), command.ProcessState.ExitCode()}
+}
+
+// peek runs "tenure peek", and returns the events as PARTITION:SEQUENCE-NUMBER.
+func (s *hubTest) peek(arguments ...string) string {
+	s.t.Helper()
+	o := s.execute("", append([]string{"peek"}, arguments...)...)
+	require.Zero(s.t, o.status, o.stderr)
+	var events []string
+	for line := range strings.Lines(o.stdout) {
+		var event printedEvent
+		require.NoError(s.t, json.Unmarshal([]byte(line), &event))
+		events = append(events, fmt.Sprintf("%s:%d", event.Partition, event.SequenceNumber))
+	}
+	return strings.Join(events, " ")
+}
+
+// steals returns how many readers Event Hubs has disconnected for another one.
+func (s *hubTest) steals() (n int) {
+	s.t.Helper()
+	for _, partition := range s.hub.Stats() {
+		n += partition.Steals
+	}
+	return n
+}
+
+// openReader reads partition 0 without etcd. level may be nil.
+func (s *hubTest) openReader(level *int64) {
+	s.t.Helper()
+	link, err := s.client("unknown", quickRetries).NewPartitionClient("0", &azeventhubs.PartitionClientOptions{
+		StartPosition: fromEarliest.Default, OwnerLevel: level,
+	})
+	require.NoError(s.t, err)
+	_, err = link.ReceiveEvents(s.t.Context(), 1, nil)
+	require.NoError(s.t, err)
+}
+
+// prints waits until the process prints an event. It may repeat earlier ones.
+func (p *consumeProcess) prints(partition string, sequenceNumber int64) {
+	p.t.Helper()
+	defer time.AfterFunc(awaitTimeout, func() { _ = p.cmd.Process.Kill() }).Stop()
+	for {
+		event, err := p.next()
+		require.NoError(p.t, err, "event %d of partition %s was not printed", sequenceNumber, partition)
+		if event.Partition == partition && event.SequenceNumber == sequenceNumber {
+			return
+		}
+	}
+}
+
+// "tenure peek" prints the selected events of an event hub, without etcd.
+func TestPeekAtAHub(t *testing.T) {
+	t.Parallel()
+	s := &hubTest{t: t, hub: standin.Start(t, standin.Options{Partitions: 3})}
+	s.hub.Append("0", 3)
+	s.hub.Append("1", 1)
+	for flags, want := range map[string]string{
+		"":                                "0:0 0:1 0:2 1:0",
+		"--last 2":                        "0:1 0:2 1:0",
+		"--count 2":                       "0:0 0:1",
+		"--partition 1,2":                 "1:0",
+		"--from sequence:2":               "0:2",
+		"--from offset:0":                 "0:0 0:1 0:2 1:0",
+		"--from 2001-01-01T00:00:00Z":     "0:0 0:1 0:2 1:0",
+		"--from 2999-01-01T00:00:00Z":     "",
+		"--partition 0 --last 2 -f -n 1 ": "0:1",
+	} {
+		require.Equal(t, want, s.peek(strings.Fields(flags)...), flags)
+	}
+	s.hub.Append("2", 1000)
+	require.Len(t, strings.Fields(s.peek("--partition", "2")), 1000, "more than a link prefetches")
+}
+
+// With --from latest, the command prints each new event once, even across a lost connection.
+func TestPeekFollowsAHub(t *testing.T) {
+	t.Parallel()
+	s := &hubTest{t: t, hub: standin.Start(t, standin.Options{Partitions: 1, Events: 5})}
+	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
+	defer cancel()
+	command := exec.CommandContext(ctx, tenureBinary(t), "peek", "--from", "latest")
+	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
+	command.Stderr = t.Output()
+	stdout, err := command.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, command.Start())
+	require.Eventually(t, func() bool { return len(s.hub.Receivers()) == 1 }, awaitTimeout, 20*time.Millisecond)
+	require.Nil(t, s.hub.Receivers()[0].Epoch)
+	p := &consumeProcess{t: t, cmd: command, pipe: bufio.NewReader(stdout)}
+	for n := int64(5); n < 8; n++ {
+		s.hub.DropConnections()
+		s.hub.Append("0", 1)
+		event, err := p.next()
+		require.NoError(t, err)
+		require.Equal(t, n, event.SequenceNumber)
+	}
+	require.NoError(t, command.Process.Signal(syscall.SIGINT))
+	_, err = p.next()
+	require.ErrorIs(t, err, io.EOF)
+	require.NoError(t, command.Wait())
+}
+
+// Commands that look at a stream leave its consumers alone. If they would need a link that has an owner, they say so.
+func TestOnlyForceTakesLinks(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	a := s.join("a", consumer{})
+	s.awaitAll()
+	store, group := openStore(t, s), s.group().Fold()
+	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
+		Group: group, PartitionID: "0", SequenceNumber: 4, Time: time.Now(),
+	}))
+	require.NoError(t, err)
+	const source, unknown = " --source eventhubs", "needs a link that has an owner"
+	for line, want := range map[string]struct {
+		status int
+		words  string
+	}{
+		"peek":                          {4, "Looking needs a consumer group of its own"},
+		"peek --follow":                 {4, "Looking needs a consumer group of its own"},
+		"peek --group HUB/support":      {0, `"sequence_number":9`},
+		"consume --group GROUP":         {2, "other programs consume"},
+		"event replay GROUP":            {4, "add --force"},
+		"partition list GROUP" + source: {0, "LAG"},
+
+		"consume --group GROUP --prefix /other":                                         {4, "add --exclusive"},
+		"checkpoint reset GROUP 0 --to sequence:3" + source:                             {4, "add --force"},
+		"checkpoint reset GROUP 0 --force --dry-run --to sequence:3" + source:           {0, "sequence:3 offset:unknown"},
+		"checkpoint reset GROUP 0 --force --dry-run --to 2001-01-01T00:00:00Z" + source: {0, unknown},
+		"checkpoint import GROUP - --force --dry-run" + source:                          {0, unknown},
+	} {
+		arguments := strings.Fields(strings.NewReplacer("GROUP", group.String(), "HUB", s.hub.Hub()).Replace(line))
+		o := s.execute(fmt.Sprintf(`{"group":%q,"partition":"0","sequence_number":3}`, group),
+			append(arguments, "--endpoints", strings.Join(s.etcd, ","))...)
+		require.Zero(t, s.steals(), line)
+		require.Equal(t, want.status, o.status, "%s: %s", line, o.stderr)
+		require.Contains(t, o.stdout+o.stderr, want.words, line)
+	}
+	s.hub.Append("0", 5)
+	s.awaitAll()
+	a.stop()
+	s.requireOnceInOrder()
+}
+
+// --force cannot change the checkpoints of an SDK's processor, so it must not take its links either.
+func TestForceLeavesAProcessorItsLinks(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	s.startProcessor("processor")
+	s.awaitAll()
+	_, err := s.command("checkpoint", "reset", s.group().Fold().String(), "0", "--force", "--to", "sequence:3",
+		"--source", "eventhubs")
+	require.Error(t, err)
+	require.Zero(t, s.steals())
+}
+
+// "tenure consume" reads next to a reader that etcd does not know of, and takes over from a paused process, whose link
+// is still open. Only --exclusive disconnects others.
+func TestConsumeTakesNoLinks(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
+	s.openReader(nil)
+	paused := s.startConsume()
+	paused.prints("0", 0)
+	require.NoError(t, paused.cmd.Process.Signal(syscall.SIGSTOP))
+	next := s.startConsume()
+	s.hub.Append("0", 1)
+	next.prints("0", 1)
+	require.Zero(t, s.steals())
+	require.Len(t, s.hub.Receivers(), 3)
+
+	next.stop()
+	exclusive := s.startConsume("--exclusive")
+	s.hub.Append("0", 1)
+	exclusive.prints("0", 2)
+	require.Len(t, s.hub.Receivers(), 1)
+	exclusive.stop()
+	paused.stop()
+}
+
+// With --share-group, the command takes over from another program that is paused, although its link has an owner level.
+func TestConsumeTakesOverInASharedGroup(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
+	store, group := openStore(t, s), s.group().Fold()
+	other := groups.New(s.store().Session())
+	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
+	require.NoError(t, err)
+	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))
+	s.openReader(new(int64(1)))
+	_, err = s.command("partition", "pause", group.String(), "0")
+	require.NoError(t, err)
+	p := s.startConsume("--share-group")
+	require.Eventually(t, func() bool {
+		members, err := store.ListMembers(t.Context(), group)
+		return err == nil && len(members) == 2
+	}, awaitTimeout, 20*time.Millisecond)
+	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires
+	_, err = s.command("partition", "resume", group.String(), "0")
+	require.NoError(t, err)
+	p.prints("0", 0)
+	p.stop()
+}
