@@ -158,7 +158,7 @@ snapshot: ## Make a release's archives, checksums, SBOMs, man pages and completi
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
 
 # A package's targets, each for FUZZTIME.
-FUZZED := ./internal/hub/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
+FUZZED := ./internal/hubclient/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
 	./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
 
 .PHONY: fuzz

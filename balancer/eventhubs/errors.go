@@ -7,7 +7,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/internal/hub"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // Errors of a stream's readers. A consumer logs them, reports them to its OnEvent, and restarts the partition after a
@@ -27,7 +27,7 @@ var (
 
 	// ErrUnauthorized means that Event Hubs rejects the key, SAS token or identity, or that it lacks the permission to read.
 	// The error says which, and how to fix it.
-	ErrUnauthorized = hub.ErrUnauthorized
+	ErrUnauthorized = hubclient.ErrUnauthorized
 
 	// ErrUndecodable is the Err of an event that cannot be decoded, even with unsupported types as text. The event's Body is
 	// then the raw AMQP message. See [Options].SkipUndecodable.

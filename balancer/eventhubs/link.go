@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/hub"
+	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/refusal"
 )
 
@@ -53,7 +53,7 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
 	r.env.Log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
-	l.accepted = time.AfterFunc(hub.LinkOpens, func() { refusal.Of(ctx).Accepted(l.purpose) })
+	l.accepted = time.AfterFunc(hubclient.LinkOpens, func() { refusal.Of(ctx).Accepted(l.purpose) })
 	return l, nil
 }
 
@@ -129,7 +129,7 @@ func (r *reader) awaitSilence(ctx context.Context) bool {
 			return true
 		}
 		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, time.Now().Add(-r.options.SilenceLimit))
-		behind = err == nil && hub.LagAfter(properties, r.generation, r.last, nil) > 0
+		behind = err == nil && hubclient.LagAfter(properties, r.generation, r.last, nil) > 0
 	}
 	return false
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/internal/hub"
+	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -47,7 +47,7 @@ type Options struct {
 }
 
 // withDefaults returns the options with defaults filled in, and an error for each invalid one.
-func (o Options) withDefaults(client *hub.Client) (Options, error) {
+func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
 	problems := new(record.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
 	check := func(field string, start azeventhubs.StartPosition) { // with the SDK, which does not connect

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/hub"
-	"github.com/tenure-go/tenure/internal/hub/legible"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubclient/legible"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
@@ -84,7 +84,7 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil, errors.Is(err, errRecreated):
 		return err
-	case errors.Is(err, hub.ErrRenewed):
+	case errors.Is(err, hubclient.ErrRenewed):
 		r.env.Log.Info("connection string replaced, reopening the link")
 	case isForeignOffset(err) && !r.returned:
 		r.env.Log.Warn("offset unknown because of geo-replication, starting at the earliest event", zap.Error(err))

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/hub"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // hubAge is how old the hub's properties may be when a partition is opened. It is too short for a hub to be deleted and
@@ -29,7 +29,7 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) error {
 		return tenure.Permanent(fmt.Errorf("event hub %s has no partition %s: it has %d partitions", properties.Name,
 			r.partition.ID, len(properties.PartitionIDs)))
 	}
-	r.generation = hub.GenerationOf(properties)
+	r.generation = hubclient.GenerationOf(properties)
 	at, err := r.resolve(ctx, withoutPlaceholders(after))
 	if err != nil || at.IsZero() {
 		return err
@@ -58,7 +58,7 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 	switch {
 	case after.IsZero():
 		return tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset), nil
-	case hub.IsOfEarlierHub(end, r.generation, after):
+	case hubclient.IsOfEarlierHub(end, r.generation, after):
 		r.env.Log.Warn("event hub was recreated, starting at its first event", zap.String("checkpoint_of", after.Generation()),
 			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
 		return beforeFirst(), nil

@@ -15,7 +15,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -24,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 const resetHelp = `Set the checkpoints of partitions, to replay events or to skip them. Handling continues after the
@@ -107,10 +107,8 @@ func (f *rewriteFlags) checkpointsFor(
 	ctx context.Context, stream consume.Stream, group tenure.Group, ids []string, to azeventhubs.StartPosition,
 ) ([]tenure.Checkpoint, error) {
 	wanted := make([]tenure.Checkpoint, len(ids))
-	set := func(i int, p balancer.Position) {
-		wanted[i] = tenure.Checkpoint{
-			Group: group, PartitionID: ids[i], OwnerID: operator(), SequenceNumber: p.SequenceNumber, Offset: p.Offset,
-		}
+	set := func(i int, at tenure.Position) {
+		wanted[i] = record.WithPosition(tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator()}, at)
 	}
 	var before time.Time // The zero time selects the last event.
 	switch {
@@ -120,12 +118,14 @@ func (f *rewriteFlags) checkpointsFor(
 	case to.EnqueuedTime != nil:
 		before = *to.EnqueuedTime
 	case to.Latest == nil:
-		at := balancer.Position{SequenceNumber: to.SequenceNumber, Offset: to.Offset}
-		if to.Earliest != nil {
-			at = balancer.At(-1)
-			if monitor.IsHub(group) {
-				at = at.WithOffset("-1") // as the SDKs write it
-			}
+		at := tenure.Earliest()
+		switch {
+		case to.SequenceNumber != nil:
+			at = tenure.At(*to.SequenceNumber)
+		case to.Offset != nil:
+			at = tenure.AtOffset(*to.Offset)
+		case monitor.IsHub(group):
+			at = at.WithOffset("-1") // as the SDKs write it
 		}
 		for i := range ids {
 			set(i, at)
@@ -138,7 +138,7 @@ func (f *rewriteFlags) checkpointsFor(
 	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
 		found, err := stream.PositionBefore(ctx, id, before)
 		if err != nil {
-			found = balancer.Position{}
+			found = tenure.Position{}
 		}
 		set(i, found)
 		return f.tolerate(id, err)

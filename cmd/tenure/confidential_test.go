@@ -26,6 +26,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/seam"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -57,16 +58,16 @@ func TestFailuresAreConfidential(t *testing.T) {
 	s.join("error", nil, nil, func(context.Context, *balancer.Partition) error { return planted })
 	s.join("panic", nil, nil, func(context.Context, *balancer.Partition) error { panic(planted) })
 	s.join("event", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
-		if _, restarted := p.Start(); !restarted {
-			if err := p.Checkpoint(ctx, balancer.Position{SequenceNumber: new(int64(6))}); err != nil {
+		if p.Position().IsZero() {
+			if err := p.Checkpoint(tenure.At(6)); err != nil {
 				return err
 			}
 		}
-		p.SetFailing(2, "event 7: "+planted.Error())
+		seam.RunOf(ctx).Report(seam.Trouble{Failures: 2, Err: planted, Event: tenure.At(7)}) // as a consumer does
 		return idle(ctx, p)
 	})
 	s.join("offset", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
-		return errors.Join(p.Checkpoint(ctx, balancer.Position{Offset: new(marker)}), idle(ctx, p))
+		return errors.Join(p.Checkpoint(tenure.AtOffset(marker)), idle(ctx, p))
 	})
 	for name, value := range map[string]string{
 		"corrupt-record": marker,
@@ -85,7 +86,7 @@ func TestFailuresAreConfidential(t *testing.T) {
 		return []string{"0"}, nil
 	}, nil, func(context.Context, *balancer.Partition) error { return io.EOF })
 	lagLog := s.join("lag", nil, &balancer.Options{
-		Lag: func(context.Context, string, *tenure.Checkpoint) (int64, error) { return 0, planted },
+		Lag: func(context.Context, string, tenure.Position) (int64, error) { return 0, planted },
 	}, idle)
 
 	for _, name := range []string{"error", "panic", "event", "corrupt-record", "corrupt-value", "corrupt-name"} {
@@ -165,7 +166,7 @@ func (s *survey) join(
 	require.NoError(t, err)
 	store, err := etcdstore.New(t.Context(), s.client, &etcdstore.Options{LeaseTTL: s.ttl})
 	require.NoError(t, err)
-	member, err := balancer.New(store, group, source, handler, options, false)
+	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
 	a, flags := &app{log: zap.NewNop()}, statusFlags{metricsAddr: "127.0.0.1:0"}
 	a.etcd.Prefix = defaultPrefix
@@ -173,7 +174,7 @@ func (s *survey) join(
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
 	server.SetSource(a.ofMember(flags, store, group, member))
-	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) { _ = member.Run(ctx) }))
+	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) { _ = member.Run(seam.WithClient(ctx, seam.Client{Store: store})) }))
 	s.members[name] = append(s.members[name], server.URL())
 	return log
 }

@@ -9,7 +9,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // parallelRequests is the number of partitions for which a command asks a stream at the same time.
@@ -73,11 +75,9 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	var failure error
 	lags := make(map[string]*int64)
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
-		var checkpoint *tenure.Checkpoint
-		if c, found := s.Checkpoints[id]; found {
-			checkpoint = &c
-		}
-		lag, err := from.Lag(ctx, id, checkpoint)
+		c := s.Checkpoints[id]
+		processed, _, _ := ahead.Decode(c.Ahead, c.SequenceNumber) // The record was validated.
+		lag, err := from.Lag(ctx, id, record.PositionOf(c), processed)
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil {

@@ -14,11 +14,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 const (
@@ -74,18 +75,17 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
 	c := &filesConsumer{Config: config, Files: f, records: groups.New(config.Store.Session()), mirror: mirror}
-	c.Balancer.SourceInterval = sourceInterval
-	c.Balancer.Lag = func(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error) {
-		lag, err := f.Lag(ctx, partition, after)
+	c.SourceInterval = sourceInterval
+	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			return 0, nil // The file was deleted, and the partition ends soon.
 		}
 		return lag, err
 	}
-	return c.consume(ctx, func(out *output) (*balancer.Member, func(context.Context) error, error) {
+	return c.consume(ctx, func(out *output) (Member, error) {
 		c.out = out
-		member, err := balancer.New(config.Store, f.group, c.source, c.handle, &c.Balancer, false)
-		return member, member.Run, err
+		return balancer.New(c.records.Client, f.group, c.source, c.handle, &c.Options.Options)
 	})
 }
 
@@ -139,7 +139,7 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 		names, missing = missing[:1], missing[1:]
 	}
 	unused := findUnused(seen, missing)
-	err = c.rewrite(ctx, seen, both(unused, c.ours), balancer.Position{}) // deletes the checkpoints
+	err = c.rewrite(ctx, seen, both(unused, c.ours), tenure.Position{}) // deletes the checkpoints
 	if err == nil {
 		err = c.records.RemovePartitions(ctx, c.group, unused)
 	}
@@ -177,13 +177,10 @@ func (c *filesConsumer) beginNewFiles(ctx context.Context, seen *groups.Snapshot
 
 // rewrite sets the checkpoints of partitions, or deletes them if the position is empty.
 func (c *filesConsumer) rewrite(
-	ctx context.Context, seen *groups.Snapshot, names []string, at balancer.Position,
+	ctx context.Context, seen *groups.Snapshot, names []string, at tenure.Position,
 ) error {
 	return c.records.RewriteCheckpoints(ctx, seen, lists.Map(names, func(name string) tenure.Checkpoint {
-		return tenure.Checkpoint{
-			Group: c.group, PartitionID: name, OwnerID: c.Balancer.OwnerID, SequenceNumber: at.SequenceNumber,
-			Offset: at.Offset,
-		}
+		return record.WithPosition(tenure.Checkpoint{Group: c.group, PartitionID: name, OwnerID: c.OwnerID}, at)
 	}), nil)
 }
 
@@ -200,40 +197,31 @@ func without(names, others []string) []string {
 
 // handle prints a file's lines until its partition drains.
 func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) error {
-	receiving, drain := context.WithCancel(ctx)
-	defer background.Start(ctx, func(ctx context.Context) {
-		defer drain()
-		select {
-		case <-owned.Draining():
-		case <-ctx.Done():
-		}
-	})()
 	start, stored := c.from, filestream.Place{}.String()
-	if checkpoint, found := owned.Start(); found {
+	if checkpoint := owned.Position(); !checkpoint.IsZero() {
 		var err error
 		if start, err = placeOf(checkpoint); err != nil {
 			return fmt.Errorf("%w; delete it with: tenure checkpoint delete '%s' '%s'", err, c.group, owned.ID())
 		}
 		stored = start.String()
 	}
-	follower, err := c.Follow(receiving, owned.ID(), start)
+	follower, err := c.Follow(ctx, owned.ID(), start)
 	if err == nil {
 		defer follower.Close()
 		if begin := follower.Place(); begin.String() != stored {
 			// Otherwise the next owner would have to find the start again. With --from latest, it would miss lines.
-			err = owned.Checkpoint(ctx, positionBefore(begin))
+			err = owned.Checkpoint(positionBefore(begin))
 		}
 		if err == nil {
-			err = c.newPrinter(owned, follower).run(ctx, receiving)
+			err = c.newPrinter(owned, follower).run(owned.Owned(), ctx)
 		}
 	}
-	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case errors.Is(err, context.Canceled): // The partition drains.
+	if errors.Is(err, errOutput) { // The command ends, and reports the error.
+		<-ctx.Done()
 		return nil
-	case errors.Is(err, errOutput): // The command ends, and reports the error.
-		return nil
+	}
+	if owned.Owned().Err() != nil {
+		return context.Cause(owned.Owned())
 	}
 	return err
 }
@@ -245,9 +233,9 @@ func (f *Files) Group() tenure.Group { return f.group }
 func (*Files) Check(context.Context) error { return nil }
 
 // PositionBefore returns the end of a partition. It fails unless the time is zero, because lines have no time.
-func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Time) (balancer.Position, error) {
+func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error) {
 	if !at.IsZero() {
-		return balancer.Position{}, problem.Misuse("lines of files have no time",
+		return tenure.Position{}, problem.Misuse("lines of files have no time",
 			"Give --to as earliest, latest or sequence:N, which counts lines from 0.")
 	}
 	end, err := f.End(ctx, partition)
@@ -255,11 +243,11 @@ func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Ti
 }
 
 // Lag implements [Stream].
-func (f *Files) Lag(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error) {
+func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position, _ []ahead.Run) (int64, error) {
 	var start filestream.Place
-	if after != nil {
+	if !after.IsZero() {
 		var err error
-		if start, err = placeOf(*after); err != nil {
+		if start, err = placeOf(after); err != nil {
 			return 0, err
 		}
 	}
@@ -271,8 +259,8 @@ func (*Files) Complete(_ context.Context, c tenure.Checkpoint) (tenure.Checkpoin
 	return c, nil
 }
 
-// Stream returns "". The offsets of checkpoints identify the files.
-func (*Files) Stream() string { return "" }
+// Generation returns "". The offsets of checkpoints identify the files.
+func (*Files) Generation() string { return "" }
 
 // Close does nothing.
 func (*Files) Close(context.Context) error { return nil }
@@ -293,15 +281,15 @@ func placeAt(start azeventhubs.StartPosition) (filestream.Place, error) {
 }
 
 // placeOf returns the place after the last line that a checkpoint covers.
-func placeOf(checkpoint tenure.Checkpoint) (filestream.Place, error) {
+func placeOf(checkpoint tenure.Position) (filestream.Place, error) {
 	line := int64(filestream.Unknown)
-	if checkpoint.SequenceNumber != nil {
-		line = *checkpoint.SequenceNumber + 1
+	if checkpoint.HasSequenceNumber() {
+		line = checkpoint.SequenceNumber() + 1
 	}
-	if checkpoint.Offset == nil {
+	if checkpoint.Offset() == "" {
 		return filestream.AtLine(line), nil
 	}
-	place, err := filestream.Parse(line, *checkpoint.Offset)
+	place, err := filestream.Parse(line, checkpoint.Offset())
 	if err != nil {
 		return place, fmt.Errorf("the checkpoint is not one of a file: %w", err)
 	}
@@ -309,6 +297,6 @@ func placeOf(checkpoint tenure.Checkpoint) (filestream.Place, error) {
 }
 
 // positionBefore returns the position of a checkpoint that covers all lines before a place.
-func positionBefore(place filestream.Place) balancer.Position {
-	return balancer.At(place.Line - 1).WithOffset(place.String())
+func positionBefore(place filestream.Place) tenure.Position {
+	return tenure.At(place.Line - 1).WithOffset(place.String())
 }

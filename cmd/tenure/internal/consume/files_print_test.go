@@ -20,9 +20,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 func TestMain(m *testing.M) {
@@ -78,11 +77,12 @@ func startPrintingWith(t *testing.T, to io.Writer, checkpointCount int) *printTe
 	}
 	p.write(0)
 	p.Partition = balancertest.NewPartition("a", &balancertest.Options{
-		OnCheckpoint: func(_ context.Context, c tenure.Checkpoint) error {
+		OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {
 			if err := p.reject(); err != nil {
 				return err
 			}
-			p.saved = append(p.saved, fmt.Sprintf("%d at %v", *c.SequenceNumber, time.Since(p.begun).Round(time.Second)))
+			p.saved = append(p.saved, fmt.Sprintf("%d at %v", c.Position.SequenceNumber(),
+				time.Since(p.begun).Round(time.Second)))
 			return nil
 		},
 	})
@@ -90,8 +90,9 @@ func startPrintingWith(t *testing.T, to io.Writer, checkpointCount int) *printTe
 	files, err := OpenFiles(filepath.Dir(p.path), Request{Log: zap.NewNop()})
 	require.NoError(t, err)
 	c := &filesConsumer{Files: files, out: p.out, Config: Config{
-		Log: zap.NewNop(), Options: eventhubs.Options{CheckpointCount: checkpointCount, CheckpointInterval: 5 * time.Second},
+		Log: zap.NewNop(), Options: consumer.Options{CheckpointCount: checkpointCount},
 	}}
+	c.CheckpointInterval = 5 * time.Second
 	go func() { p.ended <- p.Run(c.handle) }()
 	return p
 }
@@ -171,7 +172,7 @@ func TestPrintingGoesOnDuringACheckpoint(t *testing.T) {
 		p.requirePrinted(50_000)
 		p.Drain()
 		require.NoError(t, <-p.ended)
-		require.EqualValues(t, 49_999, *p.Last().SequenceNumber)
+		require.EqualValues(t, 49_999, p.Last().SequenceNumber())
 	})
 }
 
@@ -233,7 +234,7 @@ func TestFailedOutputStopsCheckpoints(t *testing.T) {
 
 func TestRejectedCheckpointStopsPrinting(t *testing.T) {
 	t.Parallel()
-	for _, rejection := range []error{tenure.ErrOwnershipLost, tenure.ErrCheckpointConflict} {
+	for _, rejection := range []error{tenure.ErrCheckpointConflict, tenure.ErrPermissionDenied} {
 		synctest.Test(t, func(t *testing.T) {
 			p := startPrinting(t)
 			p.reject = func() error { return fmt.Errorf("rejected: %w", rejection) }
@@ -244,25 +245,15 @@ func TestRejectedCheckpointStopsPrinting(t *testing.T) {
 	}
 }
 
-func TestFailedCheckpointIsRetried(t *testing.T) {
+func TestAFailedLastCheckpointIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
-		tries := 0
-		p.reject = func() error {
-			if tries++; tries < 3 {
-				return tenure.ErrNoSpace
-			}
-			return nil
-		}
-		p.write(10)
-		pass(time.Minute)
-		require.Equal(t, []string{"9 at 15s"}, p.saved)
 		p.reject = func() error { return tenure.ErrNoSpace }
 		p.write(1)
 		pass(time.Second)
 		p.Drain()
-		require.ErrorIs(t, <-p.ended, tenure.ErrNoSpace, "the failure of the last checkpoint must be reported")
+		require.ErrorIs(t, <-p.ended, tenure.ErrNoSpace)
 	})
 }
 
@@ -277,6 +268,6 @@ func TestCheckpointBeforeALineThatCannotBeRead(t *testing.T) {
 		require.ErrorContains(t, <-p.ended, "longer than the maximum")
 		p.requirePrinted(10)
 		require.Equal(t, []string{"9 at 1s"}, p.saved)
-		require.Equal(t, balancer.At(9).SequenceNumber, p.Last().SequenceNumber)
+		require.EqualValues(t, 9, p.Last().SequenceNumber())
 	})
 }

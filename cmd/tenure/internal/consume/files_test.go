@@ -19,21 +19,21 @@ func TestLagOfAFile(t *testing.T) {
 	folder, err := OpenFiles(path, Request{Log: zap.NewNop()})
 	require.NoError(t, err)
 	for name, c := range map[string]struct {
-		after *tenure.Checkpoint
+		after tenure.Position
 		want  int64 // -1 for an error
 	}{
-		"no checkpoint":                        {nil, 4},
-		"a number and an offset":               {&tenure.Checkpoint{SequenceNumber: new(int64(1)), Offset: new("8")}, 2},
-		"a number":                             {&tenure.Checkpoint{SequenceNumber: new(int64(0))}, 3},
-		"an offset":                            {&tenure.Checkpoint{Offset: new("14")}, 1},
-		"the last line":                        {&tenure.Checkpoint{SequenceNumber: new(int64(3)), Offset: new("19")}, 0},
-		"a number after the end":               {&tenure.Checkpoint{SequenceNumber: new(int64(9))}, -1},
-		"a number and an offset after the end": {&tenure.Checkpoint{SequenceNumber: new(int64(1)), Offset: new("99")}, 2},
-		"an offset within a line":              {&tenure.Checkpoint{Offset: new("3")}, 4},
-		"an offset after the end":              {&tenure.Checkpoint{Offset: new("99")}, -1},
-		"an offset of an event hub":            {&tenure.Checkpoint{Offset: new("@1")}, -1},
+		"no checkpoint":                        {tenure.Position{}, 4},
+		"a number and an offset":               {tenure.At(1).WithOffset("8"), 2},
+		"a number":                             {tenure.At(0), 3},
+		"an offset":                            {tenure.AtOffset("14"), 1},
+		"the last line":                        {tenure.At(3).WithOffset("19"), 0},
+		"a number after the end":               {tenure.At(9), -1},
+		"a number and an offset after the end": {tenure.At(1).WithOffset("99"), 2},
+		"an offset within a line":              {tenure.AtOffset("3"), 4},
+		"an offset after the end":              {tenure.AtOffset("99"), -1},
+		"an offset of an event hub":            {tenure.AtOffset("@1"), -1},
 	} {
-		lines, err := folder.Lag(t.Context(), "a", c.after)
+		lines, err := folder.Lag(t.Context(), "a", c.after, nil)
 		if c.want < 0 {
 			require.Error(t, err, name)
 			continue
@@ -41,7 +41,7 @@ func TestLagOfAFile(t *testing.T) {
 		require.NoError(t, err, name)
 		require.Equal(t, c.want, lines, name)
 	}
-	_, err = folder.Lag(t.Context(), "b", nil)
+	_, err = folder.Lag(t.Context(), "b", tenure.Position{}, nil)
 	require.Error(t, err)
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 
@@ -121,11 +122,15 @@ func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 		if err != nil {
 			return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
 		}
-		client, err := eventhubs.NewClient(namespace, group.EventHubName, group.ConsumerGroup, credential, options)
+		client, err := hubclient.NewClient(namespace, group.EventHubName, group.ConsumerGroup, credential, options)
 		if err != nil {
 			return nil, err
 		}
-		return &Client{Client: client, address: client.Address()}, nil
+		openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
+			o.Client = *options
+			return eventhubs.New(namespace, group.EventHubName, group.ConsumerGroup, credential, &o)
+		}
+		return &Client{Client: client, openStream: openStream, address: client.Address()}, nil
 	}
 
 	parsed, err := azeventhubs.ParseConnectionString(h.ConnectionString)
@@ -146,15 +151,20 @@ func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 		}
 		name = "" // The SDK rejects a name given twice.
 	}
-	open, from := eventhubs.NewClientFromConnectionString, h.ConnectionString
+	open, stream, from := hubclient.NewClientFromConnectionString, eventhubs.FromConnectionString, h.ConnectionString
 	if h.File != "" {
-		open, from = eventhubs.NewClientFromFile, h.File
+		open, stream, from = hubclient.NewClientFromFile, eventhubs.FromFile, h.File
 	}
 	client, err := open(from, name, group.ConsumerGroup, options)
 	if err != nil {
 		return nil, invalidConnectionString(h.ConnectionString)
 	}
-	return &Client{Client: client, address: cmp.Or(client.Address(), parsed.FullyQualifiedNamespace)}, nil
+	openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
+		o.Client = *options
+		return stream(from, name, group.ConsumerGroup, &o)
+	}
+	address := cmp.Or(client.Address(), parsed.FullyQualifiedNamespace)
+	return &Client{Client: client, openStream: openStream, address: address}, nil
 }
 
 // invalidConnectionString returns an error that does not quote the connection string, which is a secret.
@@ -174,7 +184,9 @@ func invalidConnectionString(text string) error {
 
 // Client is an Event Hubs client whose errors tell a person what to do.
 type Client struct {
-	*eventhubs.Client
+	*hubclient.Client
+
+	openStream func(eventhubs.Options) (*eventhubs.Stream, error) // with the same credentials
 
 	address string // the namespace's host and port
 	from    azeventhubs.StartPosition

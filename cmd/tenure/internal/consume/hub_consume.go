@@ -3,13 +3,18 @@ package consume
 import (
 	"context"
 	"errors"
+	"sync"
+	"time"
 
 	azlog "github.com/Azure/azure-sdk-for-go/sdk/azcore/log"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // maxHubBatch is how many events of a partition are printed at a time, and prefetched. The pipe's reader has to read
@@ -38,31 +43,79 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 }
 
 func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error {
-	return config.consume(ctx, func(out *output) (*balancer.Member, func(context.Context) error, error) {
-		handle := func(ctx context.Context, owned eventhubs.Partition, received []*azeventhubs.ReceivedEventData) error {
-			// When this function returns nil, the consumer may checkpoint the events.
-			return out.printEvents(ctx, len(received), func(i int) *event { return hubEvent(owned.ID(), received[i]) })
+	stream, err := c.openStream(eventhubs.Options{
+		StartPositions: azeventhubs.StartPositions{Default: c.from}, SkipUndecodable: config.SkipUndecodable,
+	})
+	if err != nil {
+		return err
+	}
+	defer stream.Close() //nolint:errcheck // It has only received.
+	sizes := &batchSizes{limit: config.DrainTimeout / 3}
+	running, refuse := context.WithCancelCause(seam.WithBatchLimit(ctx, sizes.of))
+	defer refuse(nil)
+	err = config.consume(running, func(out *output) (Member, error) {
+		// When this function returns nil, the consumer may checkpoint the events.
+		handle := func(ctx context.Context, events []eventhubs.Event) error {
+			partition, began := events[0].Partition.ID, time.Now()
+			err := out.printEvents(ctx, len(events), func(i int) *event { return hubEvent(partition, events[i].Value) })
+			sizes.took(partition, len(events), time.Since(began))
+			return err
 		}
-		options := config.Options
-		options.StartPositions.Default, options.BatchSize, options.Prefetch = c.from, maxHubBatch, maxHubBatch
-		// A process that is refused from the start ends. One that has worked waits, because the other reader may leave.
-		refused, refuse := context.WithCancelCause(context.Background())
-		options.Balancer.Hooks.Failed = func(e balancer.Event) {
+		options, count := config.Options, config.OnEvent
+		options.ReadAhead = maxHubBatch
+		options.OnEvent = func(e balancer.Event) {
+			count(e)
+			// A process that is refused from the start ends. One that has worked waits, because the other reader may leave.
 			if errors.Is(e.Err, eventhubs.ErrLinkStolen) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
 				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
 					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
 			}
 		}
-		consumer, err := eventhubs.NewConsumer(config.Store, c.Client, handle, &options)
-		if err != nil {
-			return nil, nil, err
-		}
-		return consumer.Member(), func(ctx context.Context) error {
-			running, end := context.WithCancel(ctx)
-			defer end()
-			defer context.AfterFunc(refused, end)()
-			err := explainEnd(consumer.Run(running))
-			return errors.Join(context.Cause(refused), err)
-		}, nil
+		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
+		return consumer.New(config.Store.Session().Client, guardedStream{stream, g}, handler, &options)
 	})
+	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
+		return errors.Join(refused, explainEnd(err))
+	}
+	return explainEnd(err)
+}
+
+// guardedStream opens links without an owner level while its guard says so.
+type guardedStream struct {
+	*eventhubs.Stream
+
+	guard *guard
+}
+
+//nolint:ireturn // It implements consumer.Stream.
+func (s guardedStream) Open(
+	ctx context.Context, p *consumer.Partition, after tenure.Position,
+) (consumer.Reader[*azeventhubs.ReceivedEventData], error) {
+	if s.guard.omitsOwnerLevel() {
+		p = &consumer.Partition{Group: p.Group, ID: p.ID}
+	}
+	return s.Stream.Open(ctx, p, after)
+}
+
+// batchSizes keeps the batches of each partition so small that the pipe's reader takes them well within the drain
+// timeout. Otherwise a planned move would repeat a batch.
+type batchSizes struct {
+	limit time.Duration // for a batch
+	sizes sync.Map      // int, by partition
+}
+
+// of starts with one event, because the reader's speed is not known yet.
+func (b *batchSizes) of(partition string) int {
+	stored, _ := b.sizes.Load(partition)
+	size, _ := stored.(int)
+	return max(size, 1)
+}
+
+// took records the duration of a batch. The size grows in steps, because the first events may not be typical.
+func (b *batchSizes) took(partition string, events int, took time.Duration) {
+	size := int(min(float64(events)*float64(b.limit)/float64(max(took, 1)), float64(4*events)))
+	if took <= b.limit {
+		size = max(size, b.of(partition))
+	}
+	b.sizes.Store(partition, size)
 }

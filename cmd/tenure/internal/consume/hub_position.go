@@ -10,18 +10,18 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/ahead"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.
-func (c *Client) PositionBefore(ctx context.Context, partition string, at time.Time) (balancer.Position, error) {
+func (c *Client) PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	properties, err := c.GetPartitionProperties(bounded, partition, nil)
 	if err != nil {
-		return balancer.Position{}, c.explain(err)
+		return tenure.Position{}, c.explain(err)
 	}
-	last := balancer.At(properties.LastEnqueuedSequenceNumber)
+	last := tenure.At(properties.LastEnqueuedSequenceNumber)
 	switch {
 	case properties.IsEmpty:
 		return last, nil
@@ -33,7 +33,7 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 	if err != nil {
 		return last, err
 	}
-	return balancer.At(next.SequenceNumber - 1), nil
+	return tenure.At(next.SequenceNumber - 1), nil
 }
 
 // Complete adds the hub's identity and the event's offset to a checkpoint, if they are missing. Most SDKs' processors
@@ -50,7 +50,7 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	if at.Stream != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
 		return at, nil
 	}
-	at.Stream = c.Stream()
+	at.Stream = c.Generation()
 	switch {
 	case at.Offset != nil:
 	case *number < properties.BeginningSequenceNumber:
@@ -117,10 +117,10 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 }
 
 // Lag implements [Stream].
-func (c *Client) Lag(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error) {
+func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
-	lag, err := c.Client.Lag(ctx, partition, after)
+	lag, err := c.Client.Lag(ctx, partition, after, processed)
 	if err != nil {
 		return 0, c.explain(err)
 	}

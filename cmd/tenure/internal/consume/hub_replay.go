@@ -83,7 +83,7 @@ func endedEarly(err error) error {
 func (c *Client) read(ctx context.Context, skipped groups.SkippedEvent) (_ *event, why string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
-	if skipped.Stream != "" && skipped.Stream != c.Stream() {
+	if skipped.Stream != "" && skipped.Stream != c.Generation() {
 		return nil, "belongs to an earlier event hub of the same name", nil
 	}
 	const expired = "no longer exists in the event hub"

@@ -167,7 +167,7 @@ func TestLagReportsErrors(t *testing.T) {
 	require.NoError(t, err)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = client.Lag(ended, "0", nil)
+	_, err = client.Lag(ended, "0", tenure.Position{}, nil)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, problem.EventHubs, problem.KindOf(err))
 }

@@ -16,10 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 // lineOf returns an event with this text.
@@ -132,14 +130,15 @@ func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
 	files, err := OpenFiles(filepath.Dir(path), Request{Log: zap.NewNop()})
 	require.NoError(t, err)
 	c := &filesConsumer{Files: files, Config: Config{
-		Log: zap.NewNop(), Options: eventhubs.Options{CheckpointCount: 1000, CheckpointInterval: 10 * time.Millisecond},
+		Log: zap.NewNop(), Options: consumer.Options{CheckpointCount: 1000},
 	}}
-	saved := make(chan int64)
+	c.CheckpointInterval = 10 * time.Millisecond
+	saved, over := make(chan int64), make(chan struct{})
 	owned := balancertest.NewPartition("a", &balancertest.Options{
-		OnCheckpoint: func(ctx context.Context, c tenure.Checkpoint) error {
+		OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {
 			select {
-			case saved <- *c.SequenceNumber:
-			case <-ctx.Done():
+			case saved <- c.Position.SequenceNumber():
+			case <-over:
 			}
 			return nil
 		},
@@ -165,8 +164,17 @@ func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
 		read(handled)
 	}
 	require.NoError(t, from.Close())
+	close(over)
 	require.NoError(t, <-ended)
 }
+
+type onlyRuns struct {
+	Member
+
+	run func(context.Context) error
+}
+
+func (m onlyRuns) Run(ctx context.Context) error { return m.run(ctx) }
 
 // Ctrl-C ends the consumer, and the program that reads its output a moment later. The last checkpoint is written after
 // that, so it does not cover what the program has not handled.
@@ -176,17 +184,17 @@ func TestTheReaderEndsWithTheConsumer(t *testing.T) {
 		from, to, err := os.Pipe()
 		require.NoError(t, err)
 		defer to.Close() //nolint:errcheck // Nothing was written.
-		config := Config{Output: to, Log: zap.NewNop(), OnMember: func(*balancer.Member) {}}
+		config := Config{Output: to, Log: zap.NewNop(), OnMember: func(Member) {}}
 		ctx, signal := context.WithCancel(t.Context())
 		var beforeLastCheckpoint error
 		ended := make(chan error, 1)
 		go func() {
-			ended <- config.consume(ctx, func(out *output) (*balancer.Member, func(context.Context) error, error) {
-				return nil, func(ctx context.Context) error {
+			ended <- config.consume(ctx, func(out *output) (Member, error) {
+				return onlyRuns{run: func(ctx context.Context) error {
 					<-ctx.Done()
 					beforeLastCheckpoint = out.check()
 					return nil
-				}, nil
+				}}, nil
 			})
 		}()
 		synctest.Wait()

@@ -49,7 +49,6 @@ type printer struct {
 	saving chan error       // gets the result of the checkpoint that is being written; nil if there is none
 	began  time.Time        // when the last checkpoint began
 	next   filestream.Place // which it covers
-	failed bool             // the last checkpoint. It is tried again when the next one is due
 }
 
 func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestream.Follower) *printer {
@@ -63,9 +62,7 @@ func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestre
 // run prints lines until receiving ends, and returns its error. The last position is checkpointed with the release of
 // the partition.
 func (p *printer) run(ctx, receiving context.Context) error {
-	saving, cancel := context.WithCancel(ctx)
-	defer p.awaitSaved(saving)
-	defer cancel()
+	defer p.awaitSaved()
 	for {
 		if p.saved == p.written && p.saving == nil {
 			p.due = time.Now().Add(p.CheckpointInterval)
@@ -79,19 +76,19 @@ func (p *printer) run(ctx, receiving context.Context) error {
 			if err := p.awaitRead(ctx); err != nil {
 				return err
 			}
-			if p.awaitSaved(ctx); p.read != p.saved {
-				p.owned.SetFinalPosition(positionBefore(p.read))
+			if p.awaitSaved(); p.read != p.saved {
+				p.owned.Mark(positionBefore(p.read))
 			}
 			return receiving.Err()
 		case err != nil && !errors.Is(err, context.DeadlineExceeded):
 			if err := p.awaitRead(ctx); err != nil {
 				return err
 			}
-			p.awaitSaved(saving)
+			p.awaitSaved()
 			p.before, p.due = p.read, time.Time{} // Otherwise they would be printed again with each try.
-			return errors.Join(err, p.save(saving))
+			return errors.Join(err, p.save())
 		}
-		if err := p.save(saving); err != nil {
+		if err := p.save(); err != nil {
 			return err
 		}
 	}
@@ -159,7 +156,7 @@ func (p *printer) awaitRead(ctx context.Context) error {
 }
 
 // save begins to write a checkpoint if one is due. It waits for the previous one only if that takes too long.
-func (p *printer) save(ctx context.Context) error {
+func (p *printer) save() error {
 	// If the pipe's reader has ended, it may not have handled what it has read.
 	isRead, err := p.out.isRead(p.end)
 	switch {
@@ -169,22 +166,22 @@ func (p *printer) save(ctx context.Context) error {
 		p.markRead()
 	}
 	if len(p.saving) > 0 {
-		p.awaitSaved(ctx)
+		p.awaitSaved()
 	}
 	isDue, handled := !time.Now().Before(p.due), p.handled()
 	if p.saving == nil {
 		switch {
-		case handled != p.saved && (isDue || !p.failed && p.isFar(handled, 1) && time.Since(p.began) >= saveInterval):
+		case handled != p.saved && (isDue || p.isFar(handled, 1) && time.Since(p.began) >= saveInterval):
 			done, at := make(chan error, 1), positionBefore(handled)
 			p.saving, p.next, p.began = done, handled, time.Now()
-			p.before = handled                                  // A later checkpoint must not cover less.
-			go func() { done <- p.owned.Checkpoint(ctx, at) }() // run waits for it.
+			p.before = handled                             // A later checkpoint must not cover less.
+			go func() { done <- p.owned.Checkpoint(at) }() // run waits for it.
 		case isDue:
 			p.due = time.Now().Add(p.CheckpointInterval)
 		}
 	}
 	if isDue || p.isFar(p.written, maxUnsaved) {
-		p.awaitSaved(ctx)
+		p.awaitSaved()
 	}
 	return nil
 }
@@ -196,17 +193,15 @@ func (p *printer) isFar(at filestream.Place, times int64) bool {
 	return lines < 0 || lines/times >= int64(p.CheckpointCount)
 }
 
-// awaitSaved waits until no checkpoint is being written. Checkpoint ends with ctx.
-func (p *printer) awaitSaved(ctx context.Context) {
+// awaitSaved waits until no checkpoint is being written. One that fails cancels the handler's contexts.
+func (p *printer) awaitSaved() {
 	if p.saving == nil {
 		return
 	}
 	err := <-p.saving
-	p.saving, p.failed, p.due = nil, err != nil, p.began.Add(p.CheckpointInterval)
+	p.saving, p.due = nil, p.began.Add(p.CheckpointInterval)
 	if err == nil {
 		p.saved = p.next
 		p.log.Debug("checkpoint written", zap.Int64("sequence_number", p.saved.Line-1))
-	} else if ctx.Err() == nil { // Otherwise the partition is lost, or the output has failed.
-		p.log.Error("checkpoint failed (will retry)", zap.Error(err))
 	}
 }

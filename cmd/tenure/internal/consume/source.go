@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/ahead"
 )
 
 // Request says which stream to open, and for whom.
@@ -51,18 +51,18 @@ type Stream interface {
 	// Peek prints events without joining the group. It writes nothing else, and disconnects no reader.
 	Peek(ctx context.Context, to io.Writer, w Window) error
 
-	// Lag returns how many events a partition has after a checkpoint, or how many it has if the checkpoint is nil.
-	Lag(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error)
+	// Lag returns how many events a partition has after a position, which may be zero, without those that are processed.
+	Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error)
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time is
 	// zero. With a checkpoint there, a member resumes with the first event at or after the time.
-	PositionBefore(ctx context.Context, partition string, at time.Time) (balancer.Position, error)
+	PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error)
 
 	// Complete adds to an imported checkpoint what the stream knows of its position.
 	Complete(ctx context.Context, checkpoint tenure.Checkpoint) (tenure.Checkpoint, error)
 
-	// Stream returns [tenure.Checkpoint.Stream] for new checkpoints.
-	Stream() string
+	// Generation returns the generation of new positions.
+	Generation() string
 
 	Close(ctx context.Context) error
 }

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/blocking"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 const (
@@ -244,7 +244,7 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the partitions: %w", err)
 	}
-	ends.Stream = eventhubs.StreamOf(properties)
+	ends.Stream = hubclient.GenerationOf(properties)
 	var mu sync.Mutex
 	queries, ctx := errgroup.WithContext(ctx)
 	queries.SetLimit(partitionsAtOnce)

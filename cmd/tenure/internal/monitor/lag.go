@@ -4,10 +4,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // lagOf returns the lag of a partition, or an error if its checkpoint cannot be decoded.
@@ -17,14 +18,13 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
-	case !found:
-		return eventhubs.LagAfter(partition, ends.Stream, nil), nil
 	case checkpoint.Finished && (checkpoint.Stream == "" || checkpoint.Stream == ends.Stream):
 		return 0, nil
 	case checkpoint.Stream == "" && s.Revision > ends.Revision:
 		checkpoint.Stream = ends.Stream // It can be past the end just because it is newer.
 	}
-	return eventhubs.LagAfter(partition, ends.Stream, &checkpoint), nil
+	processed, _, _ := ahead.Decode(checkpoint.Ahead, checkpoint.SequenceNumber) // The record was validated.
+	return hubclient.LagAfter(partition, ends.Stream, record.PositionOf(checkpoint), processed), nil
 }
 
 // lagsAt returns the lags of a group's partitions, without those that are unknown.

@@ -1,4 +1,4 @@
-package hub
+package hubclient
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/internal/hub/legible"
+	"github.com/tenure-go/tenure/internal/hubclient/legible"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 

@@ -1,4 +1,4 @@
-package hub
+package hubclient
 
 import (
 	"context"
@@ -16,7 +16,7 @@ const lagHubAge = time.Minute
 
 // Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any consumer
 // group.
-func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error) {
 	properties, err := c.PartitionProperties(ctx, partition, time.Now())
 	if err != nil || properties.IsEmpty {
 		return 0, err
@@ -29,7 +29,7 @@ func (c *Client) Lag(ctx context.Context, partition string, after tenure.Positio
 		}
 		generation = GenerationOf(hub)
 	}
-	return LagAfter(properties, generation, after, nil), nil
+	return LagAfter(properties, generation, after, processed), nil
 }
 
 // LagAfter returns the number of a partition's events after a position, without those that are processed already or have

@@ -1,6 +1,6 @@
-// Package hub has the connection to Azure Event Hubs that package eventhubs and the command share: credentials that can
+// Package hubclient has the connection to Azure Event Hubs that package eventhubs and the command share: credentials that can
 // be replaced, events that can always be read, and cached properties.
-package hub
+package hubclient
 
 import (
 	"context"
