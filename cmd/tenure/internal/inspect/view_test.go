@@ -136,6 +136,30 @@ func TestAPartIsSlow(t *testing.T) {
 	require.Empty(t, New(s).Partitions[0].State)
 }
 
+// Screens name the event that blocks a partition, whatever the text of the error is.
+func TestTheBlockingEventIsNamed(t *testing.T) {
+	t.Parallel()
+	event := new(int64(41))
+	for want, failure := range map[string]groups.Failure{
+		"failing: at event 41: no such user":                   {Count: 2, Error: "no such user", SequenceNumber: event},
+		"failing: at event 41: late":                           {Count: 2, Error: "late", SequenceNumber: event, Seconds: 25},
+		`failing: at offset "c_9f": no such user`:              {Count: 2, Error: "no such user", Offset: "c_9f"},
+		"slow: its handler has run for over 4m00s at event 41": {SequenceNumber: event, Seconds: 240},
+	} {
+		failure.OwnerID = "a"
+		s := &groups.Snapshot{
+			Members:     map[string]groups.Member{"a": {OwnerID: "a"}},
+			Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
+			Failures:    map[string]groups.Failure{"7": failure},
+			Assignments: assigned("a"),
+		}
+		s.Past.Age = time.Hour
+		v := New(s)
+		require.Equal(t, failure.SequenceNumber, v.Partitions[0].Condition.Event)
+		require.Contains(t, v.Of(v.Partitions[0], time.Now())[0].What, want)
+	}
+}
+
 // A planner that does not act is named, also if all partitions have owners.
 func TestThePlannerIsBlocked(t *testing.T) {
 	t.Parallel()

@@ -165,7 +165,7 @@ const partitions = new Table($("#partitions"), [
   load,
   { title: "Checkpoint", number: true, wide: true, by: (p) => -written(p), text: (p) => ago(written(p)) || "–" },
   { title: "State", class: "state", text: (p) => p.state ?? "" },
-  { title: "Why", wide: true, class: "why", text: (p) => p.condition?.error ?? p.condition?.reason ?? p.reason },
+  { title: "Why", wide: true, class: "why", text: (p) => [p.condition?.reason, p.condition?.error].filter(Boolean).join(": ") || p.reason },
 ], "partition_id");
 const members = new Table($("#members"), [
   { title: "Member", text: (m) => m.owner_id, fill: (cell, m) => withSwatch(cell, m.owner_id, m.owner_id) },
