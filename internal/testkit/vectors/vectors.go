@@ -99,6 +99,7 @@ type Member struct {
 	Overdue   []string  `json:"overdue"`
 	Lock      string    `json:"lock"`
 	Replaced  string    `json:"replaced"`
+	Process   string    `json:"process"`
 
 	Host           string `json:"host"`
 	ProcessID      int    `json:"process_id"`

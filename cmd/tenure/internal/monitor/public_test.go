@@ -17,10 +17,10 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 	t.Parallel()
 	private := []string{
 		// Texts of other programs.
-		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset",
+		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Offset",
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
 		// No page needs these.
-		"Failure.Replaces", "Member.Lock", "Member.Replaced", "PlannerRecord.Lock",
+		"Failure.Replaces", "Member.Lock", "Member.Replaced", "Member.Process", "PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.Mixed", "Assignment.Finished",
 	}
