@@ -168,47 +168,26 @@ func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 	require.NoError(t, won[0].Err())
 }
 
-// An owner gives up its partition with a context that has ended, or that ends while an earlier checkpoint is on its
-// way. The store releases the partition all the same.
+// An owner gives up its partition while an earlier checkpoint is on its way, and its context ends before the last one is
+// sent. The store releases the partition all the same.
 func TestAReleaseOutlivesItsContext(t *testing.T) {
 	t.Parallel()
-	last := at(2)
-	for _, test := range []struct {
-		name   string
-		last   *tenure.Checkpoint
-		queued bool
-	}{
-		{name: "release"},
-		{name: "with a checkpoint", last: &last},
-		{name: "behind a checkpoint", last: &last, queued: true},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			t.Parallel()
-			d := startDistant(t)
-			won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-			ctx, cancel := context.WithCancel(harness.Context(t))
-			defer cancel()
-			var running sync.WaitGroup
-			if test.queued {
-				d.cut()
-				running.Go(func() { _ = won.Checkpoint(harness.Context(t), at(1)) })
-				won.awaitSent(t, 0)
-				running.Go(func() {
-					won.awaitSent(t, 1)
-					cancel()
-				})
-			} else {
-				cancel()
-			}
-			require.ErrorIs(t, won.Release(ctx, test.last), context.Canceled)
-			require.Empty(t, kept(d.Store, d.group))
-			if test.queued {
-				d.road.Deliver()
-			}
-			awaitOwnerships(t, d.near, d.group, 0)
-			running.Wait()
-		})
-	}
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+		o := t.own(s, "ann")
+		s.link.Cut(etcdsim.ToServer)
+		require.ErrorIs(t, o.Checkpoint(t.within(time.Millisecond), at(1)), tenure.ErrOutcomeUnknown)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		err := o.Release(ctx, new(at(2)))
+		require.ErrorIs(t, err, context.Canceled)
+		require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
+		require.Empty(t, kept(s.Store, t.group))
+		s.link.Heal()
+		pass(5 * time.Second)
+		require.Nil(t, t.etcd.Value(o.key))
+		t.requirePosition(1)
+	})
 }
 
 // An owner releases a partition while its restart is on its way. The restart does not bring the partition back.
@@ -281,6 +260,6 @@ func TestAnOwnerLearnsThatItHasLost(t *testing.T) {
 	require.ErrorIs(t, owned[0].Err(), tenure.ErrOwnershipLost)
 	require.ErrorContains(t, owned[0].Err(), "taken by b")
 	require.ErrorIs(t, context.Cause(owned[1].Context()), tenure.ErrOwnershipLost)
-	require.ErrorContains(t, owned[1].Err(), "an operator has released it by force, or its record was deleted")
+	require.ErrorContains(t, owned[1].Err(), "its record was deleted: an operator has released it by force")
 	require.NoError(t, owned[2].Err())
 }

@@ -77,7 +77,8 @@ func (o *Ownership) write(ctx context.Context, at tenure.Checkpoint, release boo
 	at.Group, at.PartitionID, at.OwnerID = o.record.Group, o.record.PartitionID, o.record.OwnerID
 	w := &write{owner: o, queue: &o.queue, release: release}
 	if len(ops) > 0 { // add needs a larger stack than a new goroutine has.
-		if err := w.add(ops); err != nil {
+		// After a timeout, the caller may reuse its slices while the write is still being sent.
+		if err := w.add(txn.CloneOps(ops)); err != nil {
 			return err
 		}
 	}
@@ -107,17 +108,20 @@ func (w *write) keep(at tenure.Checkpoint) {
 }
 
 // SetCheckpoint writes a checkpoint without owning the partition, for tools. The checkpoint needs a group, a partition
-// and a position. The last write wins, and a delayed copy of a write that timed out may replace a newer one. The owner
-// notices only with its next checkpoint, see [Ownership.Checkpoint]. To write the checkpoint only if the partition has
-// no owner, claim the partition instead, and pass the checkpoint to [Ownership.Release].
+// and a position. The last write wins. The owner notices only with its next checkpoint, see [Ownership.Checkpoint]. To
+// write the checkpoint only if the partition has no owner, claim the partition instead, and pass the checkpoint to
+// [Ownership.Release].
 //
-// ops and errors are as for [Ownership.Checkpoint].
+// ops and errors are as for [Ownership.Checkpoint]. The write is applied at most once, because it compares the revision
+// of the checkpoint that it replaces. If a response is lost and another client writes meanwhile, the error is
+// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare cannot detect one case: a partition's
+// first checkpoint is deleted while a copy of its request is still in flight.
 func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
 	var added userOps
 	if err := added.add(ops); err != nil {
 		return err
 	}
-	began, id := time.Now(), s.session.NewID()
+	began := time.Now()
 	ctx, leave, err := s.session.Enter(ctx, s.validateCheckpoint(at))
 	if err != nil {
 		return err
@@ -132,16 +136,37 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	defer s.writing.Release(1)
 	added.finish(s, at)
 	at.LastModifiedTime = began
-	key := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID)
-	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
-	result, err := s.session.Txn.Commit(ctx, added.compares,
-		append([]clientv3.Op{put}, s.session.Txn.Limits.Nest(added.ops)...),
-		append([]clientv3.Op{clientv3.OpGet(key)}, added.checks()...))
-	if err == nil && !result.Succeeded && record.WriteID(result.Record(0)) != id { // It is not that of an earlier copy.
-		err = txn.UnknownIf(result.Repeated, added.failedCompares(result.Outcome, 1))
-	}
+	err = s.replaceCheckpoint(ctx, at, &added)
 	s.meters.countCheckpoint(began, err)
 	return err
+}
+
+// replaceCheckpoint replaces whichever checkpoint a partition has.
+func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, added *userOps) error {
+	key, id := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID), s.session.NewID()
+	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
+	found, err := s.session.Txn.Record(ctx, key)
+	if err != nil {
+		return err
+	}
+	for {
+		unchanged := txn.Unchanged(key, found.GetModRevision())
+		result, err := s.session.Txn.Commit(ctx, append([]clientv3.Cmp{unchanged}, added.compares...),
+			append([]clientv3.Op{put}, s.session.Txn.Limits.Nest(added.ops)...),
+			append([]clientv3.Op{clientv3.OpGet(key)}, added.checks()...))
+		if err != nil || result.Succeeded {
+			return err
+		}
+		if found = result.Record(0); record.WriteID(found) == id {
+			return nil // An earlier copy was applied, and its response lost.
+		}
+		if err := added.failedCompares(result.Outcome, 1); err != nil {
+			return txn.UnknownIf(result.Repeated, err)
+		}
+		if result.Repeated { // The other writer may have replaced the checkpoint of an earlier copy.
+			return txn.UnknownIf(true, fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, at.PartitionID))
+		}
+	}
 }
 
 // finish adds what tells the planner that a partition is finished.
@@ -176,39 +201,54 @@ func (s *Store) await(ctx context.Context, w *write) error {
 	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight, and allows no others.
 		return tenure.ErrClosed
 	}
+	if w.release {
+		s.beginLastWrite(w.owner)
+	}
 	if known, outcome := s.send(ctx, w); known {
-		s.writing.Release(1)
+		s.endWrite(w, outcome)
 		return outcome
 	}
 	closed := s.session.Context()
 	select {
 	case err := <-w.done:
-		s.writing.Release(1)
+		s.endWrite(w, err)
 		return err
 	case <-ctx.Done():
 	case <-closed.Done():
 		ctx = closed // so that its cause says that the store was closed
 	}
 	if s.pipeline.withdraw(w) {
-		s.writing.Release(1)
+		s.endWrite(w, context.Cause(ctx))
 		return context.Cause(ctx) // Nothing was sent, so nothing will be written.
 	}
 	select {
 	case err := <-w.done: // The answer came at the same time.
-		s.writing.Release(1)
+		s.endWrite(w, err)
 		return err
 	default:
 	}
 	// The pipeline still waits for the answer, and until then sends no other write of this ownership.
 	answered := func() {
-		err := <-w.done
-		s.writing.Release(1)
-		s.session.Log.Debug("checkpoint answered after its call", zap.Stringer("of", w.owner.record), zap.Error(err))
+		select {
+		case err := <-w.done:
+			s.endWrite(w, err)
+			s.session.Log.Debug("checkpoint answered after its call", zap.Stringer("of", w.owner.record), zap.Error(err))
+		case <-closed.Done(): // A shared pipeline outlives the store.
+			s.endWrite(w, tenure.ErrClosed)
+		}
 	}
 	if !s.session.Go(answered) {
-		s.writing.Release(1) // Close no longer waits.
+		s.endWrite(w, tenure.ErrClosed)
 	}
 	return fmt.Errorf("%w: checkpoint of %v: %w", tenure.ErrOutcomeUnknown, w.owner.record, context.Cause(ctx))
+}
+
+// endWrite is called once for each write that await has accepted, when the store no longer waits for it.
+func (s *Store) endWrite(w *write, outcome error) {
+	if w.release {
+		s.endLastWrite(w.owner, outcome != nil)
+	}
+	s.writing.Release(1)
 }
 
 // send sends a write, or passes it to the pipeline. If it returns false, the outcome arrives on the channel done.
@@ -246,17 +286,21 @@ func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 	return func(ctx context.Context, batch []*write) []error {
 		outcomes := make([]error, len(batch))
-		sent, conds := make([]int, 0, len(batch)), make([]txn.Cond, 0, len(batch))
+		open := make([]int, 0, len(batch))
 		for i, w := range batch {
 			if outcomes[i] = w.prepare(); outcomes[i] == nil {
-				sent, conds = append(sent, i), append(conds, w.cond(&client.Limits))
+				open = append(open, i)
 			}
 		}
-		if len(conds) == 0 {
-			return outcomes
-		}
-		for n, result := range client.CommitAll(ctx, conds) {
-			outcomes[sent[n]] = batch[sent[n]].complete(result)
+		for len(open) > 0 {
+			conds := make([]txn.Cond, len(open))
+			for n, i := range open {
+				conds[n] = batch[i].cond(&client.Limits)
+			}
+			for n, result := range client.CommitAll(ctx, conds) {
+				outcomes[open[n]] = batch[open[n]].complete(result)
+			}
+			open = slices.DeleteFunc(open, func(i int) bool { return !errors.Is(outcomes[i], errSendAgain) })
 		}
 		return outcomes
 	}
@@ -276,7 +320,7 @@ func (w *write) prepare() error {
 	}
 	w.expected = o.expected
 	if w.release {
-		o.store.giveUp(o)
+		o.giveUp()
 	}
 	return nil
 }
@@ -310,14 +354,19 @@ func (w *write) cond(limits *txn.Limits) txn.Cond {
 	}
 }
 
+// errSendAgain is the outcome of a write that has found the checkpoint of an earlier write of its ownership.
+var errSendAgain = errors.New("an earlier checkpoint with an unknown outcome was applied")
+
 // complete returns the outcome of a write, and updates its ownership.
 func (w *write) complete(result txn.Result) error {
 	s := w.owner.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := w.outcomeOf(result)
-	if w.release {
-		s.releaseCompleted(w.owner, err != nil && !errors.Is(err, tenure.ErrOwnershipLost))
+	if err == nil {
+		w.owner.unsettled = nil // They all compare a revision that is gone.
+	} else if errors.Is(err, tenure.ErrOutcomeUnknown) {
+		w.owner.unsettled = append(w.owner.unsettled, w.id)
 	}
 	return err
 }
@@ -343,6 +392,11 @@ func (w *write) outcomeOf(result txn.Result) error {
 	if isOwned && isExpected {
 		// The store's own compares hold. A late copy of the request may still find that those of the caller do too.
 		return txn.UnknownIf(result.Repeated, w.failedCompares(result.Outcome, 2))
+	}
+	if isOwned && slices.Contains(o.unsettled, record.WriteID(found)) {
+		// No copy of this write can be applied as it is: it compares the revision that the other one has replaced.
+		o.expected, w.expected, o.unsettled = found.ModRevision, found.ModRevision, nil
+		return errSendAgain
 	}
 	var err error
 	if isOwned { // The store keeps the record, so that its owner can claim the partition again.

@@ -97,12 +97,25 @@ func (s *Store) claimUnderLease(
 		}
 		open = again
 	}
+	s.deleteUnwanted(ctx, all)
 	if !s.auditsOnRequest {
 		s.mu.Lock()
 		s.auditOn(term)
 		s.mu.Unlock()
 	}
 	return s.resultOf(all)
+}
+
+// deleteUnwanted deletes the records of claims that a release has overtaken. They would keep others from claiming the
+// partitions until the next audit.
+func (s *Store) deleteUnwanted(ctx context.Context, claims []*claim) {
+	var conds []txn.Cond
+	for _, c := range claims {
+		if c.unwanted > 0 {
+			conds = append(conds, txn.DeleteIf(c.key, c.unwanted))
+		}
+	}
+	s.session.Txn.CommitAll(ctx, conds) // If it fails, an audit deletes them.
 }
 
 // resultOf returns the ownerships and the errors of claims that are complete.
@@ -147,6 +160,8 @@ type claim struct {
 	owned *Ownership // nil if the claim is lost
 	err   error
 	again bool // the partition has no owner, and the claim must be sent again with what it replaces now
+
+	unwanted int64 // the ModRevision of a record that the claim has put although the owner has released the partition
 }
 
 // wanted returns the ownerships to claim, or all problems with the arguments.
@@ -210,10 +225,12 @@ func (c *claim) replaceOwn(k *known) {
 	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller has listed a record that is more recent.
 	case k.owner.givenUp:
 		// No handler runs for this record, so the claim can replace it before it is deleted. But an etag stands for that
-		// record alone: the caller may have seen whose it was.
-		if c.replaces == 0 {
+		// record alone: the caller may have seen whose it was. And the next owner must start at the last checkpoint.
+		if c.replaces == 0 && k.owner.lastWrites == 0 {
 			c.replaces, c.orNone = k.revision, true
 		}
+	case k.owner.record.OwnerID == "" && c.wanted.OwnerID != "" && !c.exact: // It was relinquished.
+		c.replaces = k.revision
 	case k.owner.record.OwnerID == c.wanted.OwnerID:
 		// If there is no record, the lease has expired, and the put fails, or somebody has deleted the record.
 		c.replaces, c.orNone, c.continues = k.revision, true, k.owner
@@ -341,7 +358,7 @@ func (s *Store) answerOf(c *claim, term *lease.Term, result txn.Result) (answer,
 //	etcd's answer                              the claim
 //	the record is still the owner's            returns the Ownership that the owner has
 //	won, but a later claim was answered first  is lost: the record is that claim's
-//	won, but the owner has released since      is lost: an audit deletes the record
+//	won, but the owner has released since      is lost: the call deletes the record
 //	won                                        returns a new Ownership, and the one that the store had ends
 //	lost, but the partition has no owner       is sent again, to replace exactly what it has found
 //	lost to another owner                      is lost, and so is the Ownership that the store had
@@ -362,15 +379,12 @@ func (s *Store) complete(c *claim, term *lease.Term, result txn.Result) {
 		}
 	case a.won < k.revision:
 	case c.continues != nil && c.continues.givenUp:
-		k.owner, k.revision, k.term = c.continues, a.won, term
-		s.auditOn(term)
+		k.replace(c.continues, a.won, term)
+		c.unwanted = a.won
+		s.auditOn(term) // in case the caller cannot delete it
 	default:
-		if k.owner != nil {
-			k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
-				c.wanted.PartitionID, c.wanted.OwnerID))
-		}
 		c.owned = s.newOwnership(c, term, a)
-		k.owner, k.revision, k.term = c.owned, a.won, term
+		k.replace(c.owned, a.won, term)
 		s.log(c.owned, zap.DebugLevel, "partition claimed", c.wanted.Reason)
 	}
 }

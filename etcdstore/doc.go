@@ -31,8 +31,8 @@
 //   - Do not stop a handler because a claim has failed. With an error, Claim leaves out partitions that etcd has not
 //     confirmed, although their ownerships may last.
 //   - To give a partition to others, first wait until its handler has returned, and then call [Ownership.Release]. Pass
-//     the last checkpoint, so that the next owner repeats nothing. Do not take partitions from processes that work
-//     ([ClaimOptions].Take): their handlers notice it later.
+//     the last checkpoint, so that the next owner repeats nothing. Its context may be canceled. Do not take partitions
+//     from processes that work ([ClaimOptions].Take): their handlers notice it later.
 //   - Before a failed handler starts again, claim its partition alone, with [ClaimOptions].Restart. What the failed run
 //     has left behind can then write nothing any more.
 //   - [Store.ListOwnership] shows who has what. A partition that is not listed is unowned.

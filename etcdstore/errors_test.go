@@ -79,7 +79,7 @@ func TestMessagesAreClipped(t *testing.T) {
 	}
 }
 
-// TestAContextThatHasEndedIsToldByItsCause makes each kind of call with one.
+// TestAContextThatHasEndedIsToldByItsCause makes each kind of call with one, except for those that release.
 func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -93,7 +93,6 @@ func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
 	for call, err := range map[string]error{
 		"claim": claimed, "list": listed,
 		"checkpoint": owned.Checkpoint(ended, at(1)), "set": s.SetCheckpoint(ended, atOf(group, "0", 1)),
-		"release": s.Release(ended, owned),
 	} {
 		require.ErrorIs(t, err, cause, call)
 	}

@@ -28,8 +28,21 @@ type known struct {
 	revision int64       // the record's ModRevision, or if there is no owner, when the store has last heard of the record
 	term     *lease.Term // whose lease it is on
 
-	requests int         // in flight, that may change the record. Until then, an audit must not judge it
-	late     *lease.Term // under which a copy of a claim may still be applied, after the caller has stopped waiting
+	requests int // in flight, that may change the record. Until then, an audit must not judge it
+
+	// late is the term under which a copy of a claim may still be applied, after the caller has stopped waiting. Only the
+	// end of the lease proves that no copy is left, so the store remembers the partition until then.
+	late *lease.Term
+}
+
+// replace notes a record that a claim has put for an ownership. The ownership that the store had before ends, because
+// nothing would end it later. The caller must hold Store.mu.
+func (k *known) replace(o *Ownership, revision int64, term *lease.Term) {
+	if k.owner != nil {
+		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
+			o.record.PartitionID, o.record.OwnerID))
+	}
+	k.owner, k.revision, k.term = o, revision, term
 }
 
 // mustStay reports whether the store must keep the record for its owner. k may be nil.
@@ -79,7 +92,7 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	case k.revision > at: // The store has learned more since.
 	default:
 		o, why := k.owner, k.owner.whyLost(found, checkpoint)
-		if !o.givenUp && !s.auditsOnRequest { // Package balancer logs it itself.
+		if k.mustStay() && !s.auditsOnRequest { // Package balancer logs it itself.
 			s.log(o, zap.WarnLevel, "partition lost", why)
 		}
 		o.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
@@ -88,11 +101,19 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	}
 }
 
-// whyLost says who has ended an ownership, given the partition's records after that. The caller must hold Store.mu.
+// whyLost returns what has ended an ownership, given the partition's records after that. The caller must hold Store.mu.
 func (o *Ownership) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	var next tenure.Ownership
 	if found != nil {
 		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found) // Corrupt records are unowned.
+	}
+	if o.term.Err() != nil && !o.store.isOwn(found) {
+		// The record may have expired, and any number of owners may have come and gone. So neither record proves that an
+		// operator has done anything.
+		if next.OwnerID != "" {
+			return "the lease was lost, and the partition was taken by " + next.OwnerID
+		}
+		return "the lease was lost"
 	}
 	var before, after tenure.Checkpoint
 	if o.expected > 0 {
@@ -105,14 +126,14 @@ func (o *Ownership) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 		before = after // Nobody has changed it, or only the next owner.
 	}
 	switch why := record.WhyTaken(o.record.OwnerID, before, after); {
-	case why != "":
+	case why != "" && o.term.Err() == nil:
 		return why
 	case o.store.isOwn(found):
 		return "claimed again by " + next.OwnerID
 	case next.OwnerID != "":
 		return "taken by " + next.OwnerID
 	}
-	return "an operator has released it by force, or its record was deleted"
+	return "its record was deleted: an operator has released it by force, or the lease was revoked"
 }
 
 // isOwn reports whether an ownership record was written by a claim of this store. kv may be nil.

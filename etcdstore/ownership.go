@@ -7,6 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -40,6 +41,9 @@ type Ownership struct {
 	rejected error // why etcd rejects all checkpoints with this fence, as far as the store knows
 	givenUp  bool  // the owner has released the partition, or begun to
 	expected int64 // ModRevision of the checkpoint that the owner has read or written last
+
+	unsettled  []string // IDs of checkpoints that have returned with an unknown outcome. At most one of them is applied
+	lastWrites int      // releases with a checkpoint that wait or are in flight. The record must stay until they end
 }
 
 // Record returns the ownership as it is stored. Its ETag is the fence, a decimal number that is higher for each later
@@ -86,7 +90,12 @@ func (o *Ownership) Context() context.Context { return o.ctx }
 //
 // The partition is released also if there is an error. Unless that is [tenure.ErrOutcomeUnknown], last was not written,
 // and the next owner starts from the checkpoint before it. If etcd does not respond, the store keeps trying. Without
-// last, it is no error that the partition was lost before.
+// last, it is no error that the partition was lost before. While last is being written, no other release deletes the
+// record, and a claim replaces it only with [ClaimOptions].Take.
+//
+// If ctx is canceled, before the call or during it, Release still tries for up to 2 s. So ctx can be
+// [Ownership.Context], which Release itself cancels. A deadline that has already passed counts as a cancellation. A
+// future deadline is always honored.
 func (o *Ownership) Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error {
 	if last == nil {
 		if len(ops) > 0 {
@@ -94,6 +103,8 @@ func (o *Ownership) Release(ctx context.Context, last *tenure.Checkpoint, ops ..
 		}
 		return o.store.Release(ctx, o)
 	}
+	ctx, cancel := linger.Context(ctx)
+	defer cancel()
 	err := o.write(ctx, *last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
 		_ = o.store.Release(ctx, o) // If it fails, an audit deletes the record.

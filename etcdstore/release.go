@@ -5,12 +5,16 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
 // Release releases partitions like [Ownership.Release], many in one request. It ignores those that have other
-// owners by now, or that the owner has claimed again.
+// owners by now, or that the owner has claimed again. It does not wait for those whose release with a last
+// checkpoint is still in flight.
 func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
+	ctx, cancel := linger.Context(ctx)
+	defer cancel()
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {
 		return err
@@ -20,8 +24,9 @@ func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
 	var released []*Ownership
 	s.mu.Lock()
 	for _, o := range owned {
-		if k := s.known[o.key]; k != nil && k.owner == o {
-			s.giveUp(o)
+		if k := s.known[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
+			o.giveUp()
+			s.beginRequest(o.key)
 			conds, released = append(conds, txn.DeleteIf(o.key, k.revision)), append(released, o)
 		}
 	}
@@ -36,11 +41,30 @@ func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
 }
 
 // giveUp ends an ownership before the request that releases it, so that a reclaim does not restore it, even if the
-// request fails. The caller must hold Store.mu, and call releaseCompleted afterwards.
-func (s *Store) giveUp(o *Ownership) {
+// request fails. The caller must hold Store.mu.
+func (o *Ownership) giveUp() {
 	o.givenUp = true
 	o.reject(fmt.Errorf("%w: partition %.128q was released by its owner", tenure.ErrOwnershipLost, o.record.PartitionID))
+}
+
+// beginLastWrite registers a release with a checkpoint. The ownership does not end yet, because earlier checkpoints may
+// still wait. The caller must call endLastWrite afterwards.
+func (s *Store) beginLastWrite(o *Ownership) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o.givenUp = true
+	o.lastWrites++
 	s.beginRequest(o.key)
+}
+
+// endLastWrite completes a release with a checkpoint, whether that was written, rejected or never sent.
+func (s *Store) endLastWrite(o *Ownership, failed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o.lastWrites--; o.lastWrites == 0 { // Otherwise the store would reject the other one.
+		o.giveUp()
+	}
+	s.releaseCompleted(o, failed)
 }
 
 // releaseCompleted handles the result of a release. The caller must hold Store.mu.

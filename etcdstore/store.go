@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/session"
@@ -149,10 +150,14 @@ func (s *Store) Session() *session.Session { return s.session }
 
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. Calling Close again retries, and does nothing if the lease is revoked.
+//
+// If ctx is canceled or has expired, Close still tries for up to 2 s, as [lease.Keeper.Close] does.
 func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
 		return s.session.Keeper.Close(ctx) // It calls stop.
 	}
+	ctx, cancel := linger.Context(ctx)
+	defer cancel()
 	s.stop(ctx)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 
@@ -166,7 +167,9 @@ func (c *Client) GetPartitionProperties(
 	return properties, err
 }
 
-// Close is [azeventhubs.ConsumerClient.Close].
+// Close is [azeventhubs.ConsumerClient.Close]. If ctx is canceled or has expired, it still tries for up to 2 s.
 func (c *Client) Close(ctx context.Context) error {
+	ctx, cancel := linger.Context(ctx)
+	defer cancel()
 	return c.SDK().Close(ctx) //nolint:wrapcheck // It is the SDK's.
 }

@@ -1,6 +1,9 @@
 package txn
 
 import (
+	"bytes"
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -75,6 +78,23 @@ func sizeOf(ops []clientv3.Op) (size int) {
 		}
 	}
 	return size
+}
+
+// CloneOps returns a copy of operations that shares no keys, values or nested operations with them.
+func CloneOps(ops []clientv3.Op) []clientv3.Op {
+	clones := slices.Clone(ops)
+	for i, op := range ops {
+		if op.IsTxn() {
+			compares, then, otherwise := op.Txn()
+			op = clientv3.OpTxn(compares, CloneOps(then), CloneOps(otherwise)) // It copies the compares.
+		} else {
+			op.WithKeyBytes(bytes.Clone(op.KeyBytes()))
+			op.WithRangeBytes(bytes.Clone(op.RangeBytes()))
+			op.WithValueBytes(bytes.Clone(op.ValueBytes()))
+		}
+		clones[i] = op
+	}
+	return clones
 }
 
 // Unchanged compares the ModRevision of the record at key. Revision 0 means that there is no record.
