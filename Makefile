@@ -216,8 +216,8 @@ calm: ## Have all handlers, members or etcd in trouble at once, and measure what
 	TENURE_CALM=full go test -v -count 1 -timeout 1h -run '^TestFailuresDoNotMultiply$$' ./balancer | grep -v 'logger.go\|^=== '
 
 .PHONY: late-copies
-late-copies: ## Let late copies of claims and checkpoints arrive, TRIALS (200) of each
-	TENURE_LATE_COPIES=$(TRIALS) go test -v -count 1 -timeout 4h -run '^TestLate' ./etcdstore
+late-copies: ## Let late copies of claims and checkpoints arrive, TRIALS (200) of each, and check as many random histories
+	TENURE_LATE_COPIES=$(TRIALS) TENURE_HISTORIES=$(TRIALS) go test -v -count 1 -timeout 4h -run '^(TestLate|TestRandomHistories$$)' ./etcdstore
 
 .PHONY: skew
 skew: ## Have eight consumers read a hub with skewed keys, in turns by count and by load, and time the end of their backlog (20 min)
