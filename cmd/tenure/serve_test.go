@@ -2,17 +2,20 @@ package main
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // The service keeps files for itself when it may open few: further clients wait, and those that it has go on.
@@ -50,4 +53,41 @@ func TestServeWithFewFiles(t *testing.T) {
 	require.True(t, lines.Scan(), "%v", lines.Err())
 	require.Contains(t, lines.Text(), `"checkpoints":[]`)
 	require.NotContains(t, log.String(), "too many open files")
+}
+
+// etcd is away. One client has a checkpoint that has timed out, and another one waits for its resume.
+func TestServeEndsOnASignalWithoutEtcd(t *testing.T) {
+	t.Parallel()
+	etcd, address := etcdtest.Start(t), etcdtest.FreeAddress(t)
+	service := exec.CommandContext(harness.Context(t), os.Args[0], "serve", "--listen", address, "--ttl", "60s",
+		"--endpoints", strings.Join(etcd.Endpoints(), ","))
+	log := &syncBuffer{}
+	service.Env, service.Stderr = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1"), log
+	require.NoError(t, service.Start())
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "serving") }, time.Minute, time.Millisecond)
+	connect := func() (call func(method, params, want string)) {
+		conn, err := net.Dial("tcp", address)
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		lines := bufio.NewScanner(conn)
+		call = func(method, params, want string) {
+			_, err := fmt.Fprintf(conn, `{"jsonrpc":"2.0","id":1,"method":%q,"params":%s}`+"\n", method, params)
+			require.NoError(t, err)
+			if want != "" {
+				require.True(t, lines.Scan(), "%v", lines.Err())
+				require.Contains(t, lines.Text(), want)
+			}
+		}
+		call("hello", `{"protocol":1}`, `"result"`)
+		return call
+	}
+	const partition = `"fully_qualified_namespace":"a","eventhub_name":"b","consumer_group":"c","partition_id":"0"`
+	writer, resumer := connect(), connect()
+	writer("claim_ownership", `{"ownerships":[{`+partition+`,"owner_id":"ann"}]}`, `"etag"`)
+	etcd.Member(0).Stop()
+	resumer("resume_ownership", `{"ownerships":[{`+partition+`,"owner_id":"bob","etag":"1"}],"timeout_ms":300000}`, "")
+	writer("update_checkpoint", `{"checkpoint":{`+partition+`,"sequence_number":1},"timeout_ms":500}`, "outcome_unknown")
+
+	require.NoError(t, service.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, service.Wait(), "it is killed if it does not end within a minute: %s", log)
 }

@@ -2,16 +2,22 @@ package eventhubs_test
 
 import (
 	"context"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
@@ -129,6 +135,16 @@ func TestAReaderFromBeforeALostLease(t *testing.T) {
 	require.ErrorIs(t, a.write(t, 12), tenure.ErrOwnershipLost)
 	require.NotEqual(t, won.ETag, a.list(t)[0].ETag)
 	b.requirePosition(t, 50)
+}
+
+// claimListed claims partition 0 with the etag that a listing returns.
+func (p *processor) claimListed(t *testing.T) {
+	t.Helper()
+	etag := ""
+	for _, o := range p.list(t) {
+		etag = o.ETag
+	}
+	p.claim(t, etag)
 }
 
 func (p *processor) list(t *testing.T) []tenure.Ownership {
@@ -282,4 +298,122 @@ func TestLateStartPositionsAreRejected(t *testing.T) {
 		}
 		operator.requirePosition(t, 5)
 	}
+}
+
+// simulatedProcessors returns a function that starts a processor on a simulated etcd. Call it in a synctest bubble.
+func simulatedProcessors(t *testing.T) func(name string) *processor {
+	t.Helper()
+	etcd, began := etcdsim.New(t, 1), time.Now()
+	ctx := clock.With(t.Context(), func() time.Duration { return time.Since(began) })
+	return func(name string) *processor {
+		client, _ := etcd.Client()
+		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
+		return &processor{eventhubs.NewProcessorStore(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
+	}
+}
+
+// Another owner has come, got further, and gone. The former owner's reader is still open.
+func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
+	t.Parallel()
+	writeOffset := func(t *testing.T, p *processor) error {
+		t.Helper()
+		return p.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: p.group, PartitionID: "0", Offset: new("11")})
+	}
+	list := func(t *testing.T, p *processor) {
+		t.Helper()
+		_, err := p.ListCheckpoints(t.Context(), p.group)
+		require.NoError(t, err)
+	}
+	for name, test := range map[string]func(*testing.T, *processor){
+		"concurrent checkpoints": func(t *testing.T, a *processor) {
+			var writing sync.WaitGroup
+			for n := range int64(4) {
+				writing.Go(func() { assert.Error(t, a.write(t, 11+n)) })
+			}
+			writing.Wait()
+		},
+		"only offsets": func(t *testing.T, a *processor) {
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrCheckpointConflict)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+			list(t, a) // for another partition
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+		},
+		"only offsets, after a claim": func(t *testing.T, a *processor) {
+			require.NoError(t, a.process.Store.Audit(t.Context()))
+			a.claimListed(t)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				start := simulatedProcessors(t)
+				a, b := start("a"), start("b")
+				first := a.claim(t, "")
+				require.NoError(t, a.write(t, 10))
+				taken := b.claim(t, first.ETag)
+				require.NoError(t, b.write(t, 5000))
+				require.NoError(t, b.Release(t.Context(), taken))
+				test(t, a)
+				b.requirePosition(t, 5000)
+
+				a.claimListed(t)
+				list(t, a)
+				require.NoError(t, writeOffset(t, a), "a new reader starts at the listed checkpoint")
+			})
+		})
+	}
+}
+
+// An operator resets a partition while it is unowned. Then the processor claims it again.
+func TestAResetOfAnUnownedPartitionIsReported(t *testing.T) {
+	t.Parallel()
+	for _, reader := range []string{"open", "new"} {
+		t.Run(reader, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				start := simulatedProcessors(t)
+				a, operator := start("a"), start("operator")
+				first := a.claim(t, "")
+				require.NoError(t, a.write(t, 10))
+				require.NoError(t, a.Release(t.Context(), first))
+				require.NoError(t, operator.write(t, 2))
+				a.claim(t, "")
+				if reader == "open" {
+					require.ErrorIs(t, a.write(t, 11), tenure.ErrCheckpointConflict)
+					a.requirePosition(t, 2)
+				} else {
+					_, err := a.ListCheckpoints(t.Context(), a.group)
+					require.NoError(t, err)
+				}
+				require.NoError(t, a.write(t, 3))
+			})
+		})
+	}
+}
+
+// A processor relinquishes its partitions with the context that has stopped it, or with one that expires meanwhile.
+func TestRelinquishingKeepsTheRuleForReleases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := simulatedProcessors(t)("a")
+		won := a.claim(t, "")
+		won.OwnerID = ""
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, _ = a.ClaimOwnership(ctx, []tenure.Ownership{won})
+		require.Empty(t, a.list(t))
+
+		won = a.claim(t, "")
+		won.OwnerID = ""
+		ctx, cancel = context.WithTimeout(t.Context(), time.Microsecond)
+		defer cancel()
+		began := time.Now()
+		_, err := a.ClaimOwnership(ctx, []tenure.Ownership{won})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, time.Microsecond, time.Since(began))
+	})
 }

@@ -1,11 +1,13 @@
 package eventhubs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -20,9 +22,16 @@ type reader struct {
 	mu       sync.Mutex
 	owned    *etcdstore.Ownership // that the latest claim has won; it may have ended
 	claimed  string               // the etag that the processor's own latest claim has returned
-	wrote    bool                 // a checkpoint, since the partition came from another owner
-	lowest   *int64               // lower sequence numbers are from before another owner's checkpoint
-	conflict error                // to return once, because a tool has written the checkpoint
+	conflict error                // to return once, because another client has written the checkpoint
+
+	// started reports that listings do not tell where the reader is: it has written a checkpoint since the partition came
+	// from another owner, or it is from an earlier session.
+	started bool
+
+	// After another owner's checkpoint, the reader may still have events from before it. Lower sequence numbers are
+	// rejected. While overtaken is set, so are checkpoints that cannot be compared with it. A listing ends that.
+	lowest    *int64
+	overtaken bool
 }
 
 // latest returns the ownership that the latest claim has won.
@@ -51,9 +60,10 @@ func (r *reader) follow(next *etcdstore.Ownership, returned bool) {
 		switch next.WrittenSince(r.owned) {
 		case etcdstore.WrittenByReader:
 		case etcdstore.WrittenByTool:
-			r.conflict = fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, next.Record().PartitionID)
-		case etcdstore.WrittenByOwner: // The reader may still have events from before that.
-			r.wrote, r.lowest = false, start.SequenceNumber
+			r.lowest, r.overtaken, r.conflict = nil, false, conflictOf(next.Record().PartitionID)
+		case etcdstore.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
+			r.overtake(start)
+			r.conflict = conflictOf(next.Record().PartitionID)
 		}
 	}
 	r.owned = next
@@ -62,18 +72,49 @@ func (r *reader) follow(next *etcdstore.Ownership, returned bool) {
 	}
 }
 
-// listed tells the reader about a listed checkpoint. Until the reader has written one, it starts from there.
+// overtake notes a checkpoint that was written while the reader did not own the partition. It is zero if it was
+// deleted. The caller must hold the mutex.
+func (r *reader) overtake(by tenure.Checkpoint) {
+	r.started, r.lowest, r.overtaken = false, clone(by.SequenceNumber), true
+}
+
+// resumedReader returns the reader of a partition that a processor has owned in an earlier session, as was. claimed is
+// the etag with which it has claimed the partition now. stream identifies the event hub, or is "".
+func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Ownership, stream string) *reader {
+	r := &reader{}
+	start, found, _ := next.Start()
+	isOpen := was.OwnerID != "" && claimed == was.ETag // Otherwise the processor knows that it has lost the partition.
+	switch {
+	case !found:
+	case isOfEarlierHub(start, stream):
+		r.overtake(tenure.Checkpoint{}) // Nothing tells which of the two hubs the reader has opened.
+	case start.OwnerID != next.Record().OwnerID:
+		r.overtake(start)
+		if revision, _ := record.ParseETag(was.ETag); next.Expected() < revision {
+			// The reader may have started there, so only a lower sequence number proves that it has not.
+			r.overtaken = false
+		} else if isOpen {
+			r.conflict = conflictOf(was.PartitionID)
+		}
+	}
+	r.started = isOpen && r.overtaken
+	return r
+}
+
+// listed tells the reader about a listed checkpoint, whose revision is 0 if there is none. Unless the reader has
+// started, it starts from there.
 func (r *reader) listed(revision int64, sequenceNumber *int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	isNew := revision > r.owned.Expected() // Otherwise the claim has read a newer one than this listing.
-	isOfEarlierHub := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest
-	if r.wrote || !isNew && !isOfEarlierHub {
-		return
-	}
-	r.lowest, r.conflict = sequenceNumber, nil
-	if isNew {
+	expected := r.owned.Expected()
+	isLower := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest // The hub was created again.
+	switch {
+	case r.started:
+	case revision > expected:
+		r.lowest, r.overtaken, r.conflict = clone(sequenceNumber), r.owned.Err() != nil, nil
 		r.owned.Expect(revision)
+	case isLower, revision == expected && r.overtaken && r.owned.Err() == nil:
+		r.lowest, r.overtaken, r.conflict = clone(sequenceNumber), false, nil
 	}
 }
 
@@ -81,14 +122,40 @@ func (r *reader) listed(revision int64, sequenceNumber *int64) {
 func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Ownership, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.lowest != nil && at.SequenceNumber != nil && *at.SequenceNumber < *r.lowest {
-		return nil, fmt.Errorf("%w: sequence number %d is below %d, which another owner of partition %.128q has reached: "+
+	err := cmp.Or(r.checkPosition(at), r.conflict)
+	r.conflict = nil // Either error tells the program that the checkpoint has changed.
+	if err != nil && r.overtaken {
+		r.started = false // It may close the reader, and start another one.
+	}
+	return r.owned, err
+}
+
+// checkPosition returns an error if a checkpoint may be before that of another owner. The caller must hold the mutex.
+func (r *reader) checkPosition(at tenure.Checkpoint) error {
+	isComparable := r.lowest != nil && at.SequenceNumber != nil // Offsets are opaque.
+	switch {
+	case isComparable && *at.SequenceNumber < *r.lowest:
+		return fmt.Errorf("%w: sequence number %d is below %d, which another owner of partition %.128q has reached: "+
 			"the event comes from a reader of an earlier ownership", tenure.ErrOwnershipLost, *at.SequenceNumber, *r.lowest,
 			at.PartitionID)
+	case !isComparable && r.overtaken:
+		return fmt.Errorf("%w: the checkpoint of partition %.128q has changed since its reader started, and cannot be "+
+			"compared with this one: close the reader, and start again at the listed checkpoint", tenure.ErrOwnershipLost,
+			at.PartitionID)
 	}
-	conflict := r.conflict
-	r.conflict = nil
-	return r.owned, conflict
+	return nil
+}
+
+func conflictOf(partition string) error {
+	return fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, partition)
+}
+
+// clone copies a sequence number, because callers may change those that the store returns.
+func clone(n *int64) *int64 {
+	if n == nil {
+		return nil
+	}
+	return new(*n)
 }
 
 // UpdateCheckpoint writes a checkpoint for a partition that the processor owns, or that is unowned. Errors:
@@ -96,13 +163,17 @@ func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Ownership, error) {
 //   - [tenure.ErrCheckpointConflict], once: another client has written the checkpoint. The next write replaces it.
 //   - the others of [etcdstore.Ownership.Checkpoint].
 func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
-	if stream, listed := p.streams.Load(at.Group); listed && at.Stream == "" {
-		at.Stream, _ = stream.(string)
+	r := p.reader(partition{at.Group, at.PartitionID})
+	if at.Stream == "" && p.options.Stream != nil {
+		at.Stream = p.streamOf(at.Group, r)
 	}
 	if p.options.UnfencedCheckpoints {
-		return p.store.SetCheckpoint(ctx, at)
+		for {
+			if err := p.store.SetCheckpoint(ctx, at); !errors.Is(err, tenure.ErrCheckpointConflict) {
+				return err
+			}
+		}
 	}
-	r := p.reader(partition{at.Group, at.PartitionID})
 	if r == nil {
 		return p.writeUnowned(ctx, nil, at) // For example, a program sets start positions before the first processor runs.
 	}
@@ -115,7 +186,7 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 		switch {
 		case err == nil:
 			r.mu.Lock()
-			r.wrote = true
+			r.started = true
 			r.mu.Unlock()
 			return nil
 		case errors.Is(err, tenure.ErrCheckpointConflict):
@@ -134,6 +205,17 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 			return p.writeUnowned(ctx, r, at)
 		}
 	}
+}
+
+// streamOf returns the event hub to which a reader's checkpoints belong. If the store does not know the group's hub,
+// they continue the checkpoint that the claim has found. r may be nil.
+func (p *ProcessorStore) streamOf(group tenure.Group, r *reader) string {
+	known, _ := p.streams.Load(group)
+	if stream, _ := known.(string); stream != "" || r == nil {
+		return stream
+	}
+	start, _, _ := r.latest().Start()
+	return start.Stream
 }
 
 // claimAgain reports whether the reader has another ownership than the one that has ended: the processor has renewed
@@ -174,13 +256,14 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.
 		return err
 	}
 	lost := fmt.Errorf("%w: partition %.128q has another owner", tenure.ErrOwnershipLost, at.PartitionID)
-	conflict := fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, at.PartitionID)
 	if answer.Record(0) != nil {
 		return lost
 	}
 	found := answer.Record(1)
-	if r != nil && !p.session.IsOwn(record.WriteID(found)) && r.replacedBy(found.GetModRevision(), found.GetValue()) {
-		return conflict
+	if r != nil {
+		if err := r.admitUnowned(at, found, p.session.IsOwn(record.WriteID(found))); err != nil {
+			return err
+		}
 	}
 	unchanged := []clientv3.Cmp{txn.Unchanged(ownership, 0), txn.Unchanged(checkpoint, found.GetModRevision())}
 	err = p.store.SetCheckpoint(ctx, at, clientv3.OpTxn(unchanged, nil, nil))
@@ -188,21 +271,30 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.
 		if failed.Key == ownership {
 			return txn.UnknownIf(errors.Is(err, tenure.ErrOutcomeUnknown), lost)
 		}
-		return txn.UnknownIf(errors.Is(err, tenure.ErrOutcomeUnknown), conflict)
+		return txn.UnknownIf(errors.Is(err, tenure.ErrOutcomeUnknown), conflictOf(at.PartitionID))
 	}
 	return err
 }
 
-// replacedBy reports whether the checkpoint with this ModRevision and value is another one than the reader knows. There
-// was another owner then, and events that the reader still has may be before its checkpoint.
-func (r *reader) replacedBy(revision int64, value []byte) bool {
+// admitUnowned returns an error if a checkpoint may not replace found, which may be nil. Concurrent calls may have been
+// admitted before one of them found another owner's checkpoint, so it checks the position again.
+func (r *reader) admitUnowned(at tenure.Checkpoint, found *mvccpb.KeyValue, isOwn bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if revision == r.owned.Expected() {
-		return false
+	revision, expected := found.GetModRevision(), r.owned.Expected()
+	claim, _ := record.ParseETag(r.owned.Record().ETag)
+	switch {
+	case isOwn, revision == expected && revision < claim:
+	case found != nil && revision < expected: // Another call has read a later one.
+		return conflictOf(at.PartitionID)
+	default: // It was written after the claim, even if a listing has shown it.
+		stored, _, _ := record.DecodeCheckpoint(found.GetValue())
+		r.overtake(stored)
+		r.overtaken = found != nil // Otherwise there is nothing to move back.
+		if revision != expected {
+			r.owned.Expect(revision)
+			return conflictOf(at.PartitionID)
+		}
 	}
-	stored, _, _ := record.DecodeCheckpoint(value)
-	r.owned.Expect(revision)
-	r.lowest = stored.SequenceNumber
-	return true
+	return r.checkPosition(at)
 }

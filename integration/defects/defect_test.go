@@ -64,10 +64,19 @@ func All() []Defect {
 			edit("etcdstore", "checkpoint.go", `txn.SetRevision(&o.compares[1], w.expected)`,
 				`o.compares[1] = clientv3.Compare(clientv3.ModRevision(o.checkpoint), ">", -1)`),
 		}, Finder{"etcdstore", "TestLateCheckpoints"}},
-		{"A start position does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
-			edit("etcdstore/eventhubs", "reader.go",
-				`, txn.Unchanged(checkpoint, found.GetModRevision())}`, `}`),
-		}, Finder{"etcdstore/eventhubs", "TestLateStartPositionsAreRejected"}},
+		{"A tool's checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
+			edit("etcdstore", "checkpoint.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,
+				`unchanged := clientv3.Compare(clientv3.ModRevision(key), ">", -1)`),
+		}, Finder{"etcdstore", "TestSetCheckpointIsAppliedOnce"}},
+		{"An owner takes its own late checkpoint for that of another client", []build.Edit{
+			edit("etcdstore", "checkpoint.go", `isOwned && slices.Contains(o.unsettled`, `false && slices.Contains(o.unsettled`),
+		}, Finder{"etcdstore", "TestALateCopyIsNoConflictForItsOwner"}},
+		{"A claim replaces a record whose last checkpoint is in flight", []build.Edit{
+			edit("etcdstore", "claim.go", ` && k.owner.lastWrites == 0`, ``),
+		}, Finder{"etcdstore", "TestNothingOvertakesTheLastCheckpoint"}},
+		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
+			edit("etcdstore/eventhubs", "processor.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
+		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
 		{"Nobody looks whether a claim with an unknown outcome has replaced a record", []build.Edit{
 			edit("etcdstore", "claim.go", `	if result.Repeated && (result.Err != nil || `,
 				`	if result.Repeated && result.Err == nil && (`),

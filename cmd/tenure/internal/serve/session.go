@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
+	"github.com/tenure-go/tenure/internal/linger"
 )
 
 const (
@@ -91,21 +92,36 @@ func (s *session) serve(ctx context.Context, remote bool) {
 		return
 	}
 	s.log.Info("client connected", zap.Duration("session_timeout", s.timeout))
-	// Calls do not end with ctx, so that checkpoints that the client has already sent are still stored.
-	callCtx, cancelCalls := context.WithCancel(context.WithoutCancel(ctx))
+	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. But not for long, because
+	// handleCalls may be waiting for one.
+	callCtx, cancelCalls := linger.Context(ctx)
 	err := background.Contain(s.log, func() error { return s.handleCalls(ctx, callCtx) })
 	if errors.Is(err, io.EOF) && remote {
 		s.log.Info("connection lost, the client keeps its partitions until the session times out")
 		_ = s.conn.Close() // The session needs no file while it waits.
 		background.Pause(ctx, s.timeout)
 	}
-	s.client.close(ctx, s.log)
+	s.close(ctx)
 	cancelCalls()
 	s.calls.wait()
 	if err != nil && !errors.Is(err, io.EOF) { // Otherwise the client has disconnected or said goodbye.
 		s.write(response{Method: notifyEnded, Params: endedParams{reasonOf(err)}})
 	}
 	s.log.Info("session ended", zap.String("reason", reasonOf(err)))
+}
+
+// close closes the client's store. That refuses further calls, so close first waits for the checkpoints that the client
+// has sent.
+func (s *session) close(ctx context.Context) {
+	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	for _, done := range s.lastUpdates {
+		select {
+		case <-done:
+		case <-waiting.Done():
+		}
+	}
+	s.client.close(ctx, s.log)
 }
 
 // reasonOf says why handleCalls returned err, for the log and the client.
@@ -221,7 +237,7 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 		}
 		if call.Method == methodGoodbye {
 			s.startHeld(callCtx)
-			s.client.close(ctx, s.log)
+			s.close(ctx)
 			s.respond(call.ID, empty{}, nil)
 			return nil
 		}
