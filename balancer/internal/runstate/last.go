@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
@@ -59,7 +60,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	owned := r.config.Ownership
 	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
 		if release {
-			return owned.Release(ctx, nil)
+			return owned.Release(linger.Off(ctx), nil)
 		}
 		return nil
 	}
@@ -71,7 +72,9 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 			c.Offset = new("") // The record needs an offset or a sequence number.
 		}
 		if release {
-			return owned.Release(ctx, &c)
+			// The call must end with the term. A later response could only say that the expired record is gone, and the
+			// member would forget that a part is done.
+			return owned.Release(linger.Off(ctx), &c)
 		}
 		return owned.Checkpoint(ctx, c)
 	})
