@@ -23,6 +23,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/internal/standin"
@@ -47,31 +48,28 @@ func runKeyConsumer(failing string) error {
 		return fmt.Errorf("connect to etcd: %w", err)
 	}
 	defer func() { _ = etcd.Close() }()
-	hub, err := eventhubs.NewClientFromConnectionString(os.Getenv("EVENTHUB_CONNECTION_STRING"), "",
-		azeventhubs.DefaultConsumerGroup, nil)
+	stream, err := eventhubs.FromConnectionString(os.Getenv("EVENTHUB_CONNECTION_STRING"), "",
+		azeventhubs.DefaultConsumerGroup,
+		&eventhubs.Options{Key: func(event hubEvent) string { return keyOf(event.SequenceNumber) }})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = hub.Close(context.Background()) }()
-	return eventhubs.Run(ctx, etcd, hub, func(
-		ctx context.Context, p eventhubs.Partition, events []*azeventhubs.ReceivedEventData,
-	) error {
-		for _, event := range events {
-			if _, err := os.Stat(filepath.Join(failing, keyOf(event.SequenceNumber))); err == nil {
-				return errors.New("this customer's address is unknown")
-			}
-			now := member.Now() // before the check, since the process may be paused after it
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			fmt.Println(int64(now), p.ID(), event.SequenceNumber)
+	defer func() { _ = stream.Close() }()
+	c, err := consumer.New(etcd, stream, consumer.Each(func(ctx context.Context, event eventhubs.Event) error {
+		if _, err := os.Stat(filepath.Join(failing, event.Key)); err == nil {
+			return errors.New("this customer's address is unknown")
 		}
+		now := member.Now() // before the check, since the process may be paused after it
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		fmt.Println(int64(now), event.Partition.ID, event.Value.SequenceNumber)
 		return nil
-	}, &eventhubs.Options{
-		Balancer:    balancer.Options{OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl},
-		Concurrency: 16, StartPositions: fromEarliest,
-		Key: func(event *azeventhubs.ReceivedEventData) string { return keyOf(event.SequenceNumber) },
-	})
+	}), &consumer.Options{Options: balancer.Options{OwnerID: os.Getenv("OWNER"), LeaseTTL: ttl}, Concurrency: 16})
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
 }
 
 // keyTest has processes that run runKeyConsumer, and when they have handled each event for the last time.

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/integration/internal/standin"
@@ -39,19 +41,21 @@ func TestLinkLossRepeatsNothing(t *testing.T) {
 			t.Parallel()
 			const partitions = 4
 			s := newHubTest(t, standin.Options{Partitions: partitions, AppendRate: 1000})
-			a := s.join("a", consumer{retries: &retries, options: eventhubs.Options{ManualCheckpoints: true}})
+			p := program{retries: &retries}
+			p.options.CheckpointInterval, p.options.CheckpointCount = time.Hour, 1_000_000
+			a := s.join("a", p)
 			for _, fault := range slices.Repeat([]func() int{s.hub.DetachLinks, s.hub.DropConnections}, 5) {
 				s.awaitLinks(partitions)
 				require.Positive(t, fault())
 				s.hub.Append("", partitions)
 				s.awaitAll()
 			}
-			a.stop()
-			s.requireOnceInOrder()
-			require.NotContains(t, s.events["a"], "failed")
 			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), s.group().Fold())
 			require.NoError(t, err)
 			require.Empty(t, checkpoints)
+			a.stop()
+			s.requireOnceInOrder()
+			require.NotContains(t, s.events["a"], "failed")
 		})
 	}
 }
@@ -80,6 +84,9 @@ type failureRecorder struct {
 func newFailureRecorder() *failureRecorder { return &failureRecorder{added: make(chan struct{}, 1)} }
 
 func (f *failureRecorder) record(event balancer.Event) {
+	if event.Kind != balancer.EventFailed {
+		return
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all = append(f.all, event.Err)
@@ -110,7 +117,7 @@ func (f *failureRecorder) await(t *testing.T, wanted error) error {
 	}
 }
 
-// A handler fails. Events that it had handled are not repeated, and the failed batch is, although the partition started
+// A handler fails. Events that it had handled are not repeated, and the failed one is, although the partition started
 // at the latest event and had no checkpoint of a handled event.
 func TestHandlerFailureLosesNothing(t *testing.T) {
 	t.Parallel()
@@ -118,13 +125,12 @@ func TestHandlerFailureLosesNothing(t *testing.T) {
 	failed := newFailureRecorder()
 	var fails atomic.Bool
 	fails.Store(true)
-	a := s.join("a", consumer{
+	a := s.join("a", program{
 		latest: true,
-		options: eventhubs.Options{
-			BatchSize: 1, CheckpointInterval: time.Hour,
-			Balancer: balancer.Options{Hooks: balancer.Hooks{Failed: failed.record}},
+		options: consumer.Options{
+			Options: balancer.Options{CheckpointInterval: time.Hour, OnEvent: failed.record},
 		},
-		handle: func(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+		handle: func(_ context.Context, event hubEvent) error {
 			if (event.SequenceNumber == 5 || event.SequenceNumber == 8) && fails.Load() {
 				return errHandler
 			}
@@ -133,7 +139,7 @@ func TestHandlerFailureLosesNothing(t *testing.T) {
 	})
 	awaitCheckpoint(t, s, "0", 4) // where the partition starts
 	s.hub.Append("0", 5)
-	require.ErrorContains(t, failed.await(t, errHandler), "handle event 5")
+	_ = failed.await(t, errHandler)
 	fails.Store(false)
 	s.await("the first event is handled", func() bool { return len(s.handled["0"]) > 0 })
 	s.awaitAll()
@@ -168,12 +174,12 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2})
 	s.hub.Append("1", 10) // partition 0 stays empty
-	a := s.join("a", consumer{latest: true})
+	a := s.join("a", program{latest: true})
 	awaitCheckpoint(t, s, "0", -1)
 	awaitCheckpoint(t, s, "1", 9)
 	a.stop()
 	s.hub.Append("", 20)
-	b := s.join("b", consumer{latest: true})
+	b := s.join("b", program{latest: true})
 	s.awaitAll()
 	b.stop()
 	require.Equal(t, int64(0), s.handled["0"][0].sequence)
@@ -191,21 +197,17 @@ func TestRefusedCheckpoint(t *testing.T) {
 		Group: s.group().Fold(), PartitionID: "1", Offset: new("99999"),
 	}))
 	failed := newFailureRecorder()
-	a := s.join("a", consumer{retries: &noRetries, options: eventhubs.Options{
-		Balancer: balancer.Options{Hooks: balancer.Hooks{Failed: failed.record}},
+	a := s.join("a", program{retries: &noRetries, options: consumer.Options{
+		Options: balancer.Options{OnEvent: failed.record},
 	}})
 	err := failed.await(t, eventhubs.ErrStartRefused)
-	var refused *eventhubs.StartRefusedError
-	require.ErrorAs(t, err, &refused)
-	require.Equal(t, "1", refused.PartitionID)
-	require.Equal(t, "after offset 99999", refused.Start)
-	require.Equal(t, "/tenure/v1/"+s.group().Fold().String()+"/checkpoint/1", refused.CheckpointKey)
-	require.ErrorContains(t, err, "delete "+refused.CheckpointKey)
+	group := s.group().Fold().String()
+	require.ErrorContains(t, err, "partition 1 of "+group+" cannot start after offset 99999")
+	require.ErrorContains(t, err, "tenure checkpoint reset '"+group+"' '1' --to earliest --force")
 	s.await("the other partition is read", func() bool { return len(s.handled["0"]) == 10 })
 
-	deleted, err := etcdtest.NewClient(t, s.etcd).Delete(t.Context(), refused.CheckpointKey)
+	_, err = s.command("checkpoint", "reset", group, "1", "--to", "earliest", "--force")
 	require.NoError(t, err)
-	require.Equal(t, int64(1), deleted.Deleted)
 	s.awaitAll()
 	a.stop()
 	s.requireOnceInOrder()
@@ -217,9 +219,8 @@ func TestAnotherReceiverTakesTheLink(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
 	failed := newFailureRecorder()
-	a := s.join("a", consumer{options: eventhubs.Options{
-		CheckpointInterval: time.Hour,
-		Balancer:           balancer.Options{Hooks: balancer.Hooks{Failed: failed.record}},
+	a := s.join("a", program{options: consumer.Options{
+		Options: balancer.Options{CheckpointInterval: time.Hour, OnEvent: failed.record},
 	}})
 	s.awaitAll()
 	other, err := s.client("other", quickRetries).NewPartitionClient("1", &azeventhubs.PartitionClientOptions{
@@ -236,24 +237,51 @@ func TestAnotherReceiverTakesTheLink(t *testing.T) {
 	s.requireOnceInOrder() // The handled events were checkpointed.
 }
 
-// A handler writes a checkpoint and its own count in one transaction.
-func TestManualCheckpointsWithOperations(t *testing.T) {
+// A plain handler opens the stream itself, and writes each checkpoint and its own count in one transaction.
+func TestAStreamWithoutAConsumer(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 200})
-	count := consumer{
-		options: eventhubs.Options{ManualCheckpoints: true, BatchSize: 1},
-		handle: func(ctx context.Context, p eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
-			put := clientv3.OpPut("/counts/"+p.ID(), strconv.FormatInt(event.SequenceNumber, 10))
-			return p.Checkpoint(ctx, balancer.At(event.SequenceNumber).WithOffset(event.Offset), put)
-		},
+	join := func(name string) (stop func()) {
+		stream := s.openStream(s.hub.HubConnectionString(), eventhubs.Options{})
+		count := func(ctx context.Context, p *balancer.Partition) error {
+			reader, err := stream.Open(ctx, &consumer.Partition{ID: p.ID(), FencingToken: p.FencingToken()}, p.Position())
+			if err != nil {
+				return err
+			}
+			defer reader.Close() //nolint:errcheck // It has only received.
+			for ctx.Err() == nil {
+				page, err := reader.Read(ctx, 1)
+				if err != nil {
+					return err
+				}
+				for _, event := range page.Events {
+					n := event.Value.SequenceNumber
+					if err := p.Checkpoint(event.Position, clientv3.OpPut("/counts/"+p.ID(), fmt.Sprint(n))); err != nil {
+						return err
+					}
+					s.recordHandled(p.ID(), handledEvent{name, n}, false)
+				}
+			}
+			return nil
+		}
+		member, err := balancer.New(etcdtest.NewClient(t, s.etcd), stream.Group(), stream.Partitions, count,
+			&balancer.Options{OwnerID: name})
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- member.Run(ctx) }()
+		return func() {
+			cancel()
+			require.NoError(t, <-ended)
+		}
 	}
-	a := s.join("a", count)
+	stopA := join("a")
 	s.awaitShares(map[string]int{"a": 4})
-	b := s.join("b", count)
+	stopB := join("b")
 	s.awaitShares(map[string]int{"a": 2, "b": 2})
-	a.stop()
+	stopA()
 	s.awaitShares(map[string]int{"b": 4})
-	b.stop()
+	stopB()
 	s.requireOnceInOrder()
 	counts, err := etcdtest.NewClient(t, s.etcd).Get(t.Context(), "/counts/", clientv3.WithPrefix())
 	require.NoError(t, err)
@@ -269,9 +297,9 @@ func TestConsumerStopsWhenItLosesEtcd(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
-	a := s.join("a", consumer{endpoints: []string{"http://" + proxy.Addr()}})
+	a := s.join("a", program{endpoints: []string{"http://" + proxy.Addr()}})
 	s.awaitShares(map[string]int{"a": 4})
-	b := s.join("b", consumer{})
+	b := s.join("b", program{})
 	s.awaitShares(map[string]int{"a": 2, "b": 2})
 	proxy.Silence()
 	s.awaitShares(map[string]int{"b": 4})
@@ -309,25 +337,21 @@ func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
 	road := faultproxy.New(t, s.hub.Address())
 	road.Cut()
-	at := func(address string) *eventhubs.Client {
-		client, err := eventhubs.NewClientFromConnectionString(
-			strings.Replace(s.hub.HubConnectionString(), s.hub.Address(), address, 1), "", azeventhubs.DefaultConsumerGroup,
-			&azeventhubs.ConsumerClientOptions{InstanceID: "a", RetryOptions: quickRetries})
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = client.Close(context.Background()) }) // fails if it never had a connection
-		return client
+	at := func(address string) *eventhubs.Stream {
+		return s.openStream(strings.Replace(s.hub.HubConnectionString(), s.hub.Address(), address, 1),
+			eventhubs.Options{Client: azeventhubs.ConsumerClientOptions{RetryOptions: quickRetries}})
 	}
 	core, logs := observer.New(zap.WarnLevel)
-	a := s.join("a", consumer{client: at(road.Addr()), log: core})
+	a := s.join("a", program{opened: at(road.Addr()), log: core})
 	require.Eventually(t, func() bool {
 		return logs.FilterMessageSnippet("event hubs cannot be reached").Len() > 0
 	}, awaitTimeout, 10*time.Millisecond)
 	road.Heal(faultproxy.DropHeld)
 	a.awaitAllAndStop(s)
 
-	handler := func(context.Context, eventhubs.Partition, []*azeventhubs.ReceivedEventData) error { return nil }
-	err := eventhubs.Run(t.Context(), etcdtest.NewClient(t, s.etcd), at("no-such-host.invalid:5672"), handler, nil)
-	require.ErrorContains(t, err, "no-such-host.invalid")
+	c, err := consumer.New(etcdtest.NewClient(t, s.etcd), at("no-such-host.invalid:5672"), s.handler("b", nil), nil)
+	require.NoError(t, err)
+	require.ErrorContains(t, c.Run(t.Context()), "no-such-host.invalid")
 }
 
 // The consumer group does not exist. The consumer exits with an error instead of retrying forever.
@@ -348,9 +372,9 @@ func TestASilentLinkIsOpenedAgain(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1})
 	core, logs := observer.New(zap.WarnLevel)
-	p := consumer{log: core}
-	p.options.StartPositions.Default = azeventhubs.StartPosition{SequenceNumber: new(int64(0)), Inclusive: true}
-	p.options.SilenceLimit = 200 * time.Millisecond
+	p := program{log: core}
+	p.stream.StartPositions.Default = azeventhubs.StartPosition{SequenceNumber: new(int64(0)), Inclusive: true}
+	p.stream.SilenceLimit = 200 * time.Millisecond
 	a := s.join("a", p)
 	require.Eventually(t, func() bool { return len(s.hub.Receivers()) == 1 }, awaitTimeout, 10*time.Millisecond)
 	require.Empty(t, logs.All())
@@ -359,7 +383,7 @@ func TestASilentLinkIsOpenedAgain(t *testing.T) {
 	s.hub.Mute("0")
 	s.hub.Append("0", 1)
 	s.awaitAll()
-	failed := logs.FilterMessage("link failed (will retry)").All()
+	failed := logs.FilterMessage("reading failed (will retry)").All()
 	require.NotEmpty(t, failed)
 	require.Contains(t, failed[0].ContextMap()["error"], "delivers no events")
 	a.stop()

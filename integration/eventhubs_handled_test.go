@@ -2,24 +2,23 @@ package integration_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 // sleepHandler returns a handler that takes d for each event, and stops when its context ends.
-func sleepHandler(d time.Duration) func(context.Context, eventhubs.Partition, *azeventhubs.ReceivedEventData) error {
-	return func(ctx context.Context, _ eventhubs.Partition, _ *azeventhubs.ReceivedEventData) error {
+func sleepHandler(d time.Duration) func(context.Context, hubEvent) error {
+	return func(ctx context.Context, _ hubEvent) error {
 		select {
 		case <-time.After(d):
 			return nil
@@ -34,8 +33,8 @@ func sleepHandler(d time.Duration) func(context.Context, eventhubs.Partition, *a
 func TestAPlannedMoveWaitsForASlowHandler(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 2000})
-	slow := consumer{handle: sleepHandler(50 * time.Millisecond)}
-	slow.options.Balancer.DrainTimeout = 3 * time.Second
+	slow := program{handle: sleepHandler(50 * time.Millisecond)}
+	slow.options.DrainTimeout = 3 * time.Second
 	a := s.join("a", slow)
 	s.await("a handles events", func() bool { return s.reached["0"] > 20 && s.reached["1"] > 20 })
 	b := s.join("b", slow)
@@ -62,8 +61,8 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 			t.Parallel()
 			s := newHubTest(t, standin.Options{Partitions: 1, Events: 1000})
 			release := make(chan struct{})
-			var busy consumer
-			busy.handle = func(ctx context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+			var busy program
+			busy.handle = func(ctx context.Context, event hubEvent) error {
 				if event.SequenceNumber == 730 {
 					select {
 					case <-release:
@@ -73,7 +72,6 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 				return nil
 			}
 			busy.options.CheckpointInterval, busy.options.CheckpointCount = test.interval, test.count
-			busy.options.BatchSize = 1 // so that all earlier events are handled
 			a := s.join("a", busy)
 			awaitCheckpoint(t, s, "0", test.covered)
 			close(release)
@@ -84,61 +82,30 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 	}
 }
 
-// A handler writes a checkpoint for a part of its events, and then fails. The consumer otherwise writes the
-// checkpoints. The checkpointed events are not repeated.
-func TestAHandlersOwnCheckpointIsKept(t *testing.T) {
-	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 300})
-	failed := false
-	own := consumer{handle: func(ctx context.Context, p eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
-		if event.SequenceNumber != 150 || failed {
-			return nil
-		}
-		failed = true
-		before := event.SequenceNumber - 1
-		if err := p.Checkpoint(ctx, balancer.At(before)); err != nil {
-			return err
-		}
-		return errors.New("event 150 fails once")
-	}}
-	own.options.CheckpointInterval = time.Minute
-	a := s.join("a", own)
-	s.awaitAll()
-	a.stop()
-	s.requireOnceInOrder()
-}
-
-// A handler does not finish an event although its partition must move. The log says how many events may be repeated, at
-// most one batch.
-func TestAnInterruptedDrainIsLogged(t *testing.T) {
+// A handler does not finish an event although its partition must move. The next owner starts with that event.
+func TestAnInterruptedDrainRepeatsOnlyItsCall(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 200})
 	core, logs := observer.New(zap.WarnLevel)
-	stuck := consumer{log: core}
-	stuck.handle = func(ctx context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+	stuck := program{log: core, ends: balancer.ErrDrainTimeout}
+	stuck.handle = func(ctx context.Context, event hubEvent) error {
 		if event.SequenceNumber == 50 {
 			<-ctx.Done()
 			return context.Cause(ctx)
 		}
 		return nil
 	}
-	stuck.options.BatchSize = 10
 	stuck.options.CheckpointInterval = time.Minute
-	stuck.options.Balancer.DrainTimeout = time.Second
+	stuck.options.DrainTimeout = time.Second
 	a := s.join("a", stuck)
 	s.await("a is at event 50", func() bool { return s.reached["0"] == 49 && s.reached["1"] == 49 })
-	b := s.join("b", consumer{})
+	b := s.join("b", program{})
 	s.await("b has handled a partition", func() bool { return s.reached["0"] == 99 || s.reached["1"] == 99 })
-	entries := logs.FilterMessageSnippet("did not finish in time").All()
-	require.NotEmpty(t, entries)
-	repeated, ok := entries[0].ContextMap()["repeated_at_most"].(int64)
-	require.True(t, ok)
-	require.Positive(t, repeated)
-	require.LessOrEqual(t, repeated, int64(10))
+	require.NotEmpty(t, logs.FilterMessageSnippet("in time").All())
 	a.stop()
 	s.awaitAll()
 	b.stop()
-	require.LessOrEqual(t, s.requireNoneLost(), 20)
+	s.requireOnceInOrder()
 }
 
 // The handler hangs in one partition, and another partition has no events. Only the first one has stalled.
@@ -147,12 +114,16 @@ func TestAPartitionWithoutEventsHasNotStalled(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 2})
 	s.hub.Append("0", 1)
 	failed := make(chan balancer.Event, 10)
-	hangs := consumer{handle: func(ctx context.Context, _ eventhubs.Partition, _ *azeventhubs.ReceivedEventData) error {
+	hangs := program{handle: func(ctx context.Context, _ hubEvent) error {
 		<-ctx.Done()
 		return context.Cause(ctx)
 	}}
-	hangs.options.Balancer.StallLimit = 500 * time.Millisecond
-	hangs.options.Balancer.Hooks.Failed = func(event balancer.Event) { failed <- event }
+	hangs.options.StallLimit = 500 * time.Millisecond
+	hangs.options.OnEvent = func(event balancer.Event) {
+		if event.Kind == balancer.EventFailed {
+			failed <- event
+		}
+	}
 	s.join("a", hangs)
 	for range 2 {
 		event := <-failed
@@ -170,16 +141,16 @@ func TestLargeBatchesAreFull(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), awaitTimeout)
 	defer stop()
 	largest := 0
-	handle := func(_ context.Context, _ eventhubs.Partition, batch []*azeventhubs.ReceivedEventData) error {
+	handle := func(_ context.Context, batch []eventhubs.Event) error {
 		largest = max(largest, len(batch))
-		if largest == size || batch[len(batch)-1].SequenceNumber == events-1 {
+		if largest == size || batch[len(batch)-1].Value.SequenceNumber == events-1 {
 			stop()
 		}
 		return nil
 	}
-	err := eventhubs.Run(ctx, etcdtest.NewClient(t, s.etcd), s.client("a", quickRetries), handle, &eventhubs.Options{
-		StartPositions: fromEarliest, BatchSize: size, BatchWait: awaitTimeout,
-	})
+	c, err := consumer.New(etcdtest.NewClient(t, s.etcd), s.openStream(s.hub.HubConnectionString(), eventhubs.Options{}),
+		consumer.Batch(size, awaitTimeout, handle), nil)
 	require.NoError(t, err)
+	require.NoError(t, c.Run(ctx))
 	require.Equal(t, size, largest)
 }

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,21 +26,20 @@ func TestAReplacedKeyIsReadFromItsFile(t *testing.T) {
 	}
 	write("first")
 	s.hub.ReplaceKey("first")
-	client, err := eventhubs.NewClientFromFile(file, "", azeventhubs.DefaultConsumerGroup,
-		&azeventhubs.ConsumerClientOptions{InstanceID: "a", RetryOptions: quickRetries})
+	stream, err := eventhubs.FromFile(file, "", azeventhubs.DefaultConsumerGroup,
+		&eventhubs.Options{Client: azeventhubs.ConsumerClientOptions{RetryOptions: quickRetries}})
 	require.NoError(t, err)
-	defer func() { require.NoError(t, client.Close(context.Background())) }()
-	a := s.join("a", consumer{client: client})
+	defer func() { require.NoError(t, stream.Close()) }()
+	a := s.join("a", program{opened: stream})
 	s.awaitAll()
 
 	s.hub.ReplaceKey("second")
 	s.hub.Append("", 20)
-	_, err = client.GetEventHubProperties(t.Context(), nil)
+	_, err = stream.Partitions(t.Context())
 	require.ErrorIs(t, err, eventhubs.ErrUnauthorized)
 	require.ErrorContains(t, err, file+": write a connection string with the Listen right to the file")
 	write("second")
 	s.awaitAll()
 	a.stop()
 	s.requireOnceInOrder()
-	require.Equal(t, "a", client.InstanceID())
 }

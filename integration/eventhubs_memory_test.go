@@ -20,7 +20,7 @@ func TestMemoryIsBoundedByBytes(t *testing.T) {
 		maxEvents  = buffer/size + partitions // Each partition may exceed the limit by one event.
 	)
 	s := newHubTest(t, standin.Options{Partitions: partitions, Events: partitions * events, BodySize: size})
-	p := consumer{handle: sleepHandler(5 * time.Millisecond)}
+	p := program{handle: sleepHandler(5 * time.Millisecond)}
 	p.options.BufferBytes = buffer
 	a := s.join("a", p)
 	largest := 0

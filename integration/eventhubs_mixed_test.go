@@ -105,7 +105,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 	x, y := s.startProcessor("x"), s.startProcessor("y")
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	// A processor goes on reading a partition that it has lost, until it writes a checkpoint. So wait for all three.
 	var held map[string]string
 	s.await("a, x and y read partitions", func() bool {
@@ -127,7 +127,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 
 	y.stop()
 	s.awaitShares(map[string]int{"a": 4})
-	b := s.join("b", consumer{})
+	b := s.join("b", program{})
 	s.awaitShares(map[string]int{"a": 2, "b": 2})
 	for _, receiver := range s.hub.Receivers() {
 		if receiver.Name == "b" {
@@ -165,7 +165,7 @@ func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 func TestAProcessorJoinsConsumers(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	s.awaitShares(map[string]int{"a": 4})
 	x := s.startProcessor("x")
 	s.awaitShares(map[string]int{"a": 2, "x": 2})

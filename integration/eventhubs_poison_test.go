@@ -13,7 +13,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 )
 
@@ -22,7 +21,7 @@ import (
 func TestPoisonedEventsAreSkipped(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 60})
-	p := consumer{handle: func(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+	p := program{handle: func(_ context.Context, event hubEvent) error {
 		switch event.SequenceNumber {
 		case 20:
 			return fmt.Errorf("event %d is poisoned", event.SequenceNumber)
@@ -53,40 +52,6 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	require.Equal(t, all[1:], left)
 }
 
-// A handler collects events for Flush, also the one that it then fails at. The consumer skips that event, and the sink
-// gets each of the others once.
-func TestSinksGetNoSkippedEvent(t *testing.T) {
-	t.Parallel()
-	const events, bad = 60, 20
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: events})
-	var owned eventhubs.Partition
-	var collected, written []int64
-	p := consumer{handle: func(_ context.Context, p eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
-		if owned != p {
-			owned, collected = p, nil
-		}
-		if collected = append(collected, event.SequenceNumber); event.SequenceNumber == bad {
-			return errHandler
-		}
-		return nil
-	}}
-	p.options.SkipAfter = 1
-	p.options.Flush = func(context.Context, eventhubs.Partition) error {
-		written, collected = append(written, collected...), nil
-		return nil
-	}
-	a := s.join("a", p)
-	s.awaitAll()
-	a.stop()
-	var want []int64
-	for n := range int64(events) {
-		if n != bad {
-			want = append(want, n)
-		}
-	}
-	require.Equal(t, want, written)
-}
-
 // requireAllExcept checks that all events up to the last one were handled at least once, except the missing ones.
 func (s *hubTest) requireAllExcept(missing ...int64) {
 	s.t.Helper()
@@ -113,8 +78,8 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, namelessEvent, jsonEvent)
-	p := consumer{}
-	p.options.SkipUndecodable = true
+	p := program{}
+	p.stream.SkipUndecodable = true
 	a := s.join("a", p)
 	s.awaitAll()
 	a.stop()
@@ -126,7 +91,7 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 }
 
 // failAtFour is a handler that always fails at event 4.
-func failAtFour(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+func failAtFour(_ context.Context, event hubEvent) error {
 	if event.SequenceNumber == 4 {
 		return errHandler
 	}
@@ -138,7 +103,7 @@ func failAtFour(_ context.Context, _ eventhubs.Partition, event *azeventhubs.Rec
 func TestSkippedEventsAreReplayed(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
-	p := consumer{handle: failAtFour}
+	p := program{handle: failAtFour}
 	p.options.SkipAfter = 1
 	a := s.join("a", p)
 	s.awaitAll()
@@ -178,9 +143,9 @@ func TestAnEventIsSkippedByHand(t *testing.T) {
 		t.Run(strconv.Itoa(concurrency), func(t *testing.T) {
 			t.Parallel()
 			s := newHubTest(t, standin.Options{Partitions: 1, Events: 20})
-			p := consumer{handle: failAtFour}
+			p := program{handle: failAtFour}
 			p.options.Concurrency = concurrency
-			p.options.Key = func(event *azeventhubs.ReceivedEventData) string {
+			p.stream.Key = func(event *azeventhubs.ReceivedEventData) string {
 				return strconv.FormatInt(event.SequenceNumber%4, 10)
 			}
 			a := s.join("a", p)

@@ -11,9 +11,9 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // skippedHub is an event hub whose events 3, 4 and 5 were skipped.
@@ -26,7 +26,7 @@ func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 	require.NoError(t, err)
 	for n := int64(3); n <= 5; n++ {
 		_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
-			Group: group, PartitionID: "0", SequenceNumber: n, Stream: eventhubs.StreamOf(properties), Time: time.Now(),
+			Group: group, PartitionID: "0", SequenceNumber: n, Stream: hubclient.GenerationOf(properties), Time: time.Now(),
 		}))
 		require.NoError(t, err)
 	}

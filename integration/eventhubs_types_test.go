@@ -6,11 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/Azure/go-amqp"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 )
@@ -57,8 +55,8 @@ func TestEventsOfOtherLanguagesArrive(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, numberEvent, jsonEvent, decimalEvent, charEvent, jsonEvent)
-	var a consumer
-	a.handle = func(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+	var a program
+	a.handle = func(_ context.Context, event hubEvent) error {
 		if string(event.Body) != `{"ok":true}` {
 			t.Errorf("event %d has the body %q", event.SequenceNumber, event.Body)
 		}
@@ -89,18 +87,11 @@ func TestAnUndecodableEventBlocksItsPartition(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, jsonEvent, namelessEvent, jsonEvent)
-	failed := make(chan error, 1)
-	p := consumer{}
-	p.options.Balancer.Hooks.Failed = func(event balancer.Event) {
-		select {
-		case failed <- event.Err:
-		default:
-		}
-	}
+	failed := newFailureRecorder()
+	p := program{}
+	p.options.OnEvent = failed.record
 	a := s.join("a", p)
-	err := <-failed
-	require.ErrorIs(t, err, eventhubs.ErrUndecodable)
-	require.ErrorContains(t, err, "event 2 of partition 0 ")
+	err := failed.await(t, eventhubs.ErrUndecodable)
 	require.ErrorContains(t, err, "tenure event skip 'localhost/orders/$default' '0' 2")
 	a.stop()
 	require.Equal(t, int64(1), s.reached["0"])

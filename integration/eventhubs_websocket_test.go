@@ -12,8 +12,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // A client reads a hub through a web socket.
@@ -24,7 +24,7 @@ func TestAHubIsReadOverWebSockets(t *testing.T) {
 		bridge(t, w, r, hub.Address())
 	}))
 	t.Cleanup(front.Close)
-	client, err := eventhubs.NewClientFromConnectionString(
+	client, err := hubclient.NewClientFromConnectionString(
 		strings.Replace(hub.HubConnectionString(), hub.Address(), strings.TrimPrefix(front.URL, "http://"), 1)+
 			";TransportType=AmqpWebSockets", "", azeventhubs.DefaultConsumerGroup, nil)
 	require.NoError(t, err)

@@ -141,7 +141,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 func TestOnlyForceTakesLinks(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	s.awaitAll()
 	store, group := openStore(t, s), s.group().Fold()
 	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{

@@ -14,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
@@ -114,7 +114,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	hub, err := client.GetEventHubProperties(t.Context(), nil)
 	require.NoError(t, err)
 	for _, c := range listed[:2] {
-		require.Equal(t, eventhubs.StreamOf(hub), c.Stream)
+		require.Equal(t, hubclient.GenerationOf(hub), c.Stream)
 	}
 	link, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{
 		StartPosition: azeventhubs.StartPosition{Offset: listed[0].Offset},
@@ -166,7 +166,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 func TestAResetWhileAMemberRuns(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 40})
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	s.awaitAll()
 	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", s.group().Fold().String(), "--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))

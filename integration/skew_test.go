@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -110,15 +110,14 @@ func (s *skewTest) consume() (stop func()) {
 	var running sync.WaitGroup
 	for i := range skewedConsumers {
 		etcd := etcdtest.NewClient(s.t, s.endpoints)
-		client, err := eventhubs.NewClientFromConnectionString(s.hub.HubConnectionString(), "", "billing", nil)
+		stream, err := eventhubs.FromConnectionString(s.hub.HubConnectionString(), "", "billing", nil)
+		require.NoError(s.t, err)
+		c, err := consumer.New(etcd, stream, s.handler(),
+			&consumer.Options{Options: balancer.Options{OwnerID: "pod-" + strconv.Itoa(i), BalanceBy: s.by}})
 		require.NoError(s.t, err)
 		running.Go(func() {
-			defer func() { _ = client.Close(context.Background()) }()
-			if err := eventhubs.Run(ctx, etcd, client, s.handler(), &eventhubs.Options{
-				Balancer:       balancer.Options{OwnerID: "pod-" + strconv.Itoa(i), BalanceBy: s.by},
-				StartPositions: azeventhubs.StartPositions{Default: azeventhubs.StartPosition{Earliest: new(true)}},
-				BatchSize:      20,
-			}); err != nil {
+			defer func() { _ = stream.Close() }()
+			if err := c.Run(ctx); err != nil {
 				s.t.Errorf("consume: %v", err)
 			}
 		})
@@ -130,10 +129,10 @@ func (s *skewTest) consume() (stop func()) {
 }
 
 // handler returns a handler that limits a consumer to skewedCapacity.
-func (s *skewTest) handler() eventhubs.Handler {
+func (s *skewTest) handler() consumer.Handler[hubEvent] {
 	var mu sync.Mutex
 	var until time.Time // when the consumer has handled the events that it has
-	return func(_ context.Context, _ eventhubs.Partition, events []*azeventhubs.ReceivedEventData) error {
+	return consumer.Batch(20, 0, func(_ context.Context, events []eventhubs.Event) error {
 		mu.Lock()
 		if now := time.Now(); until.Before(now) {
 			until = now
@@ -144,5 +143,5 @@ func (s *skewTest) handler() eventhubs.Handler {
 		<-time.After(done)
 		s.handled.Add(int64(len(events)))
 		return nil
-	}
+	})
 }
