@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// transfer is the start of a worker that prints its process id and that of its guard. It then waits until the test
+// payment is the start of a worker that prints its process id and that of its guard. It then waits until the test
 // calls [fleet.proceed], and notes that it has paid.
-const transfer = `
+const payment = `
 echo $$ $PPID
 until [ -e "$BEATS/proceed" ]; do sleep 0.05; done
 echo "$TENURE_WORKER_PARTITION" >>"$BEATS/paid"`
@@ -37,8 +37,8 @@ func (f *fleet) paid() []string {
 	return strings.Fields(string(text))
 }
 
-// awaitTransfer waits until a worker has begun, and returns the process ids that it has printed.
-func (r *runner) awaitTransfer() (worker, guard int) {
+// awaitPayment waits until a worker has begun, and returns the process ids that it has printed.
+func (r *runner) awaitPayment() (worker, guard int) {
 	r.t.Helper()
 	_, err := fmt.Fscanln(r.stdout, &worker, &guard)
 	require.NoError(r.t, err)
@@ -57,14 +57,14 @@ func (r *runner) requireStopped(left string) {
 func TestADeployDoesNotInterruptAJob(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
-	first := f.runJob(transfer)
-	first.awaitTransfer()
+	first := f.runJob(payment)
+	first.awaitPayment()
 	first.signal(syscall.SIGTERM)
 	first.logged("waiting for the worker", 1)
 	f.proceed()
 	first.requireStopped("1")
 	require.Equal(t, []string{"0"}, f.paid())
-	require.NoError(t, f.runJob(transfer).ended())
+	require.NoError(t, f.runJob(payment).ended())
 	require.Equal(t, []string{"0", "1"}, f.paid())
 }
 
@@ -72,12 +72,12 @@ func TestADeployDoesNotInterruptAJob(t *testing.T) {
 func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
-	first := f.runJob("trap 'exit 0' TERM"+transfer, "--drain-timeout", "1s")
-	first.awaitTransfer()
+	first := f.runJob("trap 'exit 0' TERM"+payment, "--drain-timeout", "1s")
+	first.awaitPayment()
 	first.signal(syscall.SIGTERM)
 	first.requireStopped("0")
 	f.proceed()
-	require.NoError(t, f.runJob(transfer).ended())
+	require.NoError(t, f.runJob(payment).ended())
 	require.Equal(t, []string{"0"}, f.paid())
 }
 
@@ -86,8 +86,8 @@ func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.ttl = 10 * time.Minute
-	r := f.runJob("trap '' TERM" + transfer)
-	worker, _ := r.awaitTransfer()
+	r := f.runJob("trap '' TERM" + payment)
+	worker, _ := r.awaitPayment()
 	r.signal(syscall.SIGTERM)
 	r.logged("waiting for the worker", 1)
 	<-time.After(2 * duplicateWindow) // An earlier one would count as a duplicate.
@@ -99,8 +99,8 @@ func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
 func TestAnInterruptibleJobContinues(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
-	first := f.runJob(`trap 'echo "{\"offset\":\"half\"}" >&3; exit 0' TERM`+transfer, "--interruptible")
-	first.awaitTransfer()
+	first := f.runJob(`trap 'echo "{\"offset\":\"half\"}" >&3; exit 0' TERM`+payment, "--interruptible")
+	first.awaitPayment()
 	first.signal(syscall.SIGTERM)
 	first.requireStopped("0")
 	second := f.runJob(`echo "from $TENURE_WORKER_OFFSET"; echo '{"done":true}' >&3`, "--interruptible")
@@ -118,15 +118,15 @@ func TestAServiceManagerSignalsEveryProcess(t *testing.T) {
 		flags  []string
 		left   string
 	}{
-		"the worker ignores the signal": {script: "trap '' TERM" + transfer, left: "1"},
-		"the signal ends the worker":    {script: transfer, left: "0; 1"},
-		"the worker stops midway":       {"trap 'exit 0' TERM" + transfer + done, []string{"--interruptible"}, "0; 1"},
+		"the worker ignores the signal": {script: "trap '' TERM" + payment, left: "1"},
+		"the signal ends the worker":    {script: payment, left: "0; 1"},
+		"the worker stops midway":       {"trap 'exit 0' TERM" + payment + done, []string{"--interruptible"}, "0; 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newFleet(t, 2)
 			first := f.runJob(test.script, test.flags...)
-			worker, guard := first.awaitTransfer()
+			worker, guard := first.awaitPayment()
 			for _, pid := range []int{-worker, guard, first.Process.Pid} {
 				require.NoError(t, syscall.Kill(pid, syscall.SIGTERM))
 			}
