@@ -25,8 +25,8 @@ import (
 )
 
 // TestRandomHistories claims, checkpoints and releases at random while requests and responses are late or lost. Then it
-// compares what the calls have returned with etcd's history. Each subtest is named after its seed. TENURE_HISTORIES sets
-// their number.
+// compares what the calls have returned with etcd's history. Each subtest is named after its seed. TENURE_HISTORIES
+// sets their number.
 func TestRandomHistories(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(6)

@@ -116,8 +116,8 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 	}
 }
 
-// The store rejects the last checkpoint itself, but Release does not learn that in time, because the write is in a batch
-// with that of another partition.
+// The store rejects the last checkpoint itself, but Release does not learn that in time, because the write is in a
+// batch with that of another partition.
 func TestARejectedReleaseOutlivesItsDeadline(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {

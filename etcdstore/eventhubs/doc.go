@@ -44,8 +44,8 @@
 // partition writes only if it is unowned, for example to set start positions. In other stores, the old and the new
 // owner overwrite each other's checkpoints. [Options.UnfencedCheckpoints] restores that behavior.
 //
-// After another owner's checkpoint, the store rejects lower sequence numbers. It rejects checkpoints with only an offset
-// until the Processor has claimed the partition again and listed its checkpoint.
+// After another owner's checkpoint, the store rejects lower sequence numbers. It rejects checkpoints with only an
+// offset until the Processor has claimed the partition again and listed its checkpoint.
 //
 // The SDK has no way to stop the reader of a lost partition. So two readers may handle the same events until Event Hubs
 // closes the older connection. docs/design.md in the repository has all guarantees.

@@ -97,8 +97,8 @@ func TestAResumedReaderDoesNotOverwriteOthers(t *testing.T) {
 	}
 }
 
-// A client whose readers are open lists no checkpoints. Its checkpoints must still name their event hub: otherwise a hub
-// that is created again is not read from its first event.
+// A client whose readers are open lists no checkpoints. Its checkpoints must still name their event hub: otherwise a
+// hub that is created again is not read from its first event.
 func TestAResumedReaderKeepsItsHub(t *testing.T) {
 	t.Parallel()
 	for _, gap := range []string{"nothing happens", "there is no checkpoint", "the hub is silent", "the hub is replaced"} {
