@@ -156,7 +156,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 			return nil, nil
 		}
 		put := clientv3.OpPut(p.key, value, clientv3.WithLease(term.ID()))
-		return []clientv3.Op{put}, nil //nolint:nilerr // Corrupt records are replaced.
+		return []clientv3.Op{put}, nil
 	})
 	if revision != 0 {
 		p.revision = revision

@@ -2,8 +2,8 @@
 // expires.
 //
 // A process holds a [Lock] on a file, and publishes the lock's name. The kernel releases the lock when the last process
-// that has the file open is dead. Until then, even a paused process holds it. [IsDead] tries to acquire the lock, so the
-// process need not respond.
+// that has the file open is dead. Until then, even a paused process holds it. [IsDead] tries to acquire the lock, so
+// the process need not respond.
 //
 // The files are in memory (/dev/shm), which all processes of a machine share, or those of a pod. A lock's name contains
 // a digest of the machine's boot ID and of the file's device and inode. So a copy, or another file under that name,
