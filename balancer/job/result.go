@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,9 +151,12 @@ func (j *Job) outcome() (ended bool, result error) {
 // lastLookTimeout is how long a process that has been stopped tries to find out which parts are left.
 const lastLookTimeout = 2 * time.Second
 
+// defaultTTL is the default of Options.LeaseTTL.
+const defaultTTL = 10 * time.Second
+
 // afterStop returns the result of a process that has left before it knew of the job's end. The calls that it has waited
 // for may have been the job's last ones.
-func (j *Job) afterStop(ctx context.Context) error {
+func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	stopped := &stoppedError{cause: context.Cause(ctx)}
 	j.mu.Lock()
 	joined := j.joined
@@ -165,7 +169,9 @@ func (j *Job) afterStop(ctx context.Context) error {
 		return errors.Join(stopped, err)
 	}
 	defer records.Close()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLookTimeout)
+	// Operators allow a shutdown the drain timeout and the TTL, which the member may have used up while etcd was away.
+	allowed := cmp.Or(j.options.DrainTimeout, seam.DefaultDrainTimeout) + cmp.Or(j.options.LeaseTTL, defaultTTL)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(lastLookTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
 	found, err := j.read(ctx, records)
 	if err == nil && len(found.open) == 0 {
