@@ -70,7 +70,7 @@ linters:
             - google.golang.org/grpc
         eventhubs:
           list-mode: strict
-          files: ["**/etcdstore/eventhubs/*.go", "**/balancer/eventhubs/*.go", "!$test"]
+          files: ["**/etcdstore/checkpointstore/*.go", "**/balancer/eventhubs/*.go", "!$test"]
           allow:
             - $gostd
             - github.com/Azure/azure-sdk-for-go/sdk/azcore

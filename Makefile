@@ -62,12 +62,12 @@ PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./in
 
 # These begin first, because they take the longest.
 SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/exactlyonce \
-	./etcdstore ./etcdstore/eventhubs ./internal/groups ./balancer/exactlyonce ./cmd/tenure/internal/supervise
+	./etcdstore ./etcdstore/checkpointstore ./internal/processorstore ./internal/groups ./balancer/exactlyonce ./cmd/tenure/internal/supervise
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
 # In these files of ./integration, members run only in other processes, which are built without the race detector. The
-# conformance tests in servers_test.go are the exception, and etcdstore/eventhubs runs them with the detector.
+# conformance tests in servers_test.go are the exception, and etcdstore/checkpointstore runs them with the detector.
 PROCESS_FILES := auth balance dev files linkage members outage readme restore servers throughput upgrade
 PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS_FILES:%=integration/%_test.go) | paste -sd '|' -))$$
 

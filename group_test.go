@@ -7,24 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/balancer/balancertest"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/vectors"
 )
 
 func groupOf(namespace, hub, name string) tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: name}
-}
-
-func TestAnEventHubsNamespaceHasNoPort(t *testing.T) {
-	t.Parallel()
-	for name, folded := range map[string]string{
-		"localhost:5672": "localhost", "Hub.Example:1": "hub.example", "localhost": "localhost",
-		"localhost:": "localhost:", "a:b": "a:b", "[::1]:5672": "[::1]:5672",
-	} {
-		require.Equal(t, groupOf(folded, "a:1", "b:2"), groupOf(name, "A:1", "B:2").Fold(), name)
-	}
+	return tenure.Group{Namespace: namespace, Stream: hub, Name: name}
 }
 
 func TestParseGroup(t *testing.T) {
@@ -73,20 +61,19 @@ func FuzzParseGroup(f *testing.F) {
 func TestValuesPrintWhatTheyAre(t *testing.T) {
 	t.Parallel()
 	group := tenure.NewGroup("orders", "billing")
-	at := tenure.Checkpoint{Group: group, PartitionID: "a/b", SequenceNumber: new(int64(41)), Offset: new("4100")}
+	at := tenure.Checkpoint{Group: group, PartitionID: "a/b", Position: tenure.At(41).WithOffset("4100")}
 	for want, value := range map[string]any{
 		"local/orders/billing/0 owned by pod-1": tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "pod-1"},
 		"local/orders/billing/0 unowned":        &tenure.Ownership{Group: group, PartitionID: "0"},
 
 		"local/orders/billing/a%2Fb at sequence number 41, offset 4100": at,
 		"local/orders/billing/0 at offset 7, finished": tenure.Checkpoint{
-			Group: group, PartitionID: "0", Offset: new("7"), Finished: true,
+			Group: group, PartitionID: "0", Position: tenure.AtOffset("7"), Finished: true,
 		},
-		"sequence number 41, offset 4100": balancer.PositionOf(at),
+		"sequence number 41, offset 4100": at.Position,
 		"local/orders/billing/0 at sequence number 8: no JSON": groups.SkippedEvent{
 			Group: group, PartitionID: "0", SequenceNumber: 8, Error: "no JSON",
 		},
-		"[local/orders/billing/a%2Fb at sequence number 41, offset 4100]": []balancertest.Checkpoint{{Checkpoint: at}},
 	} {
 		require.Equal(t, want, fmt.Sprint(value))
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -26,7 +27,7 @@ type auditor struct {
 }
 
 func newAuditor(e *env) *auditor {
-	e.store.AuditOnRequest()
+	access.Session(e.store).AuditsOnRequest = true
 	return &auditor{env: e}
 }
 

@@ -66,7 +66,7 @@ func TestOffsetsAfterAResetToEarliest(t *testing.T) {
 		require.Zero(t, <-starts)
 		s := f.await("the offset is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
 		require.NoError(t, f.observer.RewriteCheckpoints(soon(t), s,
-			[]tenure.Checkpoint{{Group: f.group, PartitionID: "0", SequenceNumber: new(int64(-1))}},
+			[]tenure.Checkpoint{{Group: f.group, PartitionID: "0", Position: tenure.Earliest()}},
 			&groups.RewriteOptions{TakeAway: true}))
 		start := <-starts
 		require.Equal(t, tenure.Earliest(), start)

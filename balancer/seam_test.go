@@ -64,7 +64,7 @@ func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
 		require.Equal(t, progress, start)
 
 		s := f.awaitOwned("b", 1)
-		reset := tenure.Checkpoint{Group: f.group, PartitionID: "0", SequenceNumber: new(int64(3))}
+		reset := tenure.Checkpoint{Group: f.group, PartitionID: "0", Position: tenure.At(3)}
 		require.NoError(t, f.observer.RewriteCheckpoints(soon(t), s, []tenure.Checkpoint{reset},
 			&groups.RewriteOptions{TakeAway: true}))
 		start, err = (<-runs).Start()
@@ -190,6 +190,6 @@ func TestFinishDuringAnOutage(t *testing.T) {
 		require.NoError(t, m.err)
 		require.Equal(t, 1, runs)
 		last := f.await("it is finished", func(s *groups.Snapshot) bool { return s.Checkpoints["0"].Finished })
-		require.EqualValues(t, 7, *last.Checkpoints["0"].SequenceNumber)
+		require.EqualValues(t, 7, last.Checkpoints["0"].Position.SequenceNumber())
 	})
 }

@@ -26,15 +26,10 @@ import (
 // auditsPerTTL is how often a store audits its lease per TTL.
 const auditsPerTTL = 3
 
-// AuditOnRequest leaves it to the caller to call [Store.Audit], except while an orphaned claim is possible. It is for
-// package balancer, which knows when an audit is likely to find something: most members have nothing to do most of the
-// time. Otherwise the store audits its lease three times per TTL.
-func (s *Store) AuditOnRequest() { s.auditsOnRequest = true }
-
 // Audit compares the ownerships that the store knows of with the keys on its lease. It ends those whose record is gone
 // or replaced, and deletes orphaned claims.
 //
-// Errors: [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
+// Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
 // [tenure.ErrLeaseGone], after which a reclaim decides which partitions the store keeps.
 func (s *Store) Audit(ctx context.Context) error {
 	ctx, leave, err := s.session.Enter(ctx, nil)

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -68,14 +69,14 @@ func TestUnansweredRestartIsReleased(t *testing.T) {
 	requireLost(t, won...)
 	awaitOwnerships(t, d.near, d.group, 10)
 	requireKept(t, d.Store, d.group, ids[:10]...)
-	require.NoError(t, again[0].Checkpoint(harness.Context(t), at(1)))
+	require.NoError(t, again[0].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
 // requireLost demands that ownerships have ended, and that their checkpoints are rejected.
-func requireLost(t *testing.T, owned ...*Ownership) {
+func requireLost(t *testing.T, owned ...*Claim) {
 	t.Helper()
 	for _, o := range owned {
-		require.ErrorIs(t, o.Checkpoint(harness.Context(t), at(1)), tenure.ErrOwnershipLost)
+		require.ErrorIs(t, o.Checkpoint(harness.Context(t), tenure.At(1)), tenure.ErrOwnershipLost)
 		<-o.Lost()
 		require.Error(t, o.Err())
 	}
@@ -91,14 +92,14 @@ func TestAuditsLeaveUsedClaimsAlone(t *testing.T) {
 	d.road.LoseConnection()
 	returned.Wait()
 	require.NoError(t, err)
-	var won []*Ownership
+	var won []*Claim
 	for range 3 {
 		won = claimAll(t, d.Store, d.group, "owner", ids, &ClaimOptions{Restart: true})
 		require.NoError(t, d.Audit(harness.Context(t)))
 		requireKept(t, d.Store, d.group, ids...)
 	}
 	for _, o := range won {
-		require.NoError(t, o.Checkpoint(harness.Context(t), at(1)))
+		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1)))
 	}
 	requireKept(t, d.Store, d.group, ids...)
 }
@@ -176,10 +177,10 @@ func TestAReleaseOutlivesItsContext(t *testing.T) {
 		s := t.start()
 		o := t.own(s, "ann")
 		s.link.Cut(etcdsim.ToServer)
-		require.ErrorIs(t, o.Checkpoint(t.within(time.Millisecond), at(1)), tenure.ErrOutcomeUnknown)
+		require.ErrorIs(t, o.Checkpoint(t.within(time.Millisecond), tenure.At(1)), tenure.ErrOutcomeUnknown)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		err := o.Release(ctx, new(at(2)))
+		err := o.Release(ctx, tenure.At(2))
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
 		require.Empty(t, kept(s.Store, t.group))
@@ -229,9 +230,9 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	last := at(1)
 	for i, o := range won {
 		if i%2 == 0 {
-			require.NoError(t, o.Release(harness.Context(t), &last))
+			require.NoError(t, access.Claim(o).Release(harness.Context(t), &last))
 		} else {
-			require.NoError(t, o.Checkpoint(harness.Context(t), last))
+			require.NoError(t, access.Claim(o).Checkpoint(harness.Context(t), last))
 		}
 	}
 	require.NoError(t, s.Release(harness.Context(t), won...))
@@ -240,9 +241,9 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	require.Empty(t, s.known)
 	s.mu.Unlock()
 	requireLost(t, won...)
-	start, _, err := claimAll(t, s, group, "owner", []string{"0"})[0].Start()
+	start, _, err := access.Claim(claimAll(t, s, group, "owner", []string{"0"})[0]).Start()
 	require.NoError(t, err)
-	require.EqualValues(t, 1, *start.SequenceNumber)
+	require.EqualValues(t, 1, start.Position.SequenceNumber())
 }
 
 // Another server takes a partition that writes no checkpoints, and an operator deletes the record of another one. Their

@@ -19,7 +19,7 @@ import (
 type write struct {
 	userOps
 
-	owner   *Ownership
+	owner   *Claim
 	at      tenure.Checkpoint
 	release bool // release the partition in the same transaction
 
@@ -43,8 +43,7 @@ func (w *write) supersedes(earlier *write) bool {
 }
 
 // Checkpoint records how far the partition is handled. It returns when the checkpoint is durable. The last call wins,
-// also if its position is lower. A checkpoint needs a sequence number, an offset, or both; group, partition and owner
-// are filled in.
+// even if its position is lower. The position must not be zero.
 //
 // Concurrent calls share requests. If several checkpoints of a partition wait, the store sends only the newest, which
 // supersedes the others. One with ops is never superseded, and is applied at most once.
@@ -64,11 +63,11 @@ func (w *write) supersedes(earlier *write) bool {
 //
 // With [tenure.ErrOutcomeUnknown] in addition, the first three mean that an earlier copy of the request may have been
 // applied, and that another writer has replaced its checkpoint.
-func (o *Ownership) Checkpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
-	return o.write(ctx, at, false, ops)
+func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clientv3.Op) error {
+	return o.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
 }
 
-func (o *Ownership) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
+func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
 	s, began := o.store, time.Now()
 	namesPartition := at.Group != (tenure.Group{}) || at.PartitionID != ""
 	if namesPartition && (at.Group != o.record.Group || at.PartitionID != o.record.PartitionID) {
@@ -93,26 +92,21 @@ func (o *Ownership) write(ctx context.Context, at tenure.Checkpoint, release boo
 	return err
 }
 
-// keep sets the checkpoint to write. It copies the numbers and the offset: after a timeout, the caller may change them
-// while the write is still being sent.
+// keep sets the checkpoint to write. It copies what the caller may change after a timeout, while the write is still
+// being sent.
 func (w *write) keep(at tenure.Checkpoint) {
-	for _, p := range []**int64{&at.SequenceNumber, &at.Arrivals} {
-		if *p != nil {
-			*p = new(**p)
-		}
-	}
-	if at.Offset != nil {
-		at.Offset = new(*at.Offset)
+	if at.Arrivals != nil {
+		at.Arrivals = new(*at.Arrivals)
 	}
 	w.at = at
 }
 
 // SetCheckpoint writes a checkpoint without owning the partition, for tools. The checkpoint needs a group, a partition
-// and a position. The last write wins. The owner notices only with its next checkpoint, see [Ownership.Checkpoint]. To
+// and a position. The last write wins. The owner notices only with its next checkpoint, see [Claim.Checkpoint]. To
 // write the checkpoint only if the partition has no owner, claim the partition instead, and pass the checkpoint to
-// [Ownership.Release].
+// [Claim.Release].
 //
-// ops and errors are as for [Ownership.Checkpoint]. The write is applied at most once, because it compares the revision
+// ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision
 // of the checkpoint that it replaces. If a response is lost and another client writes meanwhile, the error is
 // [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare cannot detect one case: a partition's
 // first checkpoint is deleted while a copy of its request is still in flight.
@@ -184,7 +178,7 @@ func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
 	p := new(record.Problems).At("checkpoint")
 	p.Group(c.Group)
 	p.Checkpoint(s.session.Keys, c)
-	if c.Offset == nil && c.SequenceNumber == nil {
+	if !record.HasPosition(c) {
 		p.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
 	}
 	return p.Err()

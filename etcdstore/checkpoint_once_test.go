@@ -36,7 +36,7 @@ func TestALateCopyIsNoConflictForItsOwner(t *testing.T) {
 		o := t.own(s, "ann")
 		late := s.late.hold(`"sequence_number":10`)
 		isReady := clientv3.Compare(clientv3.Version("/ready"), ">", 0)
-		err := o.Checkpoint(t.Context(), at(10), clientv3.OpTxn([]clientv3.Cmp{isReady}, nil, nil))
+		err := o.Checkpoint(t.Context(), tenure.At(10), clientv3.OpTxn([]clientv3.Cmp{isReady}, nil, nil))
 		require.ErrorIs(t, err, tenure.ErrCompareFailed)
 		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 		_, err = t.direct.Put(t.Context(), "/ready", "")
@@ -44,7 +44,7 @@ func TestALateCopyIsNoConflictForItsOwner(t *testing.T) {
 		late.deliver()
 		t.requirePosition(10)
 
-		require.NoError(t, o.Release(t.Context(), new(at(99)), clientv3.OpPut("/effect", "")))
+		require.NoError(t, o.Release(t.Context(), tenure.At(99), clientv3.OpPut("/effect", "")))
 		t.requirePosition(99)
 		t.requirePuts("/effect", 1)
 	})
@@ -68,14 +68,14 @@ func TestADeniedCopyIsNoConflictForItsOwner(t *testing.T) {
 			_ = invoke(ctx, method, request, reply, conn, options...)
 			return status.Error(codes.Unavailable, "connection reset")
 		}), "ann")
-		err := o.Checkpoint(t.Context(), at(10))
+		err := o.Checkpoint(t.Context(), tenure.At(10))
 		require.ErrorIs(t, err, tenure.ErrPermissionDenied)
 		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
-		require.NoError(t, o.Checkpoint(t.Context(), at(11)))
+		require.NoError(t, o.Checkpoint(t.Context(), tenure.At(11)))
 		t.requirePosition(11)
 
 		require.NoError(t, o.store.SetCheckpoint(t.Context(), atOf(t.group, "0", 5)))
-		require.ErrorIs(t, o.Checkpoint(t.Context(), at(12)), tenure.ErrCheckpointConflict, "other writes still count")
+		require.ErrorIs(t, o.Checkpoint(t.Context(), tenure.At(12)), tenure.ErrCheckpointConflict, "other writes still count")
 	})
 }
 
@@ -139,14 +139,13 @@ func TestOperationsAreNotReadAfterTheirCall(t *testing.T) {
 		put.WithValueBytes(value)
 		nested := []clientv3.Op{clientv3.OpPut("/nested", "first")}
 		s.link.Refuse()
-		err := o.Checkpoint(t.within(time.Second), at(1), put,
-			clientv3.OpTxn(nil, nested, []clientv3.Op{clientv3.OpPut("/else", "")}))
+		err := o.Checkpoint(t.within(time.Second), tenure.At(1), put, clientv3.OpTxn(nil, nested, []clientv3.Op{clientv3.OpPut("/else", "")}))
 		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 		copy(value, "later")
 		nested[0] = clientv3.OpPut("/nested", "later")
 		pass(2 * time.Second)
 		s.link.Heal()
-		require.NoError(t, o.Checkpoint(t.Context(), at(2)))
+		require.NoError(t, o.Checkpoint(t.Context(), tenure.At(2)))
 		require.Equal(t, "first", string(t.etcd.Value("/value")))
 		require.Equal(t, "first", string(t.etcd.Value("/nested")))
 	})
@@ -159,10 +158,10 @@ func TestAnExpiredLeaseIsNotBlamedOnAnOperator(t *testing.T) {
 	for name, meanwhile := range map[string]func(*simulation){
 		"nobody claims": func(*simulation) {},
 		"an owner comes and goes": func(t *simulation) {
-			require.NoError(t, t.own(t.start(), "bob").Release(t.Context(), new(at(50))))
+			require.NoError(t, t.own(t.start(), "bob").Release(t.Context(), tenure.At(50)))
 		},
 		"two owners come": func(t *simulation) {
-			require.NoError(t, t.own(t.start(), "bob").Release(t.Context(), new(at(50))))
+			require.NoError(t, t.own(t.start(), "bob").Release(t.Context(), tenure.At(50)))
 			t.own(t.start(), "cat")
 		},
 	} {
@@ -176,7 +175,7 @@ func TestAnExpiredLeaseIsNotBlamedOnAnOperator(t *testing.T) {
 				s.link.Refuse()
 				var writing sync.WaitGroup
 				var err error
-				writing.Go(func() { err = o.Checkpoint(t.Context(), at(10)) })
+				writing.Go(func() { err = o.Checkpoint(t.Context(), tenure.At(10)) })
 				pass(15 * time.Second)
 				meanwhile(t)
 				s.link.Heal()

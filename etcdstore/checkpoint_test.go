@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -34,8 +35,8 @@ func TestLoneCallerUsesOneRequestEach(t *testing.T) {
 	group := harness.Group(t)
 	o := claimAll(t, s, group, "owner", []string{"0"})[0]
 	for name, write := range map[string]func(int64) error{
-		"of an owner":     func(n int64) error { return o.Checkpoint(harness.Context(t), at(n)) },
-		"with operations": func(n int64) error { return o.Checkpoint(harness.Context(t), at(n), clientv3.OpPut("/op", "")) },
+		"of an owner":     func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n)) },
+		"with operations": func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n), clientv3.OpPut("/op", "")) },
 		"of a tool":       func(n int64) error { return s.SetCheckpoint(harness.Context(t), atOf(group, "1", n)) },
 	} {
 		sent.Reset()
@@ -68,7 +69,7 @@ func TestWaitingWritesAreFolded(t *testing.T) {
 		if i == 30 {
 			ops = append(ops, clientv3.OpPut("/op", ""))
 		}
-		returned.Go(func() { errs[i] = o.Checkpoint(harness.Context(t), at(int64(i)), ops...) })
+		returned.Go(func() { errs[i] = o.Checkpoint(harness.Context(t), tenure.At(int64(i)), ops...) })
 		o.awaitSent(t, i)
 	}
 	d.road.Deliver()
@@ -107,7 +108,7 @@ func writeTogether(t *testing.T) (peak int, givenUp bool) {
 	for _, o := range won {
 		writing.Go(func() {
 			for i := range rounds {
-				require.NoError(t, o.Checkpoint(harness.Context(t), at(int64(i))))
+				require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(int64(i))))
 			}
 		})
 	}
@@ -139,8 +140,8 @@ func TestNoWriteWaitsWhileATransactionMayGo(t *testing.T) {
 		}
 	}, func(*pb.TxnRequest) {})
 	var writing sync.WaitGroup
-	write := func(o *Ownership, ops ...clientv3.Op) {
-		writing.Go(func() { require.NoError(t, o.Checkpoint(harness.Context(t), at(1), ops...)) })
+	write := func(o *Claim, ops ...clientv3.Op) {
+		writing.Go(func() { require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1), ops...)) })
 	}
 	for i, o := range won[2:] {
 		write(o)
@@ -228,7 +229,7 @@ func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // one story, told 
 					callers.Go(func() {
 						ctx, cancel := context.WithTimeout(context.Background(), limit)
 						defer cancel()
-						err := o.Checkpoint(ctx, at(sequence), ops...)
+						err := o.Checkpoint(ctx, tenure.At(sequence), ops...)
 						counts.Lock()
 						defer counts.Unlock()
 						switch {
@@ -291,9 +292,9 @@ func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // one story, told 
 			} else if _, kd, id, err := s.session.Keys.Parse(string(e.Kv.Key)); err == nil && kd == record.KindCheckpoint {
 				c, err := record.ReadCheckpoint(group, id, e.Kv)
 				require.NoError(t, err)
-				require.GreaterOrEqual(t, *c.SequenceNumber/width, last[id]/width, "partition %s", id)
-				last[id] = *c.SequenceNumber
-				note(written, e.Kv.ModRevision, id, *c.SequenceNumber)
+				require.GreaterOrEqual(t, c.Position.SequenceNumber()/width, last[id]/width, "partition %s", id)
+				last[id] = c.Position.SequenceNumber()
+				note(written, e.Kv.ModRevision, id, c.Position.SequenceNumber())
 			}
 		}
 		for revision, operations := range operated {
@@ -323,7 +324,7 @@ func TestTheClientsContextEndsFirst(t *testing.T) {
 	o := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(1))[0]
 	sigterm()
 	last := at(1)
-	require.NoError(t, o.Release(harness.Context(t), &last))
+	require.NoError(t, access.Claim(o).Release(harness.Context(t), &last))
 }
 
 // A program closes its etcd client before the store. What is under way is answered, and Close does not wait for more.
@@ -337,7 +338,7 @@ func TestTheClientIsClosedFirst(t *testing.T) {
 	for _, o := range claimAll(t, s, harness.Group(t), "owner", harness.Partitions(30)) {
 		writing.Go(func() {
 			n := int64(0)
-			for o.Checkpoint(context.Background(), at(n)) == nil {
+			for o.Checkpoint(context.Background(), tenure.At(n)) == nil {
 				n++
 			}
 		})

@@ -25,7 +25,7 @@ import (
 
 // together has a store write a checkpoint of each partition, in as few requests as possible. wait returns the errors by
 // partition.
-func together(t *testing.T, s *Store, owned []*Ownership, sequence int64) (wait func() map[string]error) {
+func together(t *testing.T, s *Store, owned []*Claim, sequence int64) (wait func() map[string]error) {
 	t.Helper()
 	inFlight := func(n, taking int) {
 		s.pipeline.mu.Lock()
@@ -39,7 +39,7 @@ func together(t *testing.T, s *Store, owned []*Ownership, sequence int64) (wait 
 	var writing sync.WaitGroup
 	for _, o := range owned {
 		writing.Go(func() {
-			if err := o.Checkpoint(harness.Context(t), at(sequence)); err != nil {
+			if err := o.Checkpoint(harness.Context(t), tenure.At(sequence)); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				failed[o.record.PartitionID] = err
@@ -126,7 +126,7 @@ func TestARejectedCheckpointIsRejectedAmongManyToo(t *testing.T) {
 	_, err = client.Put(harness.Context(t), key, string(found.Kvs[0].Value))
 	require.NoError(t, err)
 
-	require.ErrorIs(t, o.Checkpoint(harness.Context(t), at(sequence+1)), tenure.ErrCheckpointConflict)
+	require.ErrorIs(t, o.Checkpoint(harness.Context(t), tenure.At(sequence+1)), tenure.ErrCheckpointConflict)
 	failed := together(t, s, owned, sequence+2)()
 	require.ErrorIs(t, failed[o.record.PartitionID], tenure.ErrCheckpointConflict)
 	require.Len(t, failed, 1)
@@ -155,7 +155,7 @@ func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
 			<-goOn
 		}
 	})
-	wait := together(t, s, []*Ownership{o}, sequence+1)
+	wait := together(t, s, []*Claim{o}, sequence+1)
 	<-rejected
 	sent.SetHooks(nil, nil)
 	owned[touched] = claimAll(t, s, group, "owner", []string{o.record.PartitionID}, &ClaimOptions{Restart: true})[0]

@@ -18,13 +18,13 @@ func TestZombieAfterABA(t *testing.T) {
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	a, b := startWithKeeper(t, client), startWithKeeper(t, client)
 	first := claimAll(t, a, group, "a", []string{"0"})[0]
-	require.NoError(t, first.Checkpoint(harness.Context(t), at(1)))
+	require.NoError(t, first.Checkpoint(harness.Context(t), tenure.At(1)))
 	key := a.session.Keys.Key(group, record.KindOwnership, "0")
 	resp, err := client.Get(harness.Context(t), key)
 	require.NoError(t, err)
 	before := resp.Kvs[0]
 	taken := take(t, b, "b", first)[0]
-	require.NoError(t, taken.Checkpoint(harness.Context(t), at(20)))
+	require.NoError(t, taken.Checkpoint(harness.Context(t), tenure.At(20)))
 	again := take(t, a, "a", taken)[0]
 
 	// Every fence but the record's ModRevision takes the zombie for the owner.
@@ -45,8 +45,8 @@ func TestZombieAfterABA(t *testing.T) {
 	}
 	require.Equal(t, first.record.OwnerID, again.record.OwnerID, "the owner's name is the same, too")
 
-	require.ErrorIs(t, first.Checkpoint(harness.Context(t), at(2)), tenure.ErrOwnershipLost)
-	require.NoError(t, again.Checkpoint(harness.Context(t), at(21)))
+	require.ErrorIs(t, first.Checkpoint(harness.Context(t), tenure.At(2)), tenure.ErrOwnershipLost)
+	require.NoError(t, again.Checkpoint(harness.Context(t), tenure.At(21)))
 	numbers, _ := sequences(t, client, a, group)
 	require.Equal(t, map[string]int64{"0": 21}, numbers)
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -42,20 +43,20 @@ type ClaimOptions struct {
 // called again and again with all partitions that the owner should have.
 //
 // A partition that has another owner is left out, which is no error: claim it again later, or see [ClaimOptions].Take.
-// If the owner has lost a partition that it had, that Ownership ends, and the partition is claimed like any other. Of
+// If the owner has lost a partition that it had, that Claim ends, and the partition is claimed like any other. Of
 // concurrent calls that claim a partition for the same owner, at least one returns it.
 //
 // An empty owner relinquishes partitions that are listed in Take: their records stay, and name nobody. Processors of
-// the Event Hubs SDKs do that. Others call [Ownership.Release].
+// the Event Hubs SDKs do that. Others call [Claim.Release].
 //
 // Claim waits until the store has a valid lease, and retries transient failures until ctx ends. Errors:
-// [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's error, with
+// [tenure.ErrInvalidArgument] before any request is sent; [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error, with
 // [tenure.ErrOutcomeUnknown] if a claim may have succeeded or may still succeed (the store then releases the
 // partition); [tenure.ErrLeaseGone]; [tenure.ErrPermissionDenied]. The other partitions are returned even if there is
 // an error.
 func (s *Store) Claim(
 	ctx context.Context, group tenure.Group, owner string, partitions []string, options *ClaimOptions,
-) ([]*Ownership, error) {
+) ([]*Claim, error) {
 	if options == nil {
 		options = &ClaimOptions{}
 	}
@@ -80,7 +81,7 @@ func (s *Store) Claim(
 // ended.
 func (s *Store) claimUnderLease(
 	ctx context.Context, wanted []tenure.Ownership, options *ClaimOptions,
-) ([]*Ownership, error) {
+) ([]*Claim, error) {
 	term, release, err := s.session.HoldTerm(ctx)
 	if err != nil {
 		return nil, err
@@ -88,7 +89,7 @@ func (s *Store) claimUnderLease(
 	defer release()
 	all := s.newClaims(wanted, options)
 	for open := all; len(open) > 0; {
-		var again []*claim
+		var again []*attempt
 		for i, result := range s.sendClaims(ctx, term, open) {
 			s.complete(open[i], term, result)
 			if open[i].again {
@@ -98,7 +99,7 @@ func (s *Store) claimUnderLease(
 		open = again
 	}
 	s.deleteUnwanted(ctx, all)
-	if !s.auditsOnRequest {
+	if !s.session.AuditsOnRequest {
 		s.mu.Lock()
 		s.auditOn(term)
 		s.mu.Unlock()
@@ -108,7 +109,7 @@ func (s *Store) claimUnderLease(
 
 // deleteUnwanted deletes the records of claims that a release has overtaken. They would keep others from claiming the
 // partitions until the next audit.
-func (s *Store) deleteUnwanted(ctx context.Context, claims []*claim) {
+func (s *Store) deleteUnwanted(ctx context.Context, claims []*attempt) {
 	var conds []txn.Cond
 	for _, c := range claims {
 		if c.unwanted > 0 {
@@ -119,8 +120,8 @@ func (s *Store) deleteUnwanted(ctx context.Context, claims []*claim) {
 }
 
 // resultOf returns the ownerships and the errors of claims that are complete.
-func (s *Store) resultOf(claims []*claim) ([]*Ownership, error) {
-	owned := make([]*Ownership, 0, len(claims))
+func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
+	owned := make([]*Claim, 0, len(claims))
 	var failures []error
 	for _, c := range claims {
 		if c.err != nil {
@@ -141,8 +142,8 @@ func (s *Store) resultOf(claims []*claim) ([]*Ownership, error) {
 	return owned, nil
 }
 
-// claim is the claim of one partition, from the call until its outcome is known.
-type claim struct {
+// attempt is the claim of one partition, from the call until its outcome is known.
+type attempt struct {
 	wanted     tenure.Ownership
 	key        string // of the ownership
 	checkpoint string // the checkpoint's key
@@ -151,13 +152,13 @@ type claim struct {
 	replaces int64 // the ModRevision that the record must have, 0 for no record
 	orNone   bool  // the claim also succeeds if there is no record
 
-	continues *Ownership // what the owner has already, as far as the store knows
-	confirms  bool       // continues stays, and the claim only finds out whether it was lost
-	restart   bool       // the caller wants a new ownership in any case
-	exact     bool       // the caller has said which record to replace
+	continues *Claim // what the owner has already, as far as the store knows
+	confirms  bool   // continues stays, and the claim only finds out whether it was lost
+	restart   bool   // the caller wants a new ownership in any case
+	exact     bool   // the caller has said which record to replace
 
 	// The outcome:
-	owned *Ownership // nil if the claim is lost
+	owned *Claim // nil if the claim is lost
 	err   error
 	again bool // the partition has no owner, and the claim must be sent again with what it replaces now
 
@@ -193,16 +194,16 @@ func (s *Store) wanted(
 }
 
 // newClaims returns the claims to send. It leaves out those that cannot succeed, because no record has such an etag.
-func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*claim {
+func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*attempt {
 	take := make(map[string]*tenure.Ownership, len(options.Take))
 	for i := range options.Take {
 		take[options.Take[i].PartitionID] = &options.Take[i]
 	}
-	claims := make([]*claim, 0, len(wanted))
+	claims := make([]*attempt, 0, len(wanted))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, o := range wanted {
-		c := &claim{wanted: o, id: s.session.NewID(), restart: options.Restart}
+		c := &attempt{wanted: o, id: s.session.NewID(), restart: options.Restart}
 		c.key, c.checkpoint = s.session.Keys.Partition(o.Group, o.PartitionID)
 		from := take[o.PartitionID]
 		if from != nil {
@@ -220,7 +221,7 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*c
 }
 
 // replaceOwn lets the claim replace the store's own record, if there is one that the claim may replace. k may be nil.
-func (c *claim) replaceOwn(k *known) {
+func (c *attempt) replaceOwn(k *known) {
 	switch {
 	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller has listed a record that is more recent.
 	case k.owner.givenUp:
@@ -245,7 +246,7 @@ const maxPreviousOwner = 4 << 10
 
 // explain fills in what the record tells people: since when the partition has its owner, who had it before, and why it
 // moved. from is the record that the caller wants to replace, or nil.
-func (c *claim) explain(from *tenure.Ownership) {
+func (c *attempt) explain(from *tenure.Ownership) {
 	w := &c.wanted
 	if c.continues != nil { // The partition does not move, so the record keeps the reason of its last move.
 		was := &c.continues.record
@@ -275,7 +276,7 @@ func (c *claim) explain(from *tenure.Ownership) {
 
 // cond returns the claim's transaction. It compares and puts the ownership, and reads the checkpoint at the same
 // revision, so that no write of the previous owner can come between the two.
-func (c *claim) cond(id clientv3.LeaseID) txn.Cond {
+func (c *attempt) cond(id clientv3.LeaseID) txn.Cond {
 	put := clientv3.OpPut(c.key, string(record.EncodeOwnership(c.wanted, c.id)), clientv3.WithLease(id))
 	readCheckpoint := clientv3.OpGet(c.checkpoint)
 	cond := txn.Cond{
@@ -295,7 +296,7 @@ func (c *claim) cond(id clientv3.LeaseID) txn.Cond {
 }
 
 // sendClaims sends claims. The caller must hold the term, and pass each result to answerOf.
-func (s *Store) sendClaims(ctx context.Context, term *lease.Term, claims []*claim) []txn.Result {
+func (s *Store) sendClaims(ctx context.Context, term *lease.Term, claims []*attempt) []txn.Result {
 	conds := make([]txn.Cond, len(claims))
 	for i, c := range claims {
 		conds[i] = c.cond(term.ID())
@@ -318,7 +319,7 @@ type answer struct {
 }
 
 // answerOf interprets the result of a claim. The caller must hold Store.mu, and call [Store.endRequest] afterwards.
-func (s *Store) answerOf(c *claim, term *lease.Term, result txn.Result) (answer, error) {
+func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answer, error) {
 	if errors.Is(result.Err, tenure.ErrLeaseGone) {
 		// etcd rejects every later copy too. If it has applied an earlier one, it has deleted that record with the lease.
 		term.ReportGone()
@@ -362,7 +363,7 @@ func (s *Store) answerOf(c *claim, term *lease.Term, result txn.Result) (answer,
 //	won                                        returns a new Ownership, and the one that the store had ends
 //	lost, but the partition has no owner       is sent again, to replace exactly what it has found
 //	lost to another owner                      is lost, and so is the Ownership that the store had
-func (s *Store) complete(c *claim, term *lease.Term, result txn.Result) {
+func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
@@ -390,7 +391,7 @@ func (s *Store) complete(c *claim, term *lease.Term, result txn.Result) {
 }
 
 // lose handles a claim that has found another record than it wanted to replace. The caller must hold Store.mu.
-func (s *Store) lose(c *claim, k *known, a answer) {
+func (s *Store) lose(c *attempt, k *known, a answer) {
 	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision { // Another call has claimed it meanwhile.
 		if k.owner.record.OwnerID == c.wanted.OwnerID && !k.owner.givenUp && !c.restart {
 			c.owned = k.owner
@@ -416,12 +417,13 @@ func (s *Store) lose(c *claim, k *known, a answer) {
 }
 
 // newOwnership returns what a claim has won. The caller must hold Store.mu.
-func (s *Store) newOwnership(c *claim, term *lease.Term, a answer) *Ownership {
+func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
 	c.wanted.ETag = record.FormatETag(a.won)
-	o := &Ownership{
+	o := &Claim{
 		store: s, record: c.wanted, key: c.key, revision: a.won, term: term,
 		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(), replaced: a.replaced,
 	}
+	o.claimHandle = access.NewClaimHandle(fullClaim{o})
 	o.ctx, o.end = context.WithCancelCause(s.during(term))
 	if a.checkpoint == nil {
 		return o

@@ -2,18 +2,18 @@
 // most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former owners.
 //
 // Package balancer decides which process gets which partitions, and runs handlers for them. Use package etcdstore if
-// your program decides that itself. Package etcdstore/eventhubs adapts it to the Processor of the Event Hubs SDK.
+// your program decides that itself. Package etcdstore/checkpointstore adapts it to the Processor of the Event Hubs SDK.
 //
 // # Usage
 //
-// Each process has one store. It claims partitions, whose names are any strings, and gets an [Ownership] for each one
+// Each process has one store. It claims partitions, whose names are any strings, and gets a [Claim] for each one
 // that it has then:
 //
 //	store, err := etcdstore.New(ctx, client, nil)
 //	group := tenure.NewGroup("cameras", "watched")
 //	owned, err := store.Claim(ctx, group, "server-1", []string{"door", "yard"}, nil)
 //	for _, o := range owned {
-//		start, found, err := o.Start()            // the last checkpoint, by whichever owner
+//		start, err := o.Start()                   // the last checkpoint, by whichever owner
 //		err = o.Checkpoint(o.Context(), position) // rejected if the partition has another owner
 //	}
 //	err = store.Close(ctx) // releases everything
@@ -25,12 +25,12 @@
 // already, as the same pointers, which costs one read for all. So start a handler for each pointer that you have not
 // seen before.
 //
-//   - A handler works while its [Ownership] lasts: its context is [Ownership.Context]. [Ownership.Err] is safer before
+//   - A handler works while its [Claim] lasts: its context is [Claim.Context]. [Claim.Err] is safer before
 //     each step, because it checks the clock, and any error of it means stop. If the partition comes back, wait until
 //     the handler before has returned.
 //   - Do not stop a handler because a claim has failed. With an error, Claim leaves out partitions that etcd has not
 //     confirmed, although their ownerships may last.
-//   - To give a partition to others, first wait until its handler has returned, and then call [Ownership.Release]. Pass
+//   - To give a partition to others, first wait until its handler has returned, and then call [Claim.Release]. Pass
 //     the last checkpoint, so that the next owner repeats nothing. Its context may be canceled. Do not take partitions
 //     from processes that work ([ClaimOptions].Take): their handlers notice it later.
 //   - Before a failed handler starts again, claim its partition alone, with [ClaimOptions].Restart. What the failed run

@@ -55,7 +55,7 @@ var errTest = errors.New("a test's error")
 
 func TestArgumentError(t *testing.T) {
 	t.Parallel()
-	err := record.Validate(tenure.Group{EventHubName: "orders", ConsumerGroup: "\xff"}).Err()
+	err := record.Validate(tenure.Group{Stream: "orders", Name: "\xff"}).Err()
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.NotErrorIs(t, err, tenure.ErrCorruptRecord)
 	require.EqualError(t, err, `invalid argument: group.FullyQualifiedNamespace is "", want a non-empty string`+"\n"+
@@ -92,7 +92,7 @@ func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
 	_, listed := s.ListOwnership(ended, group)
 	for call, err := range map[string]error{
 		"claim": claimed, "list": listed,
-		"checkpoint": owned.Checkpoint(ended, at(1)), "set": s.SetCheckpoint(ended, atOf(group, "0", 1)),
+		"checkpoint": owned.Checkpoint(ended, tenure.At(1)), "set": s.SetCheckpoint(ended, atOf(group, "0", 1)),
 	} {
 		require.ErrorIs(t, err, cause, call)
 	}

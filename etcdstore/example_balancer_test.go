@@ -15,12 +15,12 @@ import (
 // Three servers share twelve cameras. Each one runs this balancer, which watches its share of them until ctx ends.
 func balance(
 	ctx context.Context, store *etcdstore.Store, server string, cameras []string,
-	watch func(context.Context, *etcdstore.Ownership),
+	watch func(context.Context, *etcdstore.Claim),
 ) {
 	group := tenure.NewGroup("cameras", "watched")
-	stops := make(map[*etcdstore.Ownership]func()) // of the cameras that this server watches
+	stops := make(map[*etcdstore.Claim]func()) // of the cameras that this server watches
 	for ctx.Err() == nil {
-		var owned []*etcdstore.Ownership
+		var owned []*etcdstore.Claim
 		share, err := shareOf(ctx, store, group, server, cameras)
 		if err == nil {
 			owned, err = store.Claim(ctx, group, server, share, nil)
@@ -43,7 +43,7 @@ func balance(
 		for o, stop := range stops {
 			if err == nil && !slices.Contains(owned, o) { // It is lost, or belongs to the share of another server.
 				stop()
-				_ = o.Release(ctx, nil) // If it fails, the store tries again.
+				_ = o.Release(ctx, tenure.Position{}) // If it fails, the store tries again.
 				delete(stops, o)
 			}
 		}
@@ -108,7 +108,7 @@ func Example_balancer() {
 		running.Go(func() {
 			store, closeStore := open(context.Background())
 			defer closeStore()
-			balance(ctx, store, server, cameras, func(ctx context.Context, _ *etcdstore.Ownership) {
+			balance(ctx, store, server, cameras, func(ctx context.Context, _ *etcdstore.Claim) {
 				mu.Lock()
 				watched[server]++
 				mu.Unlock()

@@ -38,7 +38,7 @@ func Example() {
 	if err != nil || len(owned) == 0 {
 		log.Panic("not claimed: ", err)
 	}
-	fmt.Println("first writes 41:", owned[0].Checkpoint(ctx, tenure.Checkpoint{SequenceNumber: new(int64(41))}))
+	fmt.Println("first writes 41:", owned[0].Checkpoint(ctx, tenure.At(41)))
 
 	listed, err := second.ListOwnership(ctx, group)
 	if err != nil {
@@ -48,10 +48,10 @@ func Example() {
 	if err != nil || len(taken) == 0 {
 		log.Panic("not taken: ", err)
 	}
-	err = owned[0].Checkpoint(ctx, tenure.Checkpoint{SequenceNumber: new(int64(42))})
+	err = owned[0].Checkpoint(ctx, tenure.At(42))
 	fmt.Println("first has lost the partition:", errors.Is(err, tenure.ErrOwnershipLost))
-	start, _, err := taken[0].Start()
-	fmt.Println("second starts after:", *start.SequenceNumber, err)
+	start, err := taken[0].Start()
+	fmt.Println("second starts after:", start.SequenceNumber(), err)
 
 	// Output:
 	// first writes 41: <nil>

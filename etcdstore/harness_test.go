@@ -42,7 +42,7 @@ func startWithKeeper(t *testing.T, client *clientv3.Client) *Store {
 // claimAll claims partitions and demands that the owner has all of them.
 func claimAll(
 	t *testing.T, s *Store, group tenure.Group, owner string, partitions []string, options ...*ClaimOptions,
-) []*Ownership {
+) []*Claim {
 	t.Helper()
 	owned, err := s.Claim(harness.Context(t), group, owner, partitions, append(options, nil)[0])
 	require.NoError(t, err)
@@ -51,7 +51,7 @@ func claimAll(
 }
 
 // take has an owner take partitions from others.
-func take(t *testing.T, s *Store, owner string, from ...*Ownership) []*Ownership {
+func take(t *testing.T, s *Store, owner string, from ...*Claim) []*Claim {
 	t.Helper()
 	options := &ClaimOptions{}
 	for _, o := range from {
@@ -61,14 +61,14 @@ func take(t *testing.T, s *Store, owner string, from ...*Ownership) []*Ownership
 }
 
 // at returns a position in a partition.
-func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{SequenceNumber: &sequence} }
+func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 
 // atOf returns a checkpoint for a store that does not own the partition.
 func atOf(group tenure.Group, partition string, sequence int64) tenure.Checkpoint {
-	return tenure.Checkpoint{Group: group, PartitionID: partition, SequenceNumber: &sequence}
+	return tenure.Checkpoint{Group: group, PartitionID: partition, Position: tenure.At(sequence)}
 }
 
-func idsOf(owned []*Ownership) []string {
+func idsOf(owned []*Claim) []string {
 	ids := make([]string, len(owned))
 	for i, o := range owned {
 		ids[i] = o.record.PartitionID
@@ -136,7 +136,7 @@ func sequences(
 		require.NoError(t, err)
 		c, err := record.ReadCheckpoint(group, id, kv)
 		require.NoError(t, err)
-		numbers[id], revisions[id] = *c.SequenceNumber, kv.ModRevision
+		numbers[id], revisions[id] = c.Position.SequenceNumber(), kv.ModRevision
 	}
 	return numbers, revisions
 }
@@ -152,7 +152,7 @@ func awaitPipeline(t *testing.T, s *Store, done func(*pipeline) bool) {
 }
 
 // awaitSent waits until a checkpoint of the ownership is in flight, and so many others wait.
-func (o *Ownership) awaitSent(t *testing.T, waiting int) {
+func (o *Claim) awaitSent(t *testing.T, waiting int) {
 	t.Helper()
 	awaitPipeline(t, o.store, func(*pipeline) bool { return o.queue.busy && len(o.queue.waiting) == waiting })
 }

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
@@ -61,13 +62,13 @@ type history struct {
 
 	mu     sync.Mutex
 	random *rand.Rand
-	owned  []*Ownership      // all that Claim has returned
+	owned  []*Claim          // all that Claim has returned
 	calls  []*checkpointCall // by the sequence number that they write
 }
 
 // checkpointCall is a call of Checkpoint, or of Release with a checkpoint.
 type checkpointCall struct {
-	owner        *Ownership
+	owner        *Claim
 	number       int64
 	began, ended int64
 	hasOps       bool
@@ -166,14 +167,14 @@ func (h *history) call(s simulatedStore, owner string) {
 	case kind < 3 || o == nil:
 		h.claimSome(ctx, s, owner)
 	case kind == 3:
-		_ = o.Release(ctx, nil)
+		_ = o.Release(ctx, tenure.Position{})
 	default:
 		h.write(ctx, o, kind == 4)
 	}
 }
 
 // recent returns one of an owner's last three ownerships, or nil if it has had none.
-func (h *history) recent(owner string) (o *Ownership) {
+func (h *history) recent(owner string) (o *Claim) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i, n := len(h.owned)-1, 1+h.random.IntN(3); i >= 0 && n > 0; i-- {
@@ -204,7 +205,7 @@ func (h *history) claimSome(ctx context.Context, s simulatedStore, owner string)
 	}
 }
 
-func (h *history) write(ctx context.Context, o *Ownership, release bool) {
+func (h *history) write(ctx context.Context, o *Claim, release bool) {
 	var ops []clientv3.Op
 	switch h.intN(8) {
 	case 0:
@@ -217,9 +218,9 @@ func (h *history) write(ctx context.Context, o *Ownership, release bool) {
 	h.calls = append(h.calls, c)
 	h.mu.Unlock()
 	if release {
-		c.err = o.Release(ctx, new(at(c.number)), ops...)
+		c.err = o.Release(ctx, tenure.At(c.number), ops...)
 	} else {
-		c.err = o.Checkpoint(ctx, at(c.number), ops...)
+		c.err = o.Checkpoint(ctx, tenure.At(c.number), ops...)
 	}
 	c.ended = h.clock.Add(1)
 }
@@ -244,7 +245,7 @@ func (h *history) requireSettled(stores ...simulatedStore) {
 		if o.Err() == nil {
 			require.Equal(h, stored[o.record.PartitionID], o.revision, "a valid ownership has no record")
 		}
-		require.NoError(h, o.Release(h.Context(), nil))
+		require.NoError(h, o.Release(h.Context(), tenure.Position{}))
 	}
 	listed, err = h.tool.ListOwnership(h.Context(), h.group)
 	require.NoError(h, err)
@@ -271,7 +272,7 @@ func (h *history) readWrites() (written []*checkpointCall) {
 			}
 			checkpoint, _, err := record.DecodeCheckpoint(event.Kv.Value)
 			require.NoError(h, err)
-			c := h.calls[*checkpoint.SequenceNumber]
+			c := h.calls[checkpoint.Position.SequenceNumber()]
 			require.Equal(h, c.owner.revision, fences[id], "checkpoint %d was not fenced", c.number)
 			require.Zero(h, c.revision, "checkpoint %d was applied twice", c.number)
 			c.revision, written = event.Kv.ModRevision, append(written, c)
@@ -311,7 +312,7 @@ func (h *history) checkStarts(written []*checkpointCall) {
 				want = &c.number
 			}
 		}
-		start, _, _ := o.Start()
-		require.Equal(h, want, start.SequenceNumber, "the start of %+v", o.record)
+		start, _, _ := access.Claim(o).Start()
+		require.Equal(h, want, record.NullableNumber(start.Position), "the start of %+v", o.record)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // known is what the store knows about the ownership record of a partition that it has, had, or is claiming. Nothing
-// else in the store knows more, except for the [Ownership] itself. Guarded by Store.mu.
+// else in the store knows more, except for the [Claim] itself. Guarded by Store.mu.
 //
 //	owner                    the record
 //	nil                      is not the store's
@@ -23,7 +23,7 @@ import (
 //	 … that was given up     may still exist. A release or an audit deletes it
 //	 … without an owner id   names nobody, and stays until somebody claims the partition, or the lease ends
 type known struct {
-	owner *Ownership // that the latest successful claim has returned
+	owner *Claim // that the latest successful claim has returned
 
 	revision int64       // the record's ModRevision, or if there is no owner, when the store has last heard of the record
 	term     *lease.Term // whose lease it is on
@@ -37,7 +37,7 @@ type known struct {
 
 // replace notes a record that a claim has put for an ownership. The ownership that the store had before ends, because
 // nothing would end it later. The caller must hold Store.mu.
-func (k *known) replace(o *Ownership, revision int64, term *lease.Term) {
+func (k *known) replace(o *Claim, revision int64, term *lease.Term) {
 	if k.owner != nil {
 		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
 			o.record.PartitionID, o.record.OwnerID))
@@ -92,7 +92,7 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	case k.revision > at: // The store has learned more since.
 	default:
 		o, why := k.owner, k.owner.whyLost(found, checkpoint)
-		if k.mustStay() && !s.auditsOnRequest { // Package balancer logs it itself.
+		if k.mustStay() && !s.session.AuditsOnRequest { // Package balancer logs it itself.
 			s.log(o, zap.WarnLevel, "partition lost", why)
 		}
 		o.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
@@ -102,7 +102,7 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 }
 
 // whyLost returns what has ended an ownership, given the partition's records after that. The caller must hold Store.mu.
-func (o *Ownership) whyLost(found, checkpoint *mvccpb.KeyValue) string {
+func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	var next tenure.Ownership
 	if found != nil {
 		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found) // Corrupt records are unowned.
@@ -147,7 +147,7 @@ func isOn(term *lease.Term, kv *mvccpb.KeyValue) bool {
 }
 
 // log logs a change of a partition, in the background, because the caller holds Store.mu.
-func (s *Store) log(o *Ownership, level zapcore.Level, message, reason string) {
+func (s *Store) log(o *Claim, level zapcore.Level, message, reason string) {
 	if line := s.session.Log.Check(level, message); line != nil {
 		s.session.Go(func() {
 			line.Write(zap.Stringer("group", o.record.Group), zap.String("partition", o.record.PartitionID),

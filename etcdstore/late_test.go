@@ -115,7 +115,7 @@ type lateClaims struct {
 
 	cancel   context.CancelFunc
 	returned sync.WaitGroup
-	won      [][]*Ownership
+	won      [][]*Claim
 	errs     []error
 	first    []string // claim_ids
 	from     int64    // revision before the copies were delivered
@@ -139,7 +139,7 @@ func (l *lateClaims) begin(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	t.Cleanup(cancel)
 	l.cancel = cancel
-	l.won, l.errs = make([][]*Ownership, len(l.ids)), make([]error, len(l.ids))
+	l.won, l.errs = make([][]*Claim, len(l.ids)), make([]error, len(l.ids))
 	l.road.Hold(l.store.session.Txn)
 	for i, id := range l.ids {
 		l.returned.Go(func() { l.won[i], l.errs[i] = l.store.Claim(ctx, l.group, "owner", []string{id}, &l.options) })
@@ -150,7 +150,7 @@ func (l *lateClaims) begin(t *testing.T) {
 }
 
 // settled waits for the claims, which a second copy has won.
-func (l *lateClaims) settled(t *testing.T) (won []*Ownership) {
+func (l *lateClaims) settled(t *testing.T) (won []*Claim) {
 	t.Helper()
 	l.returned.Wait()
 	for i, err := range l.errs {
@@ -231,7 +231,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in
 			// A store has few requests under way at a time: there have to be several.
 			var stores []*Store
 			var clients []*txn.Client
-			var owned [][]*Ownership
+			var owned [][]*Claim
 			for len(stores)*writesInFlight < lateCopies(t) {
 				s := startStore(t, road.Client, harness.StartKeeper(t, direct, 10*time.Second))
 				ids := harness.Partitions(writesInFlight)
@@ -248,7 +248,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in
 				for _, all := range owned {
 					for _, o := range all {
 						writing.Go(func() {
-							err := o.Checkpoint(ctx, at(sequence))
+							err := o.Checkpoint(ctx, tenure.At(sequence))
 							mu.Lock()
 							defer mu.Unlock()
 							errs = append(errs, err)
@@ -261,7 +261,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in
 				require.NoError(t, err)
 			}
 			for _, all := range owned { // After a write that was alone, the next caller sends its first copy itself.
-				require.NoError(t, all[0].Checkpoint(harness.Context(t), at(1)))
+				require.NoError(t, all[0].Checkpoint(harness.Context(t), tenure.At(1)))
 			}
 			before := sent.IDs()
 
@@ -318,7 +318,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in
 		ctx, cancel := context.WithCancel(harness.Context(t))
 		defer cancel()
 		value := func(sequence int64, id string) (key, value string) {
-			c := tenure.Checkpoint{SequenceNumber: &sequence}
+			c := tenure.Checkpoint{Position: tenure.At(sequence)}
 			return s.session.Keys.Key(group, record.KindCheckpoint, id), string(record.EncodeCheckpoint(c, id))
 		}
 		var ids []string

@@ -58,7 +58,7 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told 
 
 			// Of these, another store claims some and releases others.
 			other := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
-			var stolen, gone []*Ownership
+			var stolen, gone []*Claim
 			for i, o := range won {
 				switch i % 5 {
 				case 1:
@@ -78,7 +78,7 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told 
 			errs := make([]error, len(won))
 			var writing sync.WaitGroup
 			for i, o := range won {
-				writing.Go(func() { errs[i] = o.Checkpoint(harness.Context(t), at(1)) })
+				writing.Go(func() { errs[i] = o.Checkpoint(harness.Context(t), tenure.At(1)) })
 			}
 			writing.Wait()
 			for i := range won {
@@ -88,7 +88,7 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told 
 				}
 			}
 			for i, o := range owned {
-				writing.Go(func() { errs[i] = errors.Join(errs[i], o.Checkpoint(harness.Context(t), at(2))) })
+				writing.Go(func() { errs[i] = errors.Join(errs[i], o.Checkpoint(harness.Context(t), tenure.At(2))) })
 			}
 			writing.Wait()
 			require.NoError(t, errors.Join(errs...))
@@ -117,7 +117,7 @@ func TestOversizeOperationsTeachNothing(t *testing.T) {
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
 	o := claimAll(t, s, harness.Group(t), "owner", []string{"0"})[0]
 	large := []clientv3.Op{clientv3.OpPut("/large", strings.Repeat("x", 3<<20))}
-	err := o.Checkpoint(harness.Context(t), at(1), large...)
+	err := o.Checkpoint(harness.Context(t), tenure.At(1), large...)
 	require.ErrorContains(t, err, "larger than max")
 	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
 	many := make([]clientv3.Op, 10_000)
@@ -125,13 +125,13 @@ func TestOversizeOperationsTeachNothing(t *testing.T) {
 		many[i] = clientv3.OpPut(fmt.Sprint("/many/", i), "")
 	}
 	s.session.Txn.AssumeSlow() // A busy machine takes long to send and to reject so many.
-	err = o.Checkpoint(harness.Context(t), at(1), many...)
+	err = o.Checkpoint(harness.Context(t), tenure.At(1), many...)
 	require.ErrorContains(t, err, "too many operations")
 	require.NotErrorIs(t, err, tenure.ErrOutcomeUnknown)
 	twice := []clientv3.Op{clientv3.OpPut("/twice", ""), clientv3.OpPut("/twice", "")}
-	err = o.Checkpoint(harness.Context(t), at(1), twice...)
+	err = o.Checkpoint(harness.Context(t), tenure.At(1), twice...)
 	require.ErrorContains(t, err, "duplicate key")
-	require.NoError(t, o.Checkpoint(harness.Context(t), at(2), twice[:1]...))
+	require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(2), twice[:1]...))
 	require.Equal(t, txn.DefaultMaxOps, opsLimit(s))
 	require.Equal(t, txn.DefaultMaxBytes, bytesLimit(s))
 }
@@ -203,7 +203,7 @@ func TestLeaseGoneMidClaim(t *testing.T) {
 	require.NoError(t, err)
 	before := d.sent.IDs()
 	d.cut()
-	var won []*Ownership
+	var won []*Claim
 	var claiming error
 	var returned sync.WaitGroup
 	ids := append(harness.Partitions(10), "kept")

@@ -28,13 +28,13 @@ func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
 	require.Equal(t, 2, metricstest.Read(t, b.Metrics())[`tenure_claims_total{outcome="lost"}`])
 
 	for i, o := range won {
-		require.NoError(t, o.Checkpoint(harness.Context(t), at(int64(i))))
+		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(int64(i))))
 	}
 	take(t, b, "b", won[0])
-	require.ErrorIs(t, won[0].Checkpoint(harness.Context(t), at(9)),
+	require.ErrorIs(t, won[0].Checkpoint(harness.Context(t), tenure.At(9)),
 		tenure.ErrOwnershipLost)
 	require.NoError(t, b.SetCheckpoint(harness.Context(t), atOf(group, "1", 9)), "without a fence the last one wins")
-	require.ErrorIs(t, won[1].Checkpoint(harness.Context(t), at(9)),
+	require.ErrorIs(t, won[1].Checkpoint(harness.Context(t), tenure.At(9)),
 		tenure.ErrCheckpointConflict)
 
 	read := metricstest.Read(t, a.Metrics())
@@ -57,7 +57,7 @@ func TestMetricsTellOfFolds(t *testing.T) {
 	const writes = 5
 	var returned sync.WaitGroup
 	for i := range writes {
-		returned.Go(func() { _ = o.Checkpoint(harness.Context(t), at(int64(i))) })
+		returned.Go(func() { _ = o.Checkpoint(harness.Context(t), tenure.At(int64(i))) })
 		o.awaitSent(t, i)
 	}
 	d.road.Deliver()

@@ -74,7 +74,7 @@ func TestUnansweredClaimsAreSettledByTheSameTransaction(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	ids := harness.Partitions(100)
-	var won []*Ownership
+	var won []*Claim
 	var err error
 	returned := d.dropAnswers(t, len(ids), func() { won, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
 	d.road.LoseConnection()
@@ -85,7 +85,7 @@ func TestUnansweredClaimsAreSettledByTheSameTransaction(t *testing.T) {
 	require.Equal(t, len(ids), sum.Applied, "no claim was applied twice")
 	require.Greater(t, sum.Copies, len(ids))
 	requireNobodyIdle(t, d.Store, d.group)
-	require.NoError(t, won[99].Checkpoint(harness.Context(t), at(1)))
+	require.NoError(t, won[99].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
 func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
@@ -94,7 +94,7 @@ func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	ids := harness.Partitions(10)
-	var won []*Ownership
+	var won []*Claim
 	var err error
 	returned := d.dropAnswers(t, len(ids), func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
 	cancel()
@@ -146,7 +146,7 @@ func TestPartialSuccessReturnsWinnersAndError(t *testing.T) {
 			close(cut)
 		}
 	})
-	var won []*Ownership
+	var won []*Claim
 	var err error
 	var returned sync.WaitGroup
 	returned.Go(func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
@@ -189,7 +189,7 @@ func TestUnansweredCheckpointsAreSettledByTheSameTransaction(t *testing.T) {
 		var writing sync.WaitGroup
 		for _, o := range won {
 			writing.Go(func() {
-				err := o.Checkpoint(harness.Context(t), at(1))
+				err := o.Checkpoint(harness.Context(t), tenure.At(1))
 				mu.Lock()
 				defer mu.Unlock()
 				errs = append(errs, err)
@@ -204,7 +204,7 @@ func TestUnansweredCheckpointsAreSettledByTheSameTransaction(t *testing.T) {
 	_, is := sequences(t, d.direct, d.Store, d.group)
 	require.Equal(t, was, is, "the second copies changed nothing")
 	for _, o := range won {
-		require.NoError(t, o.Checkpoint(harness.Context(t), at(2)),
+		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(2)),
 			"the chain goes on")
 	}
 }
@@ -216,21 +216,21 @@ func TestUnansweredCheckpointIsSettledBeforeTheNext(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(ctx, at(1)) })
+	returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(ctx, tenure.At(1)) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 	require.ErrorIs(t, err, context.Canceled)
 	waiting, stop := context.WithCancel(harness.Context(t))
 	var second error
-	returned.Go(func() { second = o.Checkpoint(waiting, at(2)) })
+	returned.Go(func() { second = o.Checkpoint(waiting, tenure.At(2)) })
 	o.awaitSent(t, 1)
 	stop()
 	returned.Wait()
 	require.ErrorIs(t, second, context.Canceled)
 	require.NotErrorIs(t, second, tenure.ErrOutcomeUnknown, "it was taken back before it was sent")
 	d.road.Deliver()
-	require.NoError(t, o.Checkpoint(harness.Context(t), at(3)))
+	require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(3)))
 	numbers, _ := sequences(t, d.direct, d.Store, d.group)
 	require.Equal(t, map[string]int64{"0": 3}, numbers)
 }
@@ -244,8 +244,8 @@ func TestLostOrUnknown(t *testing.T) {
 		d := startDistant(t)
 		o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
 		var err error
-		returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(harness.Context(t), at(1)) })
-		require.NoError(t, take(t, d.near, "other", o)[0].Checkpoint(harness.Context(t), at(2)))
+		returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
+		require.NoError(t, take(t, d.near, "other", o)[0].Checkpoint(harness.Context(t), tenure.At(2)))
 		d.road.LoseConnection()
 		returned.Wait()
 		require.ErrorIs(t, err, tenure.ErrOwnershipLost)
@@ -262,7 +262,7 @@ func TestLostOrUnknown(t *testing.T) {
 		before := d.sent.IDs()
 		var err error
 		var returned sync.WaitGroup
-		returned.Go(func() { err = o.Checkpoint(harness.Context(t), at(1)) })
+		returned.Go(func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
 		d.sent.Wait(t, "a checkpoint", func(counts map[string]network.TxnCount) bool { return len(counts) > len(before) })
 		late := slices.DeleteFunc(d.sent.IDs(), func(id string) bool { return slices.Contains(before, id) })
 		d.road.AwaitHeld(t, late)
@@ -289,9 +289,9 @@ func TestCloseWithWritesUnderWay(t *testing.T) {
 	var sent, waiting, claim error
 	d.cut()
 	var returned sync.WaitGroup
-	returned.Go(func() { sent = o[0].Checkpoint(context.Background(), at(1)) })
+	returned.Go(func() { sent = o[0].Checkpoint(context.Background(), tenure.At(1)) })
 	o[0].awaitSent(t, 0)
-	returned.Go(func() { waiting = o[0].Checkpoint(context.Background(), at(2)) })
+	returned.Go(func() { waiting = o[0].Checkpoint(context.Background(), tenure.At(2)) })
 	o[0].awaitSent(t, 1)
 	before := len(d.sent.IDs())
 	returned.Go(func() {
@@ -313,7 +313,7 @@ func TestCloseWithWritesUnderWay(t *testing.T) {
 
 	_, err := d.Claim(harness.Context(t), d.group, "owner", []string{"3"}, nil)
 	require.ErrorIs(t, err, tenure.ErrClosed)
-	err = o[1].Checkpoint(harness.Context(t), at(1))
+	err = o[1].Checkpoint(harness.Context(t), tenure.At(1))
 	require.ErrorIs(t, err, tenure.ErrClosed)
 	require.ErrorIs(t, d.SetCheckpoint(harness.Context(t), atOf(d.group, "1", 1)), tenure.ErrClosed)
 }
@@ -328,7 +328,7 @@ func TestCloseLetsWritesFinish(t *testing.T) {
 	var returned sync.WaitGroup
 	for i, o := range won {
 		returned.Go(func() {
-			errs[i] = o.Checkpoint(harness.Context(t), at(1))
+			errs[i] = o.Checkpoint(harness.Context(t), tenure.At(1))
 		})
 	}
 	awaitPipeline(t, d.Store, func(p *pipeline) bool { return p.active == len(won) })
@@ -351,7 +351,7 @@ func TestCloseWaitsForWritesThatWereGivenUp(t *testing.T) {
 	d.cut()
 	ctx, giveUp := context.WithCancel(t.Context())
 	written := make(chan error, 1)
-	go func() { written <- won.Checkpoint(ctx, at(1)) }()
+	go func() { written <- won.Checkpoint(ctx, tenure.At(1)) }()
 	won.awaitSent(t, 0)
 	giveUp()
 	require.ErrorIs(t, <-written, tenure.ErrOutcomeUnknown)

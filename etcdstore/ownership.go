@@ -12,9 +12,11 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// Ownership is a partition that [Store.Claim] has won. It is valid until it ends, and never comes back: claim the
-// partition again. Its methods are safe for concurrent use.
-type Ownership struct {
+// Claim is the ownership of a partition that [Store.Claim] has won. It is valid until it ends, and never comes back:
+// claim the partition again. Its methods are safe for concurrent use.
+type Claim struct {
+	claimHandle
+
 	store    *Store
 	record   tenure.Ownership
 	key      string // of the record
@@ -46,34 +48,38 @@ type Ownership struct {
 	lastWrites int      // releases with a checkpoint that wait or are in flight. The record must stay until they end
 }
 
-// Record returns the ownership as it is stored. Its ETag is the fence, a decimal number that is higher for each later
-// Ownership of the partition, also of the same owner.
-func (o *Ownership) Record() tenure.Ownership { return o.record }
+// Record returns the ownership as it is stored.
+func (o *Claim) Record() tenure.Ownership { return o.record }
 
-// Start returns the checkpoint to resume from, or false if there is none. The claim has read it in its transaction, so
-// no checkpoint of an earlier owner can follow. With a [tenure.ErrCorruptRecord], do not start, or events may be lost.
-func (o *Ownership) Start() (tenure.Checkpoint, bool, error) {
+// FencingToken returns a number that is higher for each later claim of the partition, even by the same owner. Send it
+// with writes to other systems, so that they can reject those of former owners.
+func (o *Claim) FencingToken() int64 { return o.revision }
+
+// Start returns the position to resume after, which is zero if there is no checkpoint. The claim has read it in its
+// transaction, so no checkpoint of an earlier owner can follow. With a [tenure.ErrCorruptRecord], do not start, or
+// events may be lost.
+func (o *Claim) Start() (tenure.Position, error) {
 	if o.start == nil {
-		return tenure.Checkpoint{}, false, o.startErr
+		return tenure.Position{}, o.startErr
 	}
-	return *o.start, true, nil
+	return o.start.Position, nil
 }
 
 // Fence returns an etcd compare that succeeds only while this claim owns the partition, for your own transactions. Such
 // a transaction needs an operation: a member of etcd answers compares alone from its own copy, which may be outdated.
-func (o *Ownership) Fence() clientv3.Cmp { return txn.Unchanged(o.key, o.revision) }
+func (o *Claim) Fence() clientv3.Cmp { return txn.Unchanged(o.key, o.revision) }
 
 // Lost returns a channel that is closed when the ownership ends: because the lease can no longer be trusted, which is
 // before another owner can have the partition; because somebody has taken the partition, which the store notices within
-// a third of the lease's TTL; or because the owner has released or restarted it. [Ownership.Err] says why.
+// a third of the lease's TTL; or because the owner has released or restarted it. [Claim.Err] says why.
 //
 // A timer closes the channel, which may fire late after the process was paused. Call Err where that matters.
-func (o *Ownership) Lost() <-chan struct{} { return o.ctx.Done() }
+func (o *Claim) Lost() <-chan struct{} { return o.ctx.Done() }
 
 // Err returns nil while the ownership can be trusted, and the reason afterwards: see [lease.Term.Err] for a lost lease,
 // and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. It reads the clock, so call it before each
 // event.
-func (o *Ownership) Err() error {
+func (o *Claim) Err() error {
 	if err := o.term.Err(); err != nil {
 		o.end(err)
 	}
@@ -81,10 +87,10 @@ func (o *Ownership) Err() error {
 }
 
 // Context returns a context that ends with the ownership. [context.Cause] returns the reason.
-func (o *Ownership) Context() context.Context { return o.ctx }
+func (o *Claim) Context() context.Context { return o.ctx }
 
-// Release gives the partition up, so that others can claim it at once. If last is not nil, that checkpoint is written
-// in the same transaction, together with ops: see [Ownership.Checkpoint]. It follows all earlier checkpoints, also
+// Release gives the partition up, so that others can claim it at once. If last is not zero, that checkpoint is written
+// in the same transaction, together with ops: see [Claim.Checkpoint]. It follows all earlier checkpoints, also
 // those with an unknown outcome. Call Release also after the ownership has ended: after a lost lease, the store keeps
 // the partition for its owner for a while. It never releases a later ownership of the same partition.
 //
@@ -94,12 +100,19 @@ func (o *Ownership) Context() context.Context { return o.ctx }
 // record, and a claim replaces it only with [ClaimOptions].Take.
 //
 // If ctx is canceled, before the call or during it, Release still tries for up to 2 s. So ctx can be
-// [Ownership.Context], which Release itself cancels. A deadline that has already passed counts as a cancellation. A
+// [Claim.Context], which Release itself cancels. A deadline that has already passed counts as a cancellation. A
 // future deadline is always honored.
-func (o *Ownership) Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error {
+func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
+	if last.IsZero() {
+		return o.release(ctx, nil, ops)
+	}
+	return o.release(ctx, &tenure.Checkpoint{Position: last}, ops)
+}
+
+func (o *Claim) release(ctx context.Context, last *tenure.Checkpoint, ops []clientv3.Op) error {
 	if last == nil {
 		if len(ops) > 0 {
-			return &tenure.ArgumentError{Field: "last", Value: "nil", Want: "a checkpoint to write together with ops"}
+			return &tenure.ArgumentError{Field: "last", Value: "no position", Want: "a position to write together with ops"}
 		}
 		return o.store.Release(ctx, o)
 	}
@@ -114,7 +127,7 @@ func (o *Ownership) Release(ctx context.Context, last *tenure.Checkpoint, ops ..
 
 // reject records that etcd rejects all checkpoints with this fence, and ends the ownership. The caller must hold
 // Store.mu.
-func (o *Ownership) reject(cause error) {
+func (o *Claim) reject(cause error) {
 	if o.rejected == nil {
 		o.rejected = cause
 	}

@@ -71,13 +71,13 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 }
 
 // newReclaims returns claims of the records that are still on an earlier lease.
-func (s *Store) newReclaims(term *lease.Term) []*claim {
+func (s *Store) newReclaims(term *lease.Term) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var claims []*claim
+	var claims []*attempt
 	for key, k := range s.known {
 		if o := k.owner; k.mustStay() && k.term != term {
-			claims = append(claims, &claim{
+			claims = append(claims, &attempt{
 				wanted: o.record, key: key, checkpoint: o.checkpoint, id: s.session.NewID(), replaces: k.revision, orNone: true,
 				continues: o,
 			})
@@ -88,7 +88,7 @@ func (s *Store) newReclaims(term *lease.Term) []*claim {
 
 // reclaimed handles the result of a claim of reclaim. If it is won, the claim's owned is the ownership whose record the
 // store keeps.
-func (s *Store) reclaimed(c *claim, term *lease.Term, result txn.Result) error {
+func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
@@ -154,7 +154,7 @@ func (s *Store) releaseUnclaimed(term *lease.Term) {
 	case <-s.session.Context().Done():
 		return
 	}
-	var unclaimed []*Ownership
+	var unclaimed []*Claim
 	s.mu.Lock()
 	for _, k := range s.known {
 		if k.mustStay() && k.term == term && k.revision != k.owner.revision {

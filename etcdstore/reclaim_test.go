@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
@@ -35,7 +36,7 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	keeper := harness.StartKeeper(t, client, 4*time.Second)
 	s := startStore(t, client, keeper)
 	won := claimAll(t, s, group, "owner", harness.Partitions(20))
-	require.NoError(t, won[0].Checkpoint(harness.Context(t), at(1)))
+	require.NoError(t, won[0].Checkpoint(harness.Context(t), tenure.At(1)))
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	// On the old lease and nobody's: it goes when that is revoked.
@@ -78,7 +79,7 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 
 	requireLost(t, won...)
 	for _, o := range claimAll(t, s, group, "owner", idsOf(won)) {
-		require.NoError(t, o.Checkpoint(harness.Context(t), at(2)))
+		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(2)))
 	}
 }
 
@@ -103,10 +104,10 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	awaitOwnerships(t, other, group, 0)
 	require.Error(t, old.Err(), "trust ends before the records go")
 	taken := claimAll(t, other, group, "other", []string{"0", "1", "2"})
-	require.NoError(t, taken[0].Checkpoint(harness.Context(t), at(5)))
+	require.NoError(t, taken[0].Checkpoint(harness.Context(t), tenure.At(5)))
 	// This one came and went: its checkpoint is not what the store's readers know.
 	gone := claimAll(t, other, group, "other", []string{"3"})[0]
-	require.NoError(t, gone.Checkpoint(harness.Context(t), at(50)))
+	require.NoError(t, gone.Checkpoint(harness.Context(t), tenure.At(50)))
 	require.NoError(t, other.Release(harness.Context(t), gone))
 	proxy.Heal(faultproxy.DropHeld)
 
@@ -126,16 +127,16 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	again, err := s.Claim(harness.Context(t), group, "owner", harness.Partitions(7), nil)
 	require.NoError(t, err)
 	require.Equal(t, []string{"3", "4", "5", "6"}, idsOf(again))
-	start, _, err := again[0].Start()
+	start, _, err := access.Claim(again[0]).Start()
 	require.NoError(t, err)
-	require.EqualValues(t, 50, *start.SequenceNumber, "what another owner has left")
+	require.EqualValues(t, 50, start.Position.SequenceNumber(), "what another owner has left")
 }
 
 // reclaimTest is a store behind a bad network and the term that its partitions are to be moved to.
-func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term, won []*Ownership) {
+func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term, won []*Claim) {
 	t.Helper()
 	d = startDistant(t)
-	d.AuditOnRequest() // Otherwise it would find that the records have left the lease that it still has.
+	access.Session(d).AuditsOnRequest = true // Otherwise it would find that the records have left the lease that it still has.
 	won = claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
 	next = harness.StartKeeper(t, d.direct, 3*time.Second)
 	term, err := next.Term(harness.Context(t))
@@ -228,7 +229,7 @@ func TestWorkersStopDuringAReclaim(t *testing.T) {
 			return
 		}
 		for _, o := range won {
-			assert.ErrorIs(t, o.Checkpoint(harness.Context(t), at(1)), tenure.ErrOwnershipLost)
+			assert.ErrorIs(t, o.Checkpoint(harness.Context(t), tenure.At(1)), tenure.ErrOwnershipLost)
 		}
 	}, nil)
 	revokeLease(t, d.direct, d.session.Keeper)
@@ -247,7 +248,7 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	require.NoError(t, d.reclaim(harness.Context(t), next, tenure.ErrUnreachable))
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 	last := at(1)
-	require.ErrorIs(t, won[0].Release(harness.Context(t), &last), tenure.ErrOwnershipLost, "without its last checkpoint")
+	require.ErrorIs(t, access.Claim(won[0]).Release(harness.Context(t), &last), tenure.ErrOwnershipLost, "without its last checkpoint")
 	require.NoError(t, d.Release(harness.Context(t), won...))
 	awaitOwnerships(t, d.near, d.group, 0)
 	requireKept(t, d.Store, d.group)
@@ -274,7 +275,7 @@ func TestReclaimWithoutALease(t *testing.T) {
 func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
-	var claimed []*Ownership
+	var claimed []*Claim
 	var claiming, takingOver error
 	var begun sync.WaitGroup
 	returned := d.dropAnswers(t, 1, func() {
@@ -341,10 +342,10 @@ func TestAnotherClusterIsForgotten(t *testing.T) {
 	again := claimAll(t, s, group, "owner", harness.Partitions(5))
 	requireNobodyIdle(t, s, group)
 	for _, o := range again {
-		_, found, err := o.Start()
+		_, found, err := access.Claim(o).Start()
 		require.NoError(t, err)
 		require.False(t, found)
-		require.NoError(t, o.Checkpoint(harness.Context(t), at(1)))
+		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1)))
 	}
 }
 
@@ -382,7 +383,7 @@ func TestAnotherClusterIsForgottenAfterASecondLapse(t *testing.T) {
 	_, err = keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 	requireKept(t, s, group)
-	require.NoError(t, claimAll(t, s, group, "owner", []string{"0"})[0].Checkpoint(harness.Context(t), at(1)))
+	require.NoError(t, claimAll(t, s, group, "owner", []string{"0"})[0].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
 // TestFailedReclaimsLeaveNothingBehind tries again and again to move partitions to a lease that has gone.
@@ -408,14 +409,14 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
-	require.NoError(t, won.Checkpoint(harness.Context(t), at(100)))
+	require.NoError(t, won.Checkpoint(harness.Context(t), tenure.At(100)))
 	term, err := harness.StartKeeper(t, d.direct, 3*time.Second).Term(harness.Context(t))
 	require.NoError(t, err)
 	_, err = d.direct.Delete(harness.Context(t), d.session.Keys.Key(d.group, record.KindOwnership, "0"))
 	require.NoError(t, err)
 	other := claimAll(t, d.near, d.group, "other", []string{"0"})[0]
 	last := at(500)
-	require.NoError(t, other.Release(harness.Context(t), &last))
+	require.NoError(t, access.Claim(other).Release(harness.Context(t), &last))
 
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
@@ -427,10 +428,10 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	require.NoError(t, d.reclaim(harness.Context(t), term, tenure.ErrUnreachable))
 
 	requireLost(t, won)
-	start, found, err := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0].Start()
+	start, found, err := access.Claim(claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]).Start()
 	require.NoError(t, err)
 	require.True(t, found)
-	require.EqualValues(t, 500, *start.SequenceNumber)
+	require.EqualValues(t, 500, start.Position.SequenceNumber())
 	numbers, _ := sequences(t, d.direct, d.near, d.group)
 	require.Equal(t, map[string]int64{"0": 500}, numbers)
 }
@@ -453,7 +454,7 @@ func TestReclaimedPartitionsAreClaimedOrReleased(t *testing.T) {
 		require.NoError(t, err)
 		requireKept(t, s, group, "0", "1", "2")
 
-		require.NoError(t, won[0].Release(t.Context(), nil))
+		require.NoError(t, won[0].Release(t.Context(), tenure.Position{}))
 		again := claimAll(t, s, group, "owner", []string{"1"})[0]
 		require.NoError(t, s.Release(t.Context(), won[1])) // Late: the owner has claimed the partition again.
 		requireKept(t, s, group, "1", "2")
@@ -479,7 +480,7 @@ func TestAClaimFindsThatTheLeaseIsGone(t *testing.T) {
 			owned := claimAll(t, s, group, "owner", append(harness.Partitions(2), others...))
 			require.Error(t, term.Err())
 			requireLost(t, before...)
-			require.NoError(t, owned[0].Checkpoint(harness.Context(t), at(1)))
+			require.NoError(t, owned[0].Checkpoint(harness.Context(t), tenure.At(1)))
 		})
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Release releases partitions like [Ownership.Release], many in one request. It ignores those that have other
+// Release releases partitions like [Claim.Release], many in one request. It ignores those that have other
 // owners by now, or that the owner has claimed again. It does not wait for those whose release with a last
 // checkpoint is still in flight.
-func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
+func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	ctx, cancel := linger.Context(ctx)
 	defer cancel()
 	ctx, leave, err := s.session.Enter(ctx, nil)
@@ -21,7 +21,7 @@ func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
 	}
 	defer leave()
 	var conds []txn.Cond
-	var released []*Ownership
+	var released []*Claim
 	s.mu.Lock()
 	for _, o := range owned {
 		if k := s.known[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
@@ -42,14 +42,14 @@ func (s *Store) Release(ctx context.Context, owned ...*Ownership) error {
 
 // giveUp ends an ownership before the request that releases it, so that a reclaim does not restore it, even if the
 // request fails. The caller must hold Store.mu.
-func (o *Ownership) giveUp() {
+func (o *Claim) giveUp() {
 	o.givenUp = true
 	o.reject(fmt.Errorf("%w: partition %.128q was released by its owner", tenure.ErrOwnershipLost, o.record.PartitionID))
 }
 
 // beginLastWrite registers a release with a checkpoint. The ownership does not end yet, because earlier checkpoints may
 // still wait. The caller must call endLastWrite afterwards.
-func (s *Store) beginLastWrite(o *Ownership) {
+func (s *Store) beginLastWrite(o *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o.givenUp = true
@@ -58,7 +58,7 @@ func (s *Store) beginLastWrite(o *Ownership) {
 }
 
 // endLastWrite completes a release with a checkpoint, whether that was written, rejected or never sent.
-func (s *Store) endLastWrite(o *Ownership, failed bool) {
+func (s *Store) endLastWrite(o *Claim, failed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if o.lastWrites--; o.lastWrites == 0 { // Otherwise the store would reject the other one.
@@ -68,7 +68,7 @@ func (s *Store) endLastWrite(o *Ownership, failed bool) {
 }
 
 // releaseCompleted handles the result of a release. The caller must hold Store.mu.
-func (s *Store) releaseCompleted(o *Ownership, failed bool) {
+func (s *Store) releaseCompleted(o *Claim, failed bool) {
 	k := s.known[o.key]
 	switch {
 	case k.owner != o: // The owner has claimed the partition again, which has replaced the record.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -17,20 +18,20 @@ import (
 // releases are the calls that release an ownership, with the position that they leave if it was 10 before.
 var releases = []struct {
 	name     string
-	call     func(context.Context, *Ownership) error
+	call     func(context.Context, *Claim) error
 	position int64
 }{
-	{"with a checkpoint", func(ctx context.Context, o *Ownership) error { return o.Release(ctx, new(at(99))) }, 99},
-	{"without one", func(ctx context.Context, o *Ownership) error { return o.Release(ctx, nil) }, 10},
-	{"Close", func(ctx context.Context, o *Ownership) error { return o.store.Close(ctx) }, 10},
+	{"with a checkpoint", func(ctx context.Context, o *Claim) error { return o.Release(ctx, tenure.At(99)) }, 99},
+	{"without one", func(ctx context.Context, o *Claim) error { return o.Release(ctx, tenure.Position{}) }, 10},
+	{"Close", func(ctx context.Context, o *Claim) error { return o.store.Close(ctx) }, 10},
 }
 
 func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
 	t.Parallel()
-	for name, contextOf := range map[string]func(*simulation, *Ownership) context.Context{
-		"of the ownership": func(_ *simulation, o *Ownership) context.Context { return o.Context() },
-		"expired":          func(t *simulation, _ *Ownership) context.Context { return t.within(-time.Second) },
-		"canceled": func(t *simulation, _ *Ownership) context.Context {
+	for name, contextOf := range map[string]func(*simulation, *Claim) context.Context{
+		"of the ownership": func(_ *simulation, o *Claim) context.Context { return o.Context() },
+		"expired":          func(t *simulation, _ *Claim) context.Context { return t.within(-time.Second) },
+		"canceled": func(t *simulation, _ *Claim) context.Context {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			return ctx
@@ -41,7 +42,7 @@ func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
 				t.Parallel()
 				simulate(t, 1, func(t *simulation) {
 					o := t.own(t.start(), "ann")
-					require.NoError(t, o.Checkpoint(t.Context(), at(10)))
+					require.NoError(t, o.Checkpoint(t.Context(), tenure.At(10)))
 					require.NoError(t, release.call(contextOf(t, o), o))
 					require.Nil(t, t.etcd.Value(o.key))
 					t.requirePosition(release.position)
@@ -64,7 +65,7 @@ func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
 					o := t.own(s, "ann")
 					s.link.Cut(etcdsim.ToServer)
 					defer s.link.Heal()
-					_ = o.Checkpoint(t.within(time.Millisecond), at(10)) // The last checkpoint has to wait for it.
+					_ = o.Checkpoint(t.within(time.Millisecond), tenure.At(10)) // The last checkpoint has to wait for it.
 					began := time.Now()
 					require.ErrorIs(t, release.call(t.within(test.timeout), o), context.DeadlineExceeded)
 					require.Equal(t, test.want, time.Since(began))
@@ -78,16 +79,16 @@ func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
 // The request with the last checkpoint is slow, or waits behind a slow one. The next owner still starts there.
 func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 	t.Parallel()
-	for name, overtake := range map[string]func(*simulation, simulatedStore, *Ownership){
-		"a claim":  func(t *simulation, s simulatedStore, _ *Ownership) { require.Empty(t, t.claim(s, "bob", nil)) },
-		"a return": func(t *simulation, s simulatedStore, _ *Ownership) { require.Empty(t, t.claim(s, "ann", nil)) },
-		"a restart": func(t *simulation, s simulatedStore, _ *Ownership) {
+	for name, overtake := range map[string]func(*simulation, simulatedStore, *Claim){
+		"a claim":  func(t *simulation, s simulatedStore, _ *Claim) { require.Empty(t, t.claim(s, "bob", nil)) },
+		"a return": func(t *simulation, s simulatedStore, _ *Claim) { require.Empty(t, t.claim(s, "ann", nil)) },
+		"a restart": func(t *simulation, s simulatedStore, _ *Claim) {
 			require.Empty(t, t.claim(s, "ann", &ClaimOptions{Restart: true}))
 		},
-		"a deferred release": func(t *simulation, _ simulatedStore, o *Ownership) {
-			require.NoError(t, o.Release(t.Context(), nil))
+		"a deferred release": func(t *simulation, _ simulatedStore, o *Claim) {
+			require.NoError(t, o.Release(t.Context(), tenure.Position{}))
 		},
-		"an audit": func(t *simulation, s simulatedStore, _ *Ownership) { require.NoError(t, s.Audit(t.Context())) },
+		"an audit": func(t *simulation, s simulatedStore, _ *Claim) { require.NoError(t, s.Audit(t.Context())) },
 	} {
 		for _, slow := range []string{"10", "99"} {
 			t.Run(name+", "+slow+" is slow", func(t *testing.T) {
@@ -98,9 +99,9 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 					late := s.late.hold(`"sequence_number":` + slow)
 					var calls sync.WaitGroup
 					var err error
-					calls.Go(func() { _ = o.Checkpoint(t.Context(), at(10)) })
+					calls.Go(func() { _ = o.Checkpoint(t.Context(), tenure.At(10)) })
 					pass(10 * time.Millisecond)
-					calls.Go(func() { err = o.Release(t.Context(), new(at(99))) })
+					calls.Go(func() { err = o.Release(t.Context(), tenure.At(99)) })
 					pass(10 * time.Millisecond)
 					func() {
 						defer late.deliver()
@@ -108,8 +109,8 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 					}()
 					calls.Wait()
 					require.NoError(t, err)
-					start, _, _ := t.own(s, "bob").Start()
-					require.EqualValues(t, 99, *start.SequenceNumber)
+					start, _, _ := access.Claim(t.own(s, "bob")).Start()
+					require.EqualValues(t, 99, start.Position.SequenceNumber())
 				})
 			})
 		}
@@ -124,15 +125,15 @@ func TestARejectedReleaseOutlivesItsDeadline(t *testing.T) {
 		s := t.start()
 		owned := claimAll(t.T, s.Store, t.group, "ann", harness.Partitions(2+writesInFlight))
 		require.NoError(t, t.tool.SetCheckpoint(t.Context(), atOf(t.group, "0", 50)))
-		require.ErrorIs(t, owned[0].Checkpoint(t.Context(), at(1)), tenure.ErrCheckpointConflict)
+		require.ErrorIs(t, owned[0].Checkpoint(t.Context(), tenure.At(1)), tenure.ErrCheckpointConflict)
 
 		s.link.Delay(100 * time.Millisecond)
 		var writing sync.WaitGroup
 		for _, o := range owned[1:] { // The last one waits for a request, and shares it with the release.
-			writing.Go(func() { _ = o.Checkpoint(t.Context(), at(1)) })
+			writing.Go(func() { _ = o.Checkpoint(t.Context(), tenure.At(1)) })
 			pass(time.Millisecond)
 		}
-		require.ErrorIs(t, owned[0].Release(t.within(300*time.Millisecond), new(at(2))), tenure.ErrOutcomeUnknown)
+		require.ErrorIs(t, owned[0].Release(t.within(300*time.Millisecond), tenure.At(2)), tenure.ErrOutcomeUnknown)
 		writing.Wait()
 		pass(10 * time.Second)
 		t.own(t.start(), "bob")
@@ -154,7 +155,7 @@ func TestAClaimThatAReleaseOvertakesBlocksNobody(t *testing.T) {
 				var claiming sync.WaitGroup
 				claiming.Go(func() { _, _ = s.Claim(t.Context(), t.group, "ann", []string{"0"}, options) })
 				<-late.sent
-				require.NoError(t, o.Release(t.Context(), nil))
+				require.NoError(t, o.Release(t.Context(), tenure.Position{}))
 				late.deliver()
 				claiming.Wait()
 				t.own(other, "bob")
@@ -173,7 +174,7 @@ func TestAnOwnershipEndsWhenALateClaimReplacesIt(t *testing.T) {
 		var claiming sync.WaitGroup
 		claiming.Go(func() { _, _ = s.Claim(t.Context(), t.group, "ann", []string{"0"}, &ClaimOptions{Restart: true}) })
 		<-late.sent
-		require.NoError(t, first.Release(t.Context(), nil))
+		require.NoError(t, first.Release(t.Context(), tenure.Position{}))
 		second := t.own(s, "ann")
 		t.deleteRecord(second)
 		late.deliver()
@@ -189,7 +190,7 @@ func TestAnAuditFindsAVeryLateClaim(t *testing.T) {
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
 		late := s.late.hold(`"claim_id"`)
-		require.NoError(t, t.own(s, "ann").Release(t.Context(), nil))
+		require.NoError(t, t.own(s, "ann").Release(t.Context(), tenure.Position{}))
 		pass(time.Minute)
 		second := t.own(s, "ann")
 		t.deleteRecord(second)
@@ -231,7 +232,7 @@ func TestAStoreThatSharesItsPipelineClosesInTime(t *testing.T) {
 				}
 				defer heal()
 				defer time.AfterFunc(time.Minute, heal).Stop() // so that a Close that hangs fails the test
-				require.ErrorIs(t, o.Checkpoint(t.within(time.Second), at(1)), tenure.ErrOutcomeUnknown)
+				require.ErrorIs(t, o.Checkpoint(t.within(time.Second), tenure.At(1)), tenure.ErrOutcomeUnknown)
 				began := time.Now()
 				err = s.Close(t.within(5 * time.Second))
 				require.LessOrEqual(t, time.Since(began), 5*time.Second)

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -38,7 +39,7 @@ var rules = []struct {
 		take(t.T, t.b, "bob", first[1])
 		require.NoError(t, first[1].Err(), "nobody has asked etcd yet")
 		left := t.claim(t.a, "ann", ids...)
-		require.Equal(t, []*Ownership{first[0], first[2]}, left)
+		require.Equal(t, []*Claim{first[0], first[2]}, left)
 		<-first[1].Lost()
 		require.ErrorIs(t, first[1].Err(), tenure.ErrOwnershipLost)
 	}},
@@ -55,7 +56,7 @@ var rules = []struct {
 		listed, err := t.b.ListOwnership(t.Context(), t.group)
 		require.NoError(t, err)
 		claimAll(t.T, t.a, t.group, "ann", []string{"1"}, &ClaimOptions{Restart: true})
-		require.NoError(t, old[2].Release(t.Context(), nil))
+		require.NoError(t, old[2].Release(t.Context(), tenure.Position{}))
 		listed[3].ETag = "0" + listed[3].ETag
 		taken, err := t.b.Claim(t.Context(), t.group, "bob", harness.Partitions(4), &ClaimOptions{Take: listed})
 		require.NoError(t, err)
@@ -76,7 +77,7 @@ var rules = []struct {
 	}},
 	{"one of many concurrent claims wins", func(t *rulesTest) {
 		const callers = 20
-		won := make([][]*Ownership, callers)
+		won := make([][]*Claim, callers)
 		var claiming sync.WaitGroup
 		for i := range callers {
 			claiming.Go(func() {
@@ -103,72 +104,72 @@ var rules = []struct {
 	{"an owner writes, and nobody else", func(t *rulesTest) {
 		first := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0]
 		for _, n := range []int64{1, 2, 5, 3} { // An owner may go back.
-			require.NoError(t, first.Checkpoint(t.Context(), at(n)))
+			require.NoError(t, first.Checkpoint(t.Context(), tenure.At(n)))
 			require.Equal(t, map[string]int64{"0": n}, t.positions())
 		}
 		second := take(t.T, t.b, "bob", first)[0]
 		for range 2 {
-			require.ErrorIs(t, first.Checkpoint(t.Context(), at(4)), tenure.ErrOwnershipLost)
+			require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost)
 		}
-		start, found, err := second.Start()
+		start, found, err := access.Claim(second).Start()
 		require.NoError(t, err)
 		require.True(t, found)
 		require.Equal(t, "ann", start.OwnerID)
-		require.EqualValues(t, 3, *start.SequenceNumber)
+		require.EqualValues(t, 3, start.Position.SequenceNumber())
 		third := take(t.T, t.a, "ann", second)[0]
-		require.NoError(t, third.Checkpoint(t.Context(), at(6)))
-		require.ErrorIs(t, first.Checkpoint(t.Context(), at(4)), tenure.ErrOwnershipLost, "it is not the owner that follows")
-		require.ErrorIs(t, second.Checkpoint(t.Context(), at(4)), tenure.ErrOwnershipLost)
+		require.NoError(t, third.Checkpoint(t.Context(), tenure.At(6)))
+		require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost, "it is not the owner that follows")
+		require.ErrorIs(t, second.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost)
 		require.Equal(t, map[string]int64{"0": 6}, t.positions())
 	}},
 	{"a restart ends what the last run has left behind", func(t *rulesTest) {
 		first := claimAll(t.T, t.a, t.group, "ann", []string{"0"}, &ClaimOptions{
 			Explain: func(string) (string, string) { return "ann has joined", "bob" },
 		})[0]
-		require.NoError(t, first.Checkpoint(t.Context(), at(1)))
+		require.NoError(t, first.Checkpoint(t.Context(), tenure.At(1)))
 		second := claimAll(t.T, t.a, t.group, "ann", []string{"0"}, &ClaimOptions{Restart: true})[0]
 		require.ErrorIs(t, first.Err(), tenure.ErrOwnershipLost)
-		require.ErrorIs(t, first.Checkpoint(t.Context(), at(2)), tenure.ErrOwnershipLost)
-		start, _, err := second.Start()
+		require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(2)), tenure.ErrOwnershipLost)
+		start, _, err := access.Claim(second).Start()
 		require.NoError(t, err)
-		require.EqualValues(t, 1, *start.SequenceNumber)
-		require.NoError(t, second.Checkpoint(t.Context(), at(3)))
+		require.EqualValues(t, 1, start.Position.SequenceNumber())
+		require.NoError(t, second.Checkpoint(t.Context(), tenure.At(3)))
 		require.Equal(t, "ann has joined", second.Record().Reason, "the partition has not moved")
 		require.Equal(t, "bob", second.Record().PreviousOwner)
 		require.True(t, first.Record().Since.Equal(second.Record().Since))
 	}},
 	{"an owner notices that a tool has written its checkpoint", func(t *rulesTest) {
 		owned := claimAll(t.T, t.a, t.group, "ann", []string{"none", "some"})
-		require.NoError(t, owned[1].Checkpoint(t.Context(), at(1)))
+		require.NoError(t, owned[1].Checkpoint(t.Context(), tenure.At(1)))
 		for _, o := range owned {
 			require.NoError(t, t.b.SetCheckpoint(t.Context(), atOf(t.group, o.record.PartitionID, 50)))
 			for range 2 {
-				require.ErrorIs(t, o.Checkpoint(t.Context(), at(60)), tenure.ErrCheckpointConflict)
+				require.ErrorIs(t, o.Checkpoint(t.Context(), tenure.At(60)), tenure.ErrCheckpointConflict)
 			}
 			require.ErrorIs(t, o.Err(), tenure.ErrCheckpointConflict)
 		}
 		require.Equal(t, map[string]int64{"none": 50, "some": 50}, t.positions())
 		for _, o := range claimAll(t.T, t.a, t.group, "ann", []string{"none", "some"}) {
-			start, _, err := o.Start()
+			start, _, err := access.Claim(o).Start()
 			require.NoError(t, err)
-			require.EqualValues(t, 50, *start.SequenceNumber)
-			require.NoError(t, o.Checkpoint(t.Context(), at(51)))
+			require.EqualValues(t, 50, start.Position.SequenceNumber())
+			require.NoError(t, o.Checkpoint(t.Context(), tenure.At(51)))
 		}
 	}},
 	{"a checkpoint names its own partition, or none", func(t *rulesTest) {
 		o := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0]
-		require.NoError(t, o.Checkpoint(t.Context(), atOf(t.group, "0", 1)))
-		require.ErrorIs(t, o.Checkpoint(t.Context(), atOf(t.group, "1", 1)), tenure.ErrInvalidArgument)
+		require.NoError(t, access.Claim(o).Checkpoint(t.Context(), atOf(t.group, "0", 1)))
+		require.ErrorIs(t, access.Claim(o).Checkpoint(t.Context(), atOf(t.group, "1", 1)), tenure.ErrInvalidArgument)
 		elsewhere := t.group
-		elsewhere.EventHubName = "invoices"
-		require.ErrorIs(t, o.Checkpoint(t.Context(), atOf(elsewhere, "0", 1)), tenure.ErrInvalidArgument)
-		require.ErrorIs(t, o.Checkpoint(t.Context(), tenure.Checkpoint{}), tenure.ErrInvalidArgument)
+		elsewhere.Stream = "invoices"
+		require.ErrorIs(t, access.Claim(o).Checkpoint(t.Context(), atOf(elsewhere, "0", 1)), tenure.ErrInvalidArgument)
+		require.ErrorIs(t, access.Claim(o).Checkpoint(t.Context(), tenure.Checkpoint{}), tenure.ErrInvalidArgument)
 	}},
 	{"the last checkpoint and the release are one", func(t *rulesTest) {
 		o, last := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0], at(7)
 		effect := "/effect/" + t.group.String()
-		require.ErrorIs(t, o.Release(t.Context(), nil, clientv3.OpPut(effect, "")), tenure.ErrInvalidArgument)
-		require.NoError(t, o.Release(t.Context(), &last, clientv3.OpPut(effect, "")))
+		require.ErrorIs(t, o.Release(t.Context(), tenure.Position{}, clientv3.OpPut(effect, "")), tenure.ErrInvalidArgument)
+		require.NoError(t, access.Claim(o).Release(t.Context(), &last, clientv3.OpPut(effect, "")))
 		require.ErrorIs(t, o.Err(), tenure.ErrOwnershipLost)
 		revisions := map[int64]bool{}
 		for _, key := range []string{effect, t.key(record.KindCheckpoint, "0")} {
@@ -177,18 +178,18 @@ var rules = []struct {
 			revisions[found.Kvs[0].ModRevision] = true
 		}
 		require.Len(t, revisions, 1)
-		require.ErrorIs(t, o.Checkpoint(t.Context(), at(8)), tenure.ErrOwnershipLost)
-		start, _, err := claimAll(t.T, t.b, t.group, "bob", []string{"0"})[0].Start()
+		require.ErrorIs(t, o.Checkpoint(t.Context(), tenure.At(8)), tenure.ErrOwnershipLost)
+		start, _, err := access.Claim(claimAll(t.T, t.b, t.group, "bob", []string{"0"})[0]).Start()
 		require.NoError(t, err)
-		require.EqualValues(t, 7, *start.SequenceNumber)
+		require.EqualValues(t, 7, start.Position.SequenceNumber())
 	}},
 	{"a release counts, also if its last checkpoint is rejected", func(t *rulesTest) {
 		owned, last := claimAll(t.T, t.a, t.group, "ann", harness.Partitions(3)), at(7)
 		require.NoError(t, t.b.SetCheckpoint(t.Context(), atOf(t.group, "0", 50)))
-		require.ErrorIs(t, owned[0].Release(t.Context(), &last), tenure.ErrCheckpointConflict)
+		require.ErrorIs(t, access.Claim(owned[0]).Release(t.Context(), &last), tenure.ErrCheckpointConflict)
 		never := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version("/never"), ">", 0)}, nil, nil)
-		require.ErrorIs(t, owned[1].Release(t.Context(), &last, never), tenure.ErrCompareFailed)
-		require.ErrorIs(t, owned[2].Release(t.Context(), &tenure.Checkpoint{}), tenure.ErrInvalidArgument)
+		require.ErrorIs(t, access.Claim(owned[1]).Release(t.Context(), &last, never), tenure.ErrCompareFailed)
+		require.ErrorIs(t, access.Claim(owned[2]).Release(t.Context(), &tenure.Checkpoint{}), tenure.ErrInvalidArgument)
 		claimAll(t.T, t.b, t.group, "bob", harness.Partitions(3))
 		require.Equal(t, map[string]int64{"0": 50}, t.positions())
 	}},
@@ -204,7 +205,7 @@ var rules = []struct {
 		claimAll(t.T, t.a, t.group, "ann", idsOf(owned[150:]))
 	}},
 	{"a fence guards a transaction of one's own", func(t *rulesTest) {
-		holds := func(o *Ownership) bool {
+		holds := func(o *Claim) bool {
 			answer, err := t.client.Txn(t.Context()).If(o.Fence()).Then(clientv3.OpPut("/effect/"+t.group.String(), "")).Commit()
 			require.NoError(t, err)
 			return answer.Succeeded
@@ -214,12 +215,12 @@ var rules = []struct {
 		second := take(t.T, t.b, "bob", first)[0]
 		require.False(t, holds(first))
 		require.True(t, holds(second))
-		require.NoError(t, second.Release(t.Context(), nil))
+		require.NoError(t, second.Release(t.Context(), tenure.Position{}))
 		require.False(t, holds(second))
 	}},
 	{"an owner does not start at an unreadable checkpoint", func(t *rulesTest) {
 		t.put(record.KindCheckpoint, "0", "{")
-		_, found, err := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0].Start()
+		_, found, err := access.Claim(claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0]).Start()
 		require.False(t, found)
 		var corrupt *tenure.RecordError
 		require.ErrorAs(t, err, &corrupt)
@@ -234,7 +235,7 @@ var rules = []struct {
 			errs := make([]error, callers)
 			var writing sync.WaitGroup
 			for i := range callers {
-				writing.Go(func() { errs[i] = o.Checkpoint(t.Context(), at(int64(i))) })
+				writing.Go(func() { errs[i] = o.Checkpoint(t.Context(), tenure.At(int64(i))) })
 			}
 			writing.Wait()
 			return errs
@@ -314,7 +315,7 @@ func testRules(t *testing.T, prefix string, newClient func() *clientv3.Client) {
 }
 
 // claim claims partitions, and returns those that the owner has.
-func (t *rulesTest) claim(s *Store, owner string, partitions ...string) []*Ownership {
+func (t *rulesTest) claim(s *Store, owner string, partitions ...string) []*Claim {
 	t.Helper()
 	owned, err := s.Claim(t.Context(), t.group, owner, partitions, nil)
 	require.NoError(t, err)
@@ -356,14 +357,14 @@ func TestKeeperCarriesOneStore(t *testing.T) {
 	_, err = s.ListOwnership(t.Context(), harness.Group(t))
 	require.ErrorIs(t, err, tenure.ErrClosed)
 	_, err = NewWithKeeper(client, keeper, nil)
-	require.ErrorIs(t, err, lease.ErrClosed, "a store closes its keeper")
+	require.ErrorIs(t, err, lease.ErrKeeperClosed, "a store closes its keeper")
 }
 
 func TestStoreWithoutKeeper(t *testing.T) {
 	t.Parallel()
 	s, group := startStore(t, etcdtest.NewClient(t, etcdtest.Shared()), nil), harness.Group(t)
 	_, err := s.Claim(t.Context(), group, "ann", []string{"0"}, nil)
-	require.ErrorIs(t, err, lease.ErrNoKeeper)
+	require.ErrorIs(t, err, ErrNoKeeper)
 	require.NoError(t, s.SetCheckpoint(t.Context(), atOf(group, "0", 7)))
 	listed, err := s.ListCheckpoints(t.Context(), group)
 	require.NoError(t, err)

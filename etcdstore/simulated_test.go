@@ -72,13 +72,13 @@ func (t *simulation) start(interceptors ...grpc.UnaryClientInterceptor) simulate
 }
 
 // own claims partition 0, and demands to get it.
-func (t *simulation) own(s simulatedStore, owner string) *Ownership {
+func (t *simulation) own(s simulatedStore, owner string) *Claim {
 	t.Helper()
 	return claimAll(t.T, s.Store, t.group, owner, []string{"0"})[0]
 }
 
 // claim claims partition 0, and returns what the owner has.
-func (t *simulation) claim(s simulatedStore, owner string, options *ClaimOptions) []*Ownership {
+func (t *simulation) claim(s simulatedStore, owner string, options *ClaimOptions) []*Claim {
 	t.Helper()
 	owned, err := s.Claim(t.Context(), t.group, owner, []string{"0"}, options)
 	require.NoError(t, err)
@@ -100,7 +100,7 @@ func (t *simulation) requirePosition(want int64) {
 }
 
 // deleteRecord deletes the record of an ownership, as an operator can.
-func (t *simulation) deleteRecord(o *Ownership) {
+func (t *simulation) deleteRecord(o *Claim) {
 	t.Helper()
 	_, err := t.direct.Delete(t.Context(), o.key)
 	require.NoError(t, err)

@@ -31,7 +31,7 @@ func TestWritesWaitForSpace(t *testing.T) {
 	ctx := harness.Context(t)
 	done := make(chan error, len(held)+1)
 	for _, o := range held {
-		go func() { done <- o.Checkpoint(ctx, at(1)) }()
+		go func() { done <- o.Checkpoint(ctx, tenure.At(1)) }()
 	}
 	go func() {
 		won, err := s.Claim(ctx, group, "owner", ids[10:], nil)

@@ -14,12 +14,17 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
+
+// ErrNoKeeper means that a store was created without a keeper, see [NewWithKeeper]. It can read and write checkpoints,
+// but not claim partitions.
+var ErrNoKeeper = session.ErrNoKeeper
 
 // Options configures [New].
 type Options struct {
@@ -36,12 +41,13 @@ type Options struct {
 
 // Store claims partitions, and lists and writes their records in etcd. It is safe for concurrent use.
 type Store struct {
+	storeHandle
+
 	session  *session.Session
 	meters   *meters
 	pipeline *pipeline // of checkpoints
 
-	sharesPipeline  bool // whether pipeline belongs to another store, see WithKeeper
-	auditsOnRequest bool // see AuditOnRequest
+	sharesPipeline bool // whether pipeline belongs to another store, see WithKeeper
 
 	// writing is shared by checkpoints until etcd responds, even if the caller has returned. Close acquires it
 	// exclusively.
@@ -132,6 +138,7 @@ func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 
 // open initializes the state that stores do not share, and attaches the store to its keeper.
 func (s *Store) open() error {
+	s.storeHandle = access.NewStoreHandle(s.session)
 	s.writing, s.known = semaphore.NewWeighted(math.MaxInt64), make(map[string]*known)
 	if s.session.Keeper == nil {
 		return nil
@@ -142,10 +149,6 @@ func (s *Store) open() error {
 	}
 	return nil
 }
-
-// Session returns what the store shares with the records of members and assignments. It is for this module's own
-// packages.
-func (s *Store) Session() *session.Session { return s.session }
 
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. Calling Close again retries, and does nothing if the lease is revoked.

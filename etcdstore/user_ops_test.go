@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -47,25 +48,25 @@ func TestAFailedCompareRejectsTheCheckpoint(t *testing.T) {
 		require.Empty(t, numbers)
 		require.Equal(t, "7", value())
 	}
-	stale(o.Checkpoint(harness.Context(t), at(1), add(revision-1)))
+	stale(o.Checkpoint(harness.Context(t), tenure.At(1), add(revision-1)))
 	stale(s.SetCheckpoint(harness.Context(t), atOf(group, "0", 1), add(revision-1)))
-	stale(o.Checkpoint(harness.Context(t), at(1), clientv3.OpTxn(nil, []clientv3.Op{add(revision - 1)}, nil)))
+	stale(o.Checkpoint(harness.Context(t), tenure.At(1), clientv3.OpTxn(nil, []clientv3.Op{add(revision - 1)}, nil)))
 	readsElse := clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(total), "=", revision-1)},
 		[]clientv3.Op{clientv3.OpPut(total, "8")}, []clientv3.Op{clientv3.OpGet(total)},
 	)
-	stale(o.Checkpoint(harness.Context(t), at(1), readsElse))
+	stale(o.Checkpoint(harness.Context(t), tenure.At(1), readsElse))
 
-	require.NoError(t, o.Checkpoint(harness.Context(t), at(1), add(revision)))
+	require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1), add(revision)))
 	require.Equal(t, "8", value())
 
 	// A transaction that writes something else if its compares fail is applied as it is.
 	either := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value(total), "=", "7")}, nil,
 		[]clientv3.Op{clientv3.OpPut(total, "9")})
-	require.NoError(t, o.Checkpoint(harness.Context(t), at(2), either))
+	require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(2), either))
 	require.Equal(t, "9", value())
 	hidden := clientv3.OpTxn(nil, nil, []clientv3.Op{add(1), clientv3.OpPut(other, "")})
-	require.ErrorIs(t, o.Checkpoint(harness.Context(t), at(3), hidden), tenure.ErrInvalidArgument)
+	require.ErrorIs(t, o.Checkpoint(harness.Context(t), tenure.At(3), hidden), tenure.ErrInvalidArgument)
 	numbers, _ := sequences(t, client, s, group)
 	require.Equal(t, map[string]int64{"0": 2}, numbers)
 }
@@ -82,7 +83,7 @@ func TestManyOperationsGoWithACheckpoint(t *testing.T) {
 			ops[i] = clientv3.OpPut(fmt.Sprint("/event/", n, "/", i), "")
 		}
 		last := at(1)
-		require.NoError(t, o.Release(harness.Context(t), &last, ops...), "%d operations", len(ops))
+		require.NoError(t, access.Claim(o).Release(harness.Context(t), &last, ops...), "%d operations", len(ops))
 		found, err := client.Get(harness.Context(t), fmt.Sprint("/event/", n, "/"), clientv3.WithPrefix())
 		require.NoError(t, err)
 		require.Len(t, found.Kvs, len(ops))

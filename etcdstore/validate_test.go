@@ -12,7 +12,7 @@ import (
 )
 
 var orders = tenure.Group{
-	FullyQualifiedNamespace: "contoso.servicebus.windows.net", EventHubName: "orders", ConsumerGroup: "$Default",
+	Namespace: "contoso.servicebus.windows.net", Stream: "orders", Name: "$Default",
 }
 
 func TestValidateClaims(t *testing.T) {
@@ -26,7 +26,7 @@ func TestValidateClaims(t *testing.T) {
 		return ClaimOptions{Explain: func(string) (string, string) { return reason, "" }}
 	}
 	elsewhere := orders
-	elsewhere.ConsumerGroup = "other"
+	elsewhere.Name = "other"
 	listed := []tenure.Ownership{{Group: orders, PartitionID: "0", ETag: "no number"}}
 	require.NoError(t, validate(orders, "pod-1", nil, ClaimOptions{}))
 	require.NoError(t, validate(orders, "", []string{"0", "1"}, ClaimOptions{Take: listed}))
@@ -41,7 +41,7 @@ func TestValidateClaims(t *testing.T) {
 		"everything empty": {
 			partitions: []string{"0", ""},
 			fields: []string{
-				"group.FullyQualifiedNamespace", "group.EventHubName", "group.ConsumerGroup", "partitions[1]",
+				"group.Namespace", "group.Stream", "group.Name", "partitions[1]",
 			},
 		},
 		"not UTF-8": {
@@ -84,19 +84,19 @@ func TestValidateCheckpoint(t *testing.T) {
 		checkpoint tenure.Checkpoint
 		fields     []string
 	}{
-		"only a sequence number": {tenure.Checkpoint{Group: orders, PartitionID: "0", SequenceNumber: &zero}, nil},
-		"only an offset":         {tenure.Checkpoint{Group: orders, PartitionID: "0", Offset: &empty}, nil},
+		"only a sequence number": {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.At(zero)}, nil},
+		"only an offset":         {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset(empty)}, nil},
 		"neither":                {tenure.Checkpoint{Group: orders, PartitionID: "0"}, []string{"checkpoint.Offset"}},
 		"everything empty": {tenure.Checkpoint{}, []string{
-			"checkpoint.FullyQualifiedNamespace", "checkpoint.EventHubName", "checkpoint.ConsumerGroup",
+			"checkpoint.Namespace", "checkpoint.Stream", "checkpoint.Name",
 			"checkpoint.PartitionID", "checkpoint.Offset",
 		}},
 		"not UTF-8": {
-			tenure.Checkpoint{Group: orders, PartitionID: "0", OwnerID: invalid, Offset: &invalid},
+			tenure.Checkpoint{Group: orders, PartitionID: "0", OwnerID: invalid, Position: tenure.AtOffset(invalid)},
 			[]string{"checkpoint.OwnerID", "checkpoint.Offset"},
 		},
 		"too large": {
-			tenure.Checkpoint{Group: orders, PartitionID: "0", Offset: &large}, []string{"checkpoint.PartitionID"},
+			tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset(large)}, []string{"checkpoint.PartitionID"},
 		},
 	}
 	for name, tt := range tests {
@@ -145,7 +145,7 @@ func requireFields(tb testing.TB, want []string, err error) {
 func BenchmarkValidateCheckpoint(b *testing.B) {
 	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
 	c := tenure.Checkpoint{
-		Group: orders, PartitionID: "17", SequenceNumber: new(int64(123456)), Offset: new("8589934592"),
+		Group: orders, PartitionID: "17", Position: tenure.At(123456).WithOffset("8589934592"),
 		OwnerID: "2f1c3a90-6a1f-4c57-9a3c-0d8f5f2c7b11",
 	}
 	b.ReportAllocs()

@@ -27,6 +27,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 const (
@@ -226,11 +227,11 @@ func TestKeysStayInOrderInChaos(t *testing.T) {
 				processes[i], ended[i] = k.start(owners[i])
 			default:
 			}
-			checkpoints, err := store.ListCheckpoints(t.Context(), k.group().Fold())
+			checkpoints, err := store.ListCheckpoints(t.Context(), hubrules.Fold(k.group()))
 			require.NoError(t, err)
 			done = 0
 			for _, c := range checkpoints {
-				if c.SequenceNumber != nil && *c.SequenceNumber == perPartition-1 {
+				if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == perPartition-1 {
 					done++
 				}
 			}

@@ -25,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -50,7 +51,7 @@ func TestLinkLossRepeatsNothing(t *testing.T) {
 				s.hub.Append("", partitions)
 				s.awaitAll()
 			}
-			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), s.group().Fold())
+			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), hubrules.Fold(s.group()))
 			require.NoError(t, err)
 			require.Empty(t, checkpoints)
 			a.stop()
@@ -194,14 +195,14 @@ func TestRefusedCheckpoint(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
 	require.NoError(t, openStore(t, s).SetCheckpoint(t.Context(), tenure.Checkpoint{
-		Group: s.group().Fold(), PartitionID: "1", Offset: new("99999"),
+		Group: hubrules.Fold(s.group()), PartitionID: "1", Position: tenure.AtOffset("99999"),
 	}))
 	failed := newFailureRecorder()
 	a := s.join("a", program{retries: &noRetries, options: consumer.Options{
 		Options: balancer.Options{OnEvent: failed.record},
 	}})
 	err := failed.await(t, eventhubs.ErrStartRefused)
-	group := s.group().Fold().String()
+	group := hubrules.Fold(s.group()).String()
 	require.ErrorContains(t, err, "partition 1 of "+group+" cannot start after offset 99999")
 	require.ErrorContains(t, err, "tenure checkpoint reset '"+group+"' '1' --to earliest --force")
 	s.await("the other partition is read", func() bool { return len(s.handled["0"]) == 10 })

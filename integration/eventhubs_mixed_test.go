@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	adapter "github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -26,7 +26,7 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 	if len(endpoints) == 0 {
 		endpoints = s.etcd
 	}
-	store, err := adapter.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints), &adapter.Options{LeaseTTL: memberTTL})
+	store, err := checkpointstore.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints), &checkpointstore.Options{LeaseTTL: memberTTL})
 	require.NoError(s.t, err)
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), store,
 		&azeventhubs.ProcessorOptions{

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -25,12 +26,12 @@ func TestASlowReaderOfAPipeIsCheckpointed(t *testing.T) {
 	store, err := groupstest.New(etcdtest.NewClient(t, s.etcd), nil, nil)
 	require.NoError(t, err)
 	covered := func() int64 {
-		checkpoints, err := store.ListCheckpoints(t.Context(), s.group().Fold())
+		checkpoints, err := store.ListCheckpoints(t.Context(), hubrules.Fold(s.group()))
 		require.NoError(t, err)
 		if len(checkpoints) == 0 {
 			return -1
 		}
-		return *checkpoints[0].SequenceNumber
+		return checkpoints[0].Position.SequenceNumber()
 	}
 
 	first := s.startConsume("--from", "earliest", "--checkpoint-count", "10")

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // A handler always fails at some events, with an error or a panic. With SkipAfter, the consumer skips them after some
@@ -37,7 +38,7 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	s.requireAllExcept(20, 40)
 
 	store := openStore(t, s)
-	group := s.group().Fold()
+	group := hubrules.Fold(s.group())
 	all, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
 	require.Len(t, all, 2)
@@ -84,7 +85,7 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 	s.awaitAll()
 	a.stop()
 	s.requireAllExcept(1)
-	all, err := openStore(t, s).ListSkipped(t.Context(), s.group().Fold())
+	all, err := openStore(t, s).ListSkipped(t.Context(), hubrules.Fold(s.group()))
 	require.NoError(t, err)
 	require.Len(t, all, 1)
 	require.Contains(t, all[0].Error, "cannot be decoded")
@@ -107,7 +108,7 @@ func TestSkippedEventsAreReplayed(t *testing.T) {
 	p.options.SkipAfter = 1
 	a := s.join("a", p)
 	s.awaitAll()
-	group := s.group().Fold().String()
+	group := hubrules.Fold(s.group()).String()
 	run := func(arguments ...string) string {
 		t.Helper()
 		out, err := s.command(arguments...)
@@ -149,7 +150,7 @@ func TestAnEventIsSkippedByHand(t *testing.T) {
 				return strconv.FormatInt(event.SequenceNumber%4, 10)
 			}
 			a := s.join("a", p)
-			group := s.group().Fold().String()
+			group := hubrules.Fold(s.group()).String()
 			awaitCheckpoint(t, s, "0", 3)
 			_, err := s.command("event", "skip", group, "0", "3")
 			require.Error(t, err, "it is handled")

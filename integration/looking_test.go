@@ -17,7 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -143,7 +145,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
 	a := s.join("a", program{})
 	s.awaitAll()
-	store, group := openStore(t, s), s.group().Fold()
+	store, group := openStore(t, s), hubrules.Fold(s.group())
 	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
 		Group: group, PartitionID: "0", SequenceNumber: 4, Time: time.Now(),
 	}))
@@ -185,7 +187,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
 	s.startProcessor("processor")
 	s.awaitAll()
-	_, err := s.command("checkpoint", "reset", s.group().Fold().String(), "0", "--force", "--to", "sequence:3",
+	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0", "--force", "--to", "sequence:3",
 		"--source", "eventhubs")
 	require.Error(t, err)
 	require.Zero(t, s.steals())
@@ -219,8 +221,8 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
-	store, group := openStore(t, s), s.group().Fold()
-	other := groups.New(s.store().Session())
+	store, group := openStore(t, s), hubrules.Fold(s.group())
+	other := groups.New(access.Session(s.store()))
 	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))

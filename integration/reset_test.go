@@ -15,8 +15,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
@@ -25,10 +28,10 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2})
 	store := s.store()
-	group := s.group().Fold()
+	group := hubrules.Fold(s.group())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"0", "1"}))
+	require.NoError(t, groups.New(access.Session(store)).AddPartitions(ctx, group, []string{"0", "1"}))
 	s.hub.Append("0", 5)
 	between := <-time.After(20 * time.Millisecond) // Events have timestamps in milliseconds.
 	<-time.After(20 * time.Millisecond)
@@ -51,13 +54,13 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 			found[c.PartitionID] = c
 		}
 		require.Len(t, found, 2)
-		require.Equal(t, int64(-1), *found["1"].SequenceNumber, "partition 1 is empty")
+		require.Equal(t, int64(-1), found["1"].Position.SequenceNumber(), "partition 1 is empty")
 		return found
 	}
 	next := func(at tenure.Checkpoint) int64 {
 		t.Helper()
 		link, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{
-			StartPosition: azeventhubs.StartPosition{SequenceNumber: at.SequenceNumber},
+			StartPosition: azeventhubs.StartPosition{SequenceNumber: record.NullableNumber(at.Position)},
 		})
 		require.NoError(t, err)
 		defer link.Close(ctx) //nolint:errcheck // Nothing was written.
@@ -69,17 +72,17 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 	require.Equal(t, int64(5), next(reset(between.Format(time.RFC3339Nano))["0"]), "the first event after that time")
 	require.Equal(t, int64(0), next(reset("earliest")["0"]))
 	latest := reset("latest")["0"]
-	require.Equal(t, int64(7), *latest.SequenceNumber)
-	require.Equal(t, end.LastEnqueuedOffset, *latest.Offset)
-	require.Equal(t, latest.SequenceNumber, reset(time.Now().Add(time.Hour).Format(time.RFC3339))["0"].SequenceNumber)
+	require.Equal(t, int64(7), latest.Position.SequenceNumber())
+	require.Equal(t, end.LastEnqueuedOffset, latest.Position.Offset())
+	require.Equal(t, record.NullableNumber(latest.Position), record.NullableNumber(reset(time.Now().Add(time.Hour).Format(time.RFC3339))["0"].Position))
 }
 
 // The SDK's processor starts at the position that the operator has set.
 func TestAProcessorStartsAfterAReset(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
-	group := s.group().Fold()
-	require.NoError(t, groups.New(s.store().Session()).AddPartitions(t.Context(), group, []string{"0", "1"}))
+	group := hubrules.Fold(s.group())
+	require.NoError(t, groups.New(access.Session(s.store())).AddPartitions(t.Context(), group, []string{"0", "1"}))
 	for id, to := range map[string]string{"0": "earliest", "1": "sequence:4"} {
 		_, err := s.command("checkpoint", "reset", group.String(), id, "--to", to, "--source", "eventhubs")
 		require.NoError(t, err)
@@ -97,7 +100,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 3, Events: 30})
 	store := s.store()
-	group := s.group().Fold()
+	group := hubrules.Fold(s.group())
 	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "import", group.String(), "-",
 		"--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
@@ -114,10 +117,10 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	hub, err := client.GetEventHubProperties(t.Context(), nil)
 	require.NoError(t, err)
 	for _, c := range listed[:2] {
-		require.Equal(t, hubclient.GenerationOf(hub), c.Stream)
+		require.Equal(t, hubclient.GenerationOf(hub), c.Position.Generation())
 	}
 	link, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{
-		StartPosition: azeventhubs.StartPosition{Offset: listed[0].Offset},
+		StartPosition: azeventhubs.StartPosition{Offset: record.NullableOffset(listed[0])},
 	})
 	require.NoError(t, err)
 	events, err := link.ReceiveEvents(t.Context(), 1, nil)
@@ -125,9 +128,9 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	require.Equal(t, int64(5), events[0].SequenceNumber)
 	end, err := client.GetPartitionProperties(t.Context(), "1", nil)
 	require.NoError(t, err)
-	require.Equal(t, end.LastEnqueuedOffset, *listed[1].Offset)
-	require.Empty(t, listed[2].Stream)
-	require.Nil(t, listed[2].Offset)
+	require.Equal(t, end.LastEnqueuedOffset, listed[1].Position.Offset())
+	require.Empty(t, listed[2].Position.Generation())
+	require.Nil(t, record.NullableOffset(listed[2]))
 }
 
 // "tenure checkpoint reset" also works for files. Their lines have no time.
@@ -138,7 +141,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 	group := tenure.NewGroup("orders", t.Name())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"a", "empty"}))
+	require.NoError(t, groups.New(access.Session(store)).AddPartitions(ctx, group, []string{"a", "empty"}))
 	folder := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("one\ntwo\nthr"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "empty"), nil, 0o600))
@@ -155,10 +158,10 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 	listed, err := store.ListCheckpoints(ctx, group)
 	require.NoError(t, err)
 	require.Len(t, listed, 2)
-	require.Equal(t, int64(1), *listed[0].SequenceNumber, "the second line is the last complete one")
-	offset, _, _ := strings.Cut(*listed[0].Offset, "@") // The rest identifies the file.
+	require.Equal(t, int64(1), listed[0].Position.SequenceNumber(), "the second line is the last complete one")
+	offset, _, _ := strings.Cut(listed[0].Position.Offset(), "@") // The rest identifies the file.
 	require.Equal(t, "8", offset)
-	require.Equal(t, int64(-1), *listed[1].SequenceNumber)
+	require.Equal(t, int64(-1), listed[1].Position.SequenceNumber())
 }
 
 // With --force, "tenure checkpoint reset" takes the partitions from a running member. The member then handles the
@@ -168,7 +171,7 @@ func TestAResetWhileAMemberRuns(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})
 	s.awaitAll()
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", s.group().Fold().String(), "--all",
+	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", hubrules.Fold(s.group()).String(), "--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 	out, err := command.CombinedOutput()

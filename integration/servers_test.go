@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
@@ -68,7 +68,7 @@ func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
 		p := processtest.StartWith(t, newClient, nil)
 		mu.Lock()
 		defer mu.Unlock()
-		store := eventhubs.NewProcessorStore(p.Store, nil)
+		store := processorstore.New(p.Store, nil)
 		processes[store] = p
 		return store
 	}

@@ -176,7 +176,7 @@ revokes the old lease. When [Keeper.Term] returns a term, reclaiming is complete
   - [ErrClusterChanged]: a response had a different cluster ID, or a linearizable response had a lower revision than
     one received before its request was sent. The endpoints lead to another cluster, or this one was restored from a
     backup.
-  - [ErrClosed]: [Keeper.Close] was called.
+  - [ErrKeeperClosed]: [Keeper.Close] was called.
 
 # Guarantees
 

@@ -8,8 +8,8 @@ var (
 	// and revisions read earlier are no longer valid.
 	ErrClusterChanged = errors.New("the etcd cluster is another one, or was restored from an older state")
 
-	// ErrClosed means that the keeper was closed.
-	ErrClosed = errors.New("the lease keeper is closed")
+	// ErrKeeperClosed means that the keeper was closed.
+	ErrKeeperClosed = errors.New("the lease keeper is closed")
 
 	// ErrInUse means that the keeper already has a dependent.
 	ErrInUse = errors.New("the lease keeper is already in use by another store")
@@ -19,8 +19,4 @@ var (
 
 	// ErrLockLost means that the lock was lost before the function of [WithLock] or [Lead] returned.
 	ErrLockLost = errors.New("lock was lost")
-
-	// ErrNoKeeper means that a store was created without a keeper. It can read and write checkpoints, but not claim
-	// partitions.
-	ErrNoKeeper = errors.New("store has no lease keeper and cannot claim")
 )

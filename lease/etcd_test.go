@@ -114,10 +114,10 @@ func TestTermOutlivesItsTTLAndCloseRevokes(t *testing.T) {
 	requireKey(t, client, true)
 	require.NoError(t, k.Close(soon(t)))
 	requireKey(t, client, false)
-	require.ErrorIs(t, term.Err(), ErrClosed)
+	require.ErrorIs(t, term.Err(), ErrKeeperClosed)
 	require.False(t, term.TrustedUntil().After(time.Now()))
 	_, err := k.Term(soon(t))
-	require.ErrorIs(t, err, ErrClosed)
+	require.ErrorIs(t, err, ErrKeeperClosed)
 }
 
 func TestLeaseRevokedFromOutside(t *testing.T) {
@@ -276,7 +276,7 @@ func TestStartAndStop(t *testing.T) {
 func followTerms(k *Keeper, client *clientv3.Client, revoke bool) error {
 	for {
 		term, err := k.Term(context.Background())
-		if errors.Is(err, ErrClosed) {
+		if errors.Is(err, ErrKeeperClosed) {
 			return nil
 		}
 		if err != nil {

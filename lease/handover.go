@@ -21,14 +21,14 @@ const (
 	reclaimMaxBackoff = time.Second
 )
 
-// Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrClosed] once
+// Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrKeeperClosed] once
 // Close has been called.
 func (k *Keeper) Attach(d Dependent) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
 	case k.closing:
-		return ErrClosed
+		return ErrKeeperClosed
 	case k.dependent != nil:
 		return ErrInUse
 	}

@@ -52,7 +52,7 @@ type Keeper struct {
 	current   *Term              // latest published term
 	leases    []clientv3.LeaseID // granted leases that may still exist, including the current term's
 	termErr   error              // why there is no trusted term, if known
-	closing   bool               // Close was called; Attach returns ErrClosed
+	closing   bool               // Close was called; Attach returns ErrKeeperClosed
 	closed    bool               // no further terms
 	alive     func() bool        // see SetLivenessCheck
 	changed   chan struct{}      // closed and replaced when current or closed changes
@@ -119,13 +119,13 @@ func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Dur
 // configuration error. Later it is probably being rotated.
 func retriableAtStart(err error) bool { return etcderr.Transient(err) && !etcderr.PasswordRefused(err) }
 
-// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns [ErrClosed]
+// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns [ErrKeeperClosed]
 // once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there is no trusted
 // term, as returned by [Term.Err].
 func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 	for {
 		current, changed, err := k.trusted()
-		if current != nil || errors.Is(err, ErrClosed) {
+		if current != nil || errors.Is(err, ErrKeeperClosed) {
 			return current, err
 		}
 		select {
@@ -166,7 +166,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	defer k.mu.Unlock()
 	switch {
 	case k.closed:
-		err = ErrClosed
+		err = ErrKeeperClosed
 	case k.current != nil && k.current.Err() == nil:
 		return k.current, k.changed, nil
 	case k.termErr != nil:
@@ -179,7 +179,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	return nil, k.changed, err
 }
 
-// Close closes the dependent, ends the term with [ErrClosed], waits for the keeper's goroutines and revokes the lease.
+// Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the lease.
 // When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within its TTL,
 // Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and does
 // nothing if the keeper is already closed.
@@ -258,7 +258,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	activating.Wait()
 
 	ended := t.Err()
-	if errors.Is(ended, ErrClosed) {
+	if errors.Is(ended, ErrKeeperClosed) {
 		return ended
 	}
 	k.log.Warn("a lease can no longer be trusted", leaseID(t.id), zap.Error(ended))

@@ -221,13 +221,13 @@ func TestCloseStopsTheHolderThenEndsTheTermThenRevokes(t *testing.T) {
 		err := k.Attach(&fakeDependent{close: func(context.Context) {
 			closed++
 			require.NoError(t, term.Err())
-			require.ErrorIs(t, k.Attach(&fakeDependent{}), ErrClosed)
+			require.ErrorIs(t, k.Attach(&fakeDependent{}), ErrKeeperClosed)
 		}})
 		require.NoError(t, err)
 		f.set(func() {
 			f.answer = func(request string, _ *pb.ResponseHeader) error {
 				if request == "revoke" {
-					require.ErrorIs(t, term.Err(), ErrClosed)
+					require.ErrorIs(t, term.Err(), ErrKeeperClosed)
 				}
 				return nil
 			}
@@ -241,7 +241,7 @@ func TestCloseStopsTheHolderThenEndsTheTermThenRevokes(t *testing.T) {
 		require.False(t, f.alive(term.ID()))
 		require.Equal(t, 1, f.count("revoke"))
 		_, err = k.Term(t.Context())
-		require.ErrorIs(t, err, ErrClosed)
+		require.ErrorIs(t, err, ErrKeeperClosed)
 	})
 }
 
@@ -255,7 +255,7 @@ func TestCloseReportsWhatItCouldNotDoAndTriesAgain(t *testing.T) {
 		err := k.Close(context.Background())
 		require.ErrorIs(t, err, tenure.ErrUnreachable)
 		require.LessOrEqual(t, time.Since(start), 10*time.Second, "a lease's time, whatever the context")
-		require.ErrorIs(t, term.Err(), ErrClosed)
+		require.ErrorIs(t, term.Err(), ErrKeeperClosed)
 
 		f.set(func() { f.silent = false })
 		require.NoError(t, k.Close(context.Background()))
@@ -278,7 +278,7 @@ func TestCloseDuringAGrantAndDuringAReclaim(t *testing.T) {
 		synctest.Wait()
 		f.set(func() { f.silent = false }) // too late for the grant under way, in time for revoking
 		require.NoError(t, k.Close(context.Background()))
-		require.ErrorIs(t, <-waiting, ErrClosed)
+		require.ErrorIs(t, <-waiting, ErrKeeperClosed)
 	})
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()

@@ -50,7 +50,7 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		pause(t.Context(), time.Minute)
 		require.NoError(t, k.Err())
 		require.NoError(t, k.Close(t.Context()))
-		require.ErrorIs(t, k.Err(), ErrClosed)
+		require.ErrorIs(t, k.Err(), ErrKeeperClosed)
 		at = metricstest.Read(t, k.Metrics())
 		require.Zero(t, at["tenure_lease_trust_remaining_seconds"])
 		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="no_leader"}`], "closing is no loss")

@@ -114,7 +114,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		wake.Reset(r.sleep(now))
 		select {
 		case <-ctx.Done():
-			t.end(ErrClosed)
+			t.end(ErrKeeperClosed)
 		case <-t.Done():
 		case a := <-r.results:
 			r.handleResult(a)

@@ -53,7 +53,7 @@ func (t *Term) Done() <-chan struct{} {
 
 // Err returns nil while the term can be trusted. Afterwards it returns the reason the term ended, which wraps
 // [tenure.ErrUnreachable], [tenure.ErrNoLeader], [tenure.ErrNoSpace], [tenure.ErrPermissionDenied],
-// [tenure.ErrLeaseGone], [ErrClusterChanged] or [ErrClosed]. Each call reads the clock.
+// [tenure.ErrLeaseGone], [ErrClusterChanged] or [ErrKeeperClosed]. Each call reads the clock.
 func (t *Term) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

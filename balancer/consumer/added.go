@@ -53,7 +53,7 @@ func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenu
 	var first []tenure.Checkpoint
 	for _, id := range ids {
 		if _, found := seen.Checkpoints[id]; !found {
-			first = append(first, tenure.Checkpoint{Group: group, PartitionID: id, SequenceNumber: new(int64(-1))})
+			first = append(first, tenure.Checkpoint{Group: group, PartitionID: id, Position: tenure.Earliest()})
 		}
 	}
 	return records.RewriteCheckpoints(ctx, seen, first, nil)

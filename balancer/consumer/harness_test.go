@@ -277,7 +277,8 @@ func (w *world) rewrite(sequenceNumber int64, handled ...ahead.Run) {
 	w.t.Helper()
 	records := w.operator()
 	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{{
-		Group: group, PartitionID: "0", SequenceNumber: &sequenceNumber, Ahead: ahead.Encode(sequenceNumber, 0, handled),
+		Group: group, PartitionID: "0", Position: tenure.At(sequenceNumber),
+		Ahead: ahead.Encode(sequenceNumber, 0, handled),
 	}}, &groups.RewriteOptions{TakeAway: true}))
 }
 

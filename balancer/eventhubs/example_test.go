@@ -54,7 +54,7 @@ func Example() {
 	if err != nil {
 		log.Panic(err)
 	}
-	fmt.Println("checkpoint:", *checkpoints[0].SequenceNumber)
+	fmt.Println("checkpoint:", checkpoints[0].Position.SequenceNumber())
 
 	// Output:
 	// partition 0, event 0: {"partition":"0","n":0}

@@ -43,7 +43,7 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 	group, level := r.Group(), r.ownerLevel()
 	l := &link{
 		reader: r, sdk: r.client.SDK(),
-		purpose: "reading event hub " + group.FullyQualifiedNamespace + "/" + group.EventHubName,
+		purpose: "reading event hub " + group.Namespace + "/" + group.Stream,
 	}
 	var err error
 	l.receiver, err = l.sdk.NewPartitionClient(r.partition.ID, &azeventhubs.PartitionClientOptions{

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubclient/legible"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
@@ -88,7 +89,7 @@ func (r *reader) explain(ctx context.Context, err error) error {
 		r.env.Log.Info("connection string replaced, reopening the link")
 	case isForeignOffset(err) && !r.returned:
 		r.env.Log.Warn("offset unknown because of geo-replication, starting at the earliest event", zap.Error(err))
-		r.resumeAfter(beforeFirst().WithGeneration(r.generation))
+		r.resumeAfter(hubrules.BeforeFirst().WithGeneration(r.generation))
 		r.announce = true
 	case isForeignOffset(err): // Only the first page of an ownership can go back.
 		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))
@@ -121,7 +122,7 @@ func (r *reader) notFound(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: %w", hubErr, err)
 	}
 	err = fmt.Errorf("%w: create %s in event hub %s, or name another: %w",
-		ErrNoConsumerGroup, r.Group().ConsumerGroup, properties.Name, err)
+		ErrNoConsumerGroup, r.Group().Name, properties.Name, err)
 	if !r.hasRead.Load() {
 		r.env.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // hubAge is how old the hub's properties may be when a partition is opened. It is too short for a hub to be deleted and
@@ -61,7 +62,7 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 	case hubclient.IsOfEarlierHub(end, r.generation, after):
 		r.env.Log.Warn("event hub was recreated, starting at its first event", zap.String("checkpoint_of", after.Generation()),
 			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
-		return beforeFirst(), nil
+		return hubrules.BeforeFirst(), nil
 	}
 	return after, nil
 }

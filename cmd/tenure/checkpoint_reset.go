@@ -23,7 +23,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
 const resetHelp = `Set the checkpoints of partitions, to replay events or to skip them. Handling continues after the
@@ -108,7 +107,7 @@ func (f *rewriteFlags) checkpointsFor(
 ) ([]tenure.Checkpoint, error) {
 	wanted := make([]tenure.Checkpoint, len(ids))
 	set := func(i int, at tenure.Position) {
-		wanted[i] = record.WithPosition(tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator()}, at)
+		wanted[i] = tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator(), Position: at}
 	}
 	var before time.Time // The zero time selects the last event.
 	switch {
@@ -163,7 +162,7 @@ func (a *app) completeFrom(
 		}
 	}
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		return monitor.IsHub(c.Group) && c.SequenceNumber != nil && c.Offset == nil && !f.isUnread(c.PartitionID)
+		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" && !f.isUnread(c.PartitionID)
 	})
 	if len(without) == 0 {
 		return nil
@@ -271,8 +270,8 @@ func (a *app) rewritePartitions(
 		// The stream may have been slow, and the group may have changed. So compare with a new snapshot.
 		since := s.mirror.Snapshot()
 		for i := range wanted {
-			if c := &wanted[i]; c.Stream == "" { // The position is one in the same event hub, not in a later one.
-				c.Stream = since.Checkpoints[c.PartitionID].Stream
+			if c := &wanted[i]; c.Position.Generation() == "" { // The position is one in the same event hub, not in a later one.
+				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
 			}
 		}
 		return s.rewrite(f, since, wanted)
@@ -333,7 +332,7 @@ func explainRewrite(err error, force bool) error {
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && (a.Stream == "" || a.Stream == now.Stream)
+		inspect.SamePosition(a, now) && (a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 
 // showRewrites prints the changes that --dry-run does not make.
@@ -359,7 +358,7 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		now, next := positionWords(since.Checkpoints[c.PartitionID]), positionWords(c)
 		if f.isUnread(c.PartitionID) {
 			unread, next = append(unread, c.PartitionID), "unknown"
-			if c.SequenceNumber != nil {
+			if c.Position.HasSequenceNumber() {
 				next = positionWords(c) + " offset:unknown"
 			}
 		}
@@ -379,14 +378,14 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 // positionWords returns a position in the form of --to.
 func positionWords(c tenure.Checkpoint) string {
 	var words []string
-	if c.SequenceNumber != nil && *c.SequenceNumber == -1 {
+	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"
 	}
-	if c.SequenceNumber != nil {
-		words = append(words, fmt.Sprintf("sequence:%d", *c.SequenceNumber))
+	if c.Position.HasSequenceNumber() {
+		words = append(words, fmt.Sprintf("sequence:%d", c.Position.SequenceNumber()))
 	}
-	if c.Offset != nil {
-		words = append(words, "offset:"+*c.Offset)
+	if c.Position.Offset() != "" {
+		words = append(words, "offset:"+c.Position.Offset())
 	}
 	if len(words) == 0 {
 		return "-"

@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 const blobHelp = `
@@ -142,7 +143,7 @@ func checkReadable(s *groups.Snapshot) error {
 func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exactNames, dryRun bool) error {
 	names := s.group
 	if exactNames {
-		if names, _ = tenure.ParseGroup(s.called); names.Fold() != s.group.Fold() {
+		if names, _ = tenure.ParseGroup(s.called); hubrules.Fold(names) != hubrules.Fold(s.group) {
 			return problem.Misuse("--exact-names needs the full name of the group", "Write GROUP as namespace/hub/group.")
 		}
 	}

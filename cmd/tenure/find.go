@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // readLimit bounds how long etcd may take to answer when records are read or changed.
@@ -126,7 +127,7 @@ func isShortFor(text string, group tenure.Group) bool {
 	if strings.Count(text, "/") != 1 {
 		return false
 	}
-	short, err := parseGroup(group.FullyQualifiedNamespace + "/" + text)
+	short, err := parseGroup(group.Namespace + "/" + text)
 	return err == nil && short == group
 }
 
@@ -181,8 +182,8 @@ func lostToShell(text string) string {
 // Event Hubs, which ignores case.
 func parseGroup(text string) (tenure.Group, error) {
 	group, err := tenure.ParseGroup(text)
-	if group.FullyQualifiedNamespace != "local" {
-		group = group.Fold()
+	if group.Namespace != "local" {
+		group = hubrules.Fold(group)
 	}
 	return group, err //nolint:wrapcheck // It says what is wrong with the name.
 }

@@ -76,8 +76,8 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	lags := make(map[string]*int64)
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
 		c := s.Checkpoints[id]
-		processed, _, _ := ahead.Decode(c.Ahead, c.SequenceNumber) // The record was validated.
-		lag, err := from.Lag(ctx, id, record.PositionOf(c), processed)
+		processed, _, _ := ahead.Decode(c.Ahead, record.NullableNumber(c.Position)) // The record was validated.
+		lag, err := from.Lag(ctx, id, c.Position, processed)
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil {

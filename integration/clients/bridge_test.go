@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	records "github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
@@ -175,7 +176,7 @@ func (s *bridgeStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ow
 }
 
 func (s *bridgeStore) ListOwnership(ctx context.Context, g tenure.Group) ([]tenure.Ownership, error) {
-	listed, err := s.call(ctx, "list_ownership", []string{g.FullyQualifiedNamespace, g.EventHubName, g.ConsumerGroup})
+	listed, err := s.call(ctx, "list_ownership", []string{g.Namespace, g.Stream, g.Name})
 	return s.ownerships(listed), err
 }
 
@@ -198,10 +199,10 @@ func (s *bridgeStore) ownerships(records []record) []tenure.Ownership {
 }
 
 func (s *bridgeStore) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure.Checkpoint, error) {
-	listed, err := s.call(ctx, "list_checkpoints", []string{g.FullyQualifiedNamespace, g.EventHubName, g.ConsumerGroup})
+	listed, err := s.call(ctx, "list_checkpoints", []string{g.Namespace, g.Stream, g.Name})
 	checkpoints := make([]tenure.Checkpoint, len(listed))
 	for i, r := range listed {
-		checkpoints[i] = tenure.Checkpoint{Group: r.group(), PartitionID: r.PartitionID, Offset: r.Offset}
+		checkpoints[i] = records.WithNullable(tenure.Checkpoint{Group: r.group(), PartitionID: r.PartitionID}, nil, r.Offset)
 		if r.SequenceNumber == nil {
 			continue
 		}
@@ -209,16 +210,16 @@ func (s *bridgeStore) ListCheckpoints(ctx context.Context, g tenure.Group) ([]te
 		if err != nil {
 			return nil, err
 		}
-		checkpoints[i].SequenceNumber = &n
+		checkpoints[i] = records.WithNullable(checkpoints[i], &n, records.NullableOffset(checkpoints[i]))
 	}
 	return checkpoints, err
 }
 
 func (s *bridgeStore) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) error {
 	r := recordOf(c.Group, c.PartitionID)
-	r.Offset = c.Offset
-	if c.SequenceNumber != nil {
-		r.SequenceNumber = new(strconv.FormatInt(*c.SequenceNumber, 10))
+	r.Offset = records.NullableOffset(c)
+	if c.Position.HasSequenceNumber() {
+		r.SequenceNumber = new(strconv.FormatInt(c.Position.SequenceNumber(), 10))
 	}
 	_, err := s.call(ctx, "update_checkpoint", r)
 	return err
@@ -226,11 +227,11 @@ func (s *bridgeStore) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint)
 
 func recordOf(g tenure.Group, partition string) record {
 	return record{
-		Namespace: g.FullyQualifiedNamespace, EventHub: g.EventHubName, ConsumerGroup: g.ConsumerGroup,
+		Namespace: g.Namespace, EventHub: g.Stream, ConsumerGroup: g.Name,
 		PartitionID: partition,
 	}
 }
 
 func (r record) group() tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: r.Namespace, EventHubName: r.EventHub, ConsumerGroup: r.ConsumerGroup}
+	return tenure.Group{Namespace: r.Namespace, Stream: r.EventHub, Name: r.ConsumerGroup}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
@@ -79,9 +80,9 @@ func newHubTest(t *testing.T, etcd string, records *groupstest.Store, options st
 
 // group returns the group as clients name it, in lower case.
 func (s *hubTest) group() tenure.Group {
-	return tenure.Group{
-		FullyQualifiedNamespace: s.hub.Address(), EventHubName: s.hub.Hub(), ConsumerGroup: "$Default",
-	}.Fold()
+	return hubrules.Fold(tenure.Group{
+		Namespace: s.hub.Address(), Stream: s.hub.Hub(), Name: "$Default",
+	})
 }
 
 // consumer is a consumer in its own process.

@@ -44,7 +44,7 @@ func allocations(t *testing.T) []figure {
 	group := groupOf("allocations")
 
 	var claims []float64
-	var won []*etcdstore.Ownership
+	var won []*etcdstore.Claim
 	ids := harness.Partitions(partitions)
 	for range 5 {
 		claims = append(claims, mallocs(func() { won, err = store.Claim(ctx, group, "consumer-0", ids, nil) })/partitions)
@@ -85,7 +85,7 @@ func allocations(t *testing.T) []figure {
 	}
 	offset := "123456789"
 	checkpoints := writes(func(ctx context.Context, caller int, n int64) error {
-		return won[caller].Checkpoint(ctx, tenure.Checkpoint{SequenceNumber: &n, Offset: &offset})
+		return won[caller].Checkpoint(ctx, tenure.At(n).WithOffset(offset))
 	})
 	puts := writes(func(ctx context.Context, caller int, _ int64) error {
 		_, err := a.client.Put(ctx, "/peer/allocations/"+strconv.Itoa(caller), record)

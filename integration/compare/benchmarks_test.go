@@ -52,7 +52,7 @@ const record = `{"sequence_number":123456,"offset":123456789,"owner_id":"consume
 	`"last_modified_time":"2026-01-01T00:00:00.000000000Z","write_id":"ABCDEFGHIJKLMNOPQRSTUVWXYZ-1a"}`
 
 func groupOf(name string) tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: "bench.example", EventHubName: name, ConsumerGroup: "bench"}
+	return tenure.Group{Namespace: "bench.example", Stream: name, Name: "bench"}
 }
 
 func claimsOf(group tenure.Group, n int) []tenure.Ownership {

@@ -43,7 +43,7 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 	t.Cleanup(func() { _ = w.store.Release(context.WithoutCancel(t.Context()), won...) })
 	offset := "123456789"
 	ours := func(ctx context.Context, caller int, n int64) error {
-		return won[caller%partitions].Checkpoint(ctx, tenure.Checkpoint{SequenceNumber: &n, Offset: &offset})
+		return won[caller%partitions].Checkpoint(ctx, tenure.At(n).WithOffset(offset))
 	}
 	keys := make([]string, partitions)
 	for i := range keys {
@@ -115,7 +115,7 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 
 // writeWithoutStore returns a write with the same compares and put as a checkpoint, and a timeout. The difference to a
 // checkpoint is the cost of the store.
-func (w *environment) writeWithoutStore(owned *etcdstore.Ownership) write {
+func (w *environment) writeWithoutStore(owned *etcdstore.Claim) write {
 	const key = "/peer/chained"
 	var last *clientv3.TxnResponse
 	return func(ctx context.Context, _ int, _ int64) (err error) {

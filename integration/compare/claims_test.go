@@ -69,7 +69,7 @@ func (w *environment) claims(t *testing.T, partitions int) comparison {
 		candidates: []candidate{
 			{"Tenure", func(t *testing.T) measures {
 				t.Helper()
-				var won []*etcdstore.Ownership
+				var won []*etcdstore.Claim
 				return averageClaim(func() {
 					won, err = w.store.Claim(ctx, group, "consumer-0", harness.Partitions(partitions), nil)
 				}, func() {

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 )
 
 // Each test of this file measures something that is done very often, or that people wait for, and prints a line of
@@ -132,7 +132,7 @@ func startStore(t *testing.T, etcd *clientv3.Client, partitions int) writeCheckp
 func startListedStore(t *testing.T, etcd *clientv3.Client, partitions int) (write writeCheckpoint, list func()) {
 	t.Helper()
 	const namespace, hub, group = "bench.example", "paths", "bench"
-	store, err := eventhubs.New(t.Context(), etcd, nil)
+	store, err := checkpointstore.New(t.Context(), etcd, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close(context.WithoutCancel(t.Context()))) })
 	claims := make([]azeventhubs.Ownership, partitions)

@@ -12,8 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	adapter "github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -75,10 +76,10 @@ func (w *environment) newProcessors(
 	parsed, err := azeventhubs.ParseConnectionString(hub.HubConnectionString())
 	require.NoError(t, err)
 	w.groups++
-	id := tenure.Group{
-		FullyQualifiedNamespace: parsed.FullyQualifiedNamespace, EventHubName: *parsed.EntityPath,
-		ConsumerGroup: fmt.Sprintf("processors-%d", w.groups),
-	}.Fold()
+	id := hubrules.Fold(tenure.Group{
+		Namespace: parsed.FullyQualifiedNamespace, Stream: *parsed.EntityPath,
+		Name: fmt.Sprintf("processors-%d", w.groups),
+	})
 	p := &processors{
 		t: t, w: w, hub: hub, strategy: strategy, interval: interval,
 		group: newGroup(t, w.store, w.endpoints, id, partitions, 0), owners: make(map[string]string),
@@ -92,10 +93,10 @@ func (p *processors) add(n int) {
 	p.t.Helper()
 	for range n {
 		client := etcdtest.NewClient(p.t, p.w.endpoints)
-		store, err := adapter.New(p.t.Context(), client, nil)
+		store, err := checkpointstore.New(p.t.Context(), client, nil)
 		require.NoError(p.t, err)
 		consumer, err := azeventhubs.NewConsumerClientFromConnectionString(p.hub.HubConnectionString(), "",
-			p.group.spec.Group.ConsumerGroup, nil)
+			p.group.spec.Group.Name, nil)
 		require.NoError(p.t, err)
 		p.mu.Lock()
 		counting := countingStore{CheckpointStore: store, processors: p, processor: len(p.rounds)}

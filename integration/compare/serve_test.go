@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/internal/processorstore"
 )
 
 // session is a client of "tenure serve". It uses little processor time, which the service needs.
@@ -169,13 +169,13 @@ func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 			strconv.FormatInt(n, 10), `,"offset":"123456789"}}`)
 	}
 	group := groupOf(fmt.Sprintf("beside-served-%d-%d", callers, sessions))
-	offset, processor := "123456789", eventhubs.NewProcessorStore(w.store.Owners(), nil)
+	offset, processor := "123456789", processorstore.New(w.store.Owners(), nil)
 	won, err := processor.ClaimOwnership(t.Context(), claimsOf(group, callers))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = processor.Release(context.WithoutCancel(t.Context()), won...) })
 	direct := func(ctx context.Context, caller int, n int64) error {
 		return processor.UpdateCheckpoint(ctx, tenure.Checkpoint{
-			Group: group, PartitionID: won[caller].PartitionID, SequenceNumber: &n, Offset: &offset,
+			Group: group, PartitionID: won[caller].PartitionID, Position: tenure.At(n).WithOffset(offset),
 		})
 	}
 	latency := row{measure: medianLatency, unit: "ms", scale: 1e3, lessIsBetter: true, peer: goStore}

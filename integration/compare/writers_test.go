@@ -54,7 +54,7 @@ func startWriters(together bool) startClients {
 						case <-ctx.Done():
 							return
 						}
-						err := o.Checkpoint(ctx, tenure.Checkpoint{SequenceNumber: &sequence})
+						err := o.Checkpoint(ctx, tenure.At(sequence))
 						if ctx.Err() == nil {
 							assert.NoError(t, err)
 						}

@@ -159,7 +159,7 @@ func TestControlsThatNoRecordCanHoldAreRefused(t *testing.T) {
 	set := func(kind ControlKind, control Control, names ...string) error {
 		return s.SetControl(harness.Context(t), group, kind, control, names...)
 	}
-	noHub := tenure.Group{FullyQualifiedNamespace: "ns", ConsumerGroup: "group"}
+	noHub := tenure.Group{Namespace: "ns", Name: "group"}
 	for want, err := range map[string]error{
 		`names[1].PartitionID is "", want a non-empty string`: set(Pause, Control{}, "0", ""),
 		`names[0].OwnerID is ""`:                              set(Drain, Control{}, ""),
@@ -187,9 +187,9 @@ func TestGroupsAreListed(t *testing.T) {
 	require.Empty(t, all)
 	var want []*Snapshot
 	for i := range 3 {
-		group := tenure.Group{FullyQualifiedNamespace: "ns", EventHubName: "a/hub" + strconv.Itoa(i), ConsumerGroup: "group"}
+		group := tenure.Group{Namespace: "ns", Stream: "a/hub" + strconv.Itoa(i), Name: "group"}
 		number := int64(i)
-		checkpoint := tenure.Checkpoint{Group: group, PartitionID: "0", SequenceNumber: &number}
+		checkpoint := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(number)}
 		require.NoError(t, s.SetCheckpoint(harness.Context(t), checkpoint))
 		require.NoError(t, s.AddPartitions(harness.Context(t), group, []string{"0", "1"}))
 		_, err := client.Put(harness.Context(t), s.Keys.Group(group)+"ownership/%zz", "{}")
@@ -202,7 +202,7 @@ func TestGroupsAreListed(t *testing.T) {
 	_, err = client.Put(harness.Context(t), s.Keys.Prefix+"2/a/b/c/ownership/1", "{}")
 	require.NoError(t, err)
 	for i := range 3 {
-		group := tenure.Group{FullyQualifiedNamespace: "ns", EventHubName: "a/hub" + strconv.Itoa(i), ConsumerGroup: "group"}
+		group := tenure.Group{Namespace: "ns", Stream: "a/hub" + strconv.Itoa(i), Name: "group"}
 		want = append(want, snapshotAt(t, s, client, group, revisionNow(t, client), true))
 	}
 	all, err = s.ListGroups(harness.Context(t))
@@ -224,7 +224,7 @@ func TestGroupsAreFollowed(t *testing.T) {
 		require.NoError(
 			t,
 			s.SetCheckpoint(harness.Context(t),
-				tenure.Checkpoint{Group: groups[i], PartitionID: "0", SequenceNumber: &number}),
+				tenure.Checkpoint{Group: groups[i], PartitionID: "0", Position: tenure.At(number)}),
 		)
 	}
 	checkpoint(0, 1)
@@ -242,7 +242,7 @@ func TestGroupsAreFollowed(t *testing.T) {
 			for _, s := range changed {
 				now := seen{group: s.Group, empty: s.IsEmpty(), paused: len(s.Controls.Paused)}
 				if c, found := s.Checkpoints["0"]; found {
-					now.number = *c.SequenceNumber
+					now.number = c.Position.SequenceNumber()
 				}
 				told <- now
 			}

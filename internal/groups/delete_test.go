@@ -18,10 +18,10 @@ func TestAGroupIsDeleted(t *testing.T) {
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
 	other := group
-	other.ConsumerGroup += "-2" // its keys begin alike
+	other.Name += "-2" // its keys begin alike
 	checkpoint := func(of tenure.Group, id string) {
 		t.Helper()
-		c := tenure.Checkpoint{Group: of, PartitionID: id, SequenceNumber: new(int64(7))}
+		c := tenure.Checkpoint{Group: of, PartitionID: id, Position: tenure.At(7)}
 		require.NoError(t, s.SetCheckpoint(harness.Context(t), c))
 	}
 	look := func() *Snapshot {

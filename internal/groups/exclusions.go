@@ -24,7 +24,7 @@ type FailedOwnership struct {
 // until the store's lease ends. Exclude ignores ownerships that have changed, and returns the others. Members that
 // exclude themselves at the same time do not delay each other.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. With an error, Exclude returns the ownerships for which it has succeeded.
 func (s *Store) Exclude(ctx context.Context, ownerships []FailedOwnership) ([]FailedOwnership, error) {
 	return s.putFailed(ctx, Exclude, ownerships)

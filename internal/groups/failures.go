@@ -45,7 +45,7 @@ func decodeFailure(value []byte) (Failure, error) {
 // in cleared. etcd deletes the records with the store's current lease. SetFailures ignores partitions that are not on
 // that lease. It updates the Since of the given failures.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. The call can be repeated.
 func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []Failure, cleared []string) error {
 	p := record.Validate(group)

@@ -23,7 +23,7 @@ const graceRenewalsPerTTL = 3
 // whole seconds. It puts a record on a second lease and renews that lease until ctx ends. After a crash, the grace can
 // be up to a third of the TTL shorter. KeepGrace returns when the record exists.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
 func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member, grace time.Duration) error {
 	p := record.Validate(group)

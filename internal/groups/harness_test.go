@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
@@ -44,11 +45,11 @@ func startStore(
 		defer cancel()
 		require.NoError(t, s.Close(ctx))
 	})
-	return &stores{New(s.Session()), s}
+	return &stores{New(access.Session(s)), s}
 }
 
 // claimAll claims partitions of one owner, with their etags if they have any, and demands that it gets them.
-func claimAll(t *testing.T, s *stores, claims []tenure.Ownership) []*etcdstore.Ownership {
+func claimAll(t *testing.T, s *stores, claims []tenure.Ownership) []*etcdstore.Claim {
 	t.Helper()
 	ids, records := make([]string, len(claims)), make([]tenure.Ownership, len(claims))
 	for i, o := range claims {
@@ -62,7 +63,7 @@ func claimAll(t *testing.T, s *stores, claims []tenure.Ownership) []*etcdstore.O
 }
 
 // recordsOf returns the records of ownerships.
-func recordsOf(owned []*etcdstore.Ownership) []tenure.Ownership {
+func recordsOf(owned []*etcdstore.Claim) []tenure.Ownership {
 	records := make([]tenure.Ownership, len(owned))
 	for i, o := range owned {
 		records[i] = o.Record()
@@ -71,7 +72,7 @@ func recordsOf(owned []*etcdstore.Ownership) []tenure.Ownership {
 }
 
 // at returns a position in a partition.
-func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{SequenceNumber: &sequence} }
+func at(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 
 // distant is a process behind a bad network.
 type distant struct {

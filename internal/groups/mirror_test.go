@@ -93,7 +93,7 @@ func (w *randomWrites) op() clientv3.Op {
 	case record.KindOwnership:
 		value = string(record.EncodeOwnership(tenure.Ownership{OwnerID: name, LastModifiedTime: now}, "id"))
 	case record.KindCheckpoint:
-		value = string(record.EncodeCheckpoint(tenure.Checkpoint{SequenceNumber: &number, LastModifiedTime: now}, ""))
+		value = string(record.EncodeCheckpoint(tenure.Checkpoint{Position: tenure.At(number), LastModifiedTime: now}, ""))
 	case record.KindMember:
 		value = fmt.Sprintf(`{"owner_id":%q,"weight":%d,"started_at":"2026-01-01T00:00:00Z"}`, name, w.random.IntN(9))
 	case record.KindAssignment:

@@ -97,7 +97,7 @@ func TestTheHistorySaysWhoEndedAnOwnership(t *testing.T) {
 		awaitMirror(t, r.mirror, func(s *Snapshot) bool { return len(s.Ownerships) == 0 })
 	}
 	owner := r.owned.Record().OwnerID
-	var claimed []*etcdstore.Ownership
+	var claimed []*etcdstore.Claim
 	claim := func() { claimed = claimAll(t, r.owner, harness.Claims(r.group, owner, []string{"0"})) }
 	replay := r.at(0, 5)
 	replay.OwnerID = "ann@laptop"

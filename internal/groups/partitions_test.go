@@ -16,12 +16,12 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
-	"github.com/tenure-go/tenure/lease"
 )
 
 // revisionNow returns etcd's revision, which stands still while nobody writes.
@@ -200,12 +200,12 @@ func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 	await(map[string]map[string]Control{})
 
 	_, err = looking.Exclude(harness.Context(t), failed(owned))
-	require.ErrorIs(t, err, lease.ErrNoKeeper)
-	noHub := tenure.Group{FullyQualifiedNamespace: "ns", ConsumerGroup: "group"}
+	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
+	noHub := tenure.Group{Namespace: "ns", Name: "group"}
 	for field, err := range map[string]error{
 		"partitions[1].PartitionID": looking.Readmit(harness.Context(t), group, "a", "0", ""),
 		"ownerID.OwnerID":           looking.Readmit(harness.Context(t), group, "", "0"),
-		"group.EventHubName":        looking.Readmit(harness.Context(t), noHub, "a", "0"),
+		"group.Stream":              looking.Readmit(harness.Context(t), noHub, "a", "0"),
 	} {
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 		var argument *tenure.ArgumentError

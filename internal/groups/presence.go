@@ -65,7 +65,7 @@ var _ session.Leased = (*Presence)(nil)
 // and that process is known to be dead, Join replaces the record and revokes its lease. Otherwise it waits until that
 // record is deleted. It returns [ErrOwnerInUse] once it has seen that the other process renews its lease.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [lease.ErrNoKeeper];
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [session.ErrNoKeeper];
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the record may have been put or may still be:
 // a later Join of the same store replaces it; [tenure.ErrPermissionDenied].
 func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*Presence, error) {

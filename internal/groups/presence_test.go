@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
-	"github.com/tenure-go/tenure/lease"
 )
 
 func memberNamed(owner, instance string) Member {
@@ -146,7 +145,7 @@ func TestJoinRefusesWhatNoRecordCanHold(t *testing.T) {
 		require.Equal(t, field, argument.Field)
 	}
 	_, err := startStore(t, client, nil, nil).Join(harness.Context(t), group, memberNamed("a", "i"))
-	require.ErrorIs(t, err, lease.ErrNoKeeper)
+	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
 // TestALiveDuplicateIsRefused joins under the owner id of a process that lives. What tells is that its lease is
@@ -177,7 +176,7 @@ func TestALiveDuplicateIsRefused(t *testing.T) {
 func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) bool {
 	t.Helper()
 	group := harness.Group(t)
-	group.ConsumerGroup = rand.Text()
+	group.Name = rand.Text()
 	first := startMember(t, client, ttl)
 	term, err := first.Keeper.Term(harness.Context(t))
 	require.NoError(t, err)

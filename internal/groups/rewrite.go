@@ -177,7 +177,7 @@ type rewrite struct {
 	ownership, checkpoint string           // keys
 }
 
-func (r rewrite) deletes() bool { return r.SequenceNumber == nil && r.Offset == nil }
+func (r rewrite) deletes() bool { return !record.HasPosition(r.Checkpoint) }
 
 // unchangedSince returns the compares that reject a rewrite if the partition has changed since the snapshot.
 func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -24,7 +25,7 @@ type rewriting struct {
 	client  *clientv3.Client
 	group   tenure.Group
 	owner   *stores // of partition 0
-	owned   *etcdstore.Ownership
+	owned   *etcdstore.Claim
 	looking *stores
 	mirror  *Mirror
 }
@@ -50,7 +51,7 @@ func newRewriting(t *testing.T, partitions int) *rewriting {
 }
 
 func (r *rewriting) at(partition int, sequence int64) tenure.Checkpoint {
-	return tenure.Checkpoint{Group: r.group, PartitionID: strconv.Itoa(partition), SequenceNumber: &sequence}
+	return tenure.Checkpoint{Group: r.group, PartitionID: strconv.Itoa(partition), Position: tenure.At(sequence)}
 }
 
 // stored returns the sequence numbers that are stored, by partition.
@@ -60,7 +61,7 @@ func (r *rewriting) stored() map[string]int64 {
 	require.NoError(r.t, err)
 	stored := make(map[string]int64)
 	for _, c := range all {
-		stored[c.PartitionID] = *c.SequenceNumber
+		stored[c.PartitionID] = c.Position.SequenceNumber()
 	}
 	return stored
 }
@@ -96,12 +97,12 @@ func TestCheckpointsAreRewritten(t *testing.T) {
 		require.Equal(t, id, strconv.FormatInt(sequence, 10))
 	}
 
-	require.ErrorIs(t, r.owned.Checkpoint(harness.Context(t), at(101)), tenure.ErrOwnershipLost,
+	require.ErrorIs(t, access.Claim(r.owned).Checkpoint(harness.Context(t), at(101)), tenure.ErrOwnershipLost,
 		"the previous owner cannot overwrite the new checkpoint")
-	start, found, err := claimAll(t, r.owner, harness.Claims(r.group, "b", []string{"0"}))[0].Start()
+	start, found, err := access.Claim(claimAll(t, r.owner, harness.Claims(r.group, "b", []string{"0"}))[0]).Start()
 	require.NoError(t, err)
 	require.True(t, found)
-	require.Zero(t, *start.SequenceNumber, "the next owner starts at the new checkpoint")
+	require.Zero(t, start.Position.SequenceNumber(), "the next owner starts at the new checkpoint")
 	require.Equal(t, int64(5), *start.Arrivals, "the arrival rate is unchanged")
 }
 
@@ -117,7 +118,7 @@ func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, `partition "1" has another checkpoint at revision`)
 
 	takeAway := &RewriteOptions{TakeAway: true}
-	require.NoError(t, r.owned.Checkpoint(harness.Context(t), at(101)))
+	require.NoError(t, access.Claim(r.owned).Checkpoint(harness.Context(t), at(101)))
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(0, 1)}, takeAway),
 		"an owner that goes on writing does not keep it from being taken away")
 	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(0, 2)}, takeAway)
@@ -158,7 +159,7 @@ func TestARewriteIsSentAgain(t *testing.T) {
 	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	looked := mirror.Snapshot()
-	batch := []tenure.Checkpoint{{Group: d.group, PartitionID: "1", SequenceNumber: new(int64(7))}}
+	batch := []tenure.Checkpoint{{Group: d.group, PartitionID: "1", Position: tenure.At(7)}}
 	key := d.Keys.Key(d.group, record.KindCheckpoint, "1")
 	d.road.Proxy.CutToClient()
 	rewritten := make(chan error, 1)
@@ -177,7 +178,7 @@ func TestADeletionIsSentAgain(t *testing.T) {
 	d := startDistant(t)
 	join(t, d.near, d.group, memberNamed("a", "1"))
 	owned := claimAll(t, d.near, harness.Claims(d.group, "a", []string{"1"}))[0]
-	require.NoError(t, owned.Checkpoint(harness.Context(t), at(7)))
+	require.NoError(t, access.Claim(owned).Checkpoint(harness.Context(t), at(7)))
 	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	looked := mirror.Snapshot()
@@ -206,7 +207,7 @@ func TestLargeCheckpointsAreRewritten(t *testing.T) {
 	var wanted []tenure.Checkpoint
 	for i := range 30 {
 		offset := strings.Repeat(strconv.Itoa(i%10), 100<<10)
-		wanted = append(wanted, tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i), Offset: &offset})
+		wanted = append(wanted, tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i), Position: tenure.AtOffset(offset)})
 	}
 	require.NoError(t, s.RewriteCheckpoints(harness.Context(t), mirror.Snapshot(), wanted, nil))
 	stored, err := s.ListCheckpoints(harness.Context(t), group)
@@ -219,7 +220,7 @@ func TestRewritesThatCannotBeAreRefused(t *testing.T) {
 	r := newRewriting(t, 1)
 	before := revisionNow(t, r.client)
 	other := r.at(1, 1)
-	other.ConsumerGroup = "other"
+	other.Group.Name = "other"
 	err := r.looking.RewriteCheckpoints(harness.Context(t), r.mirror.Snapshot(),
 		[]tenure.Checkpoint{r.at(1, 1), r.at(1, 2), other, {Group: r.group}}, nil)
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)

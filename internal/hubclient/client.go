@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
@@ -115,9 +116,9 @@ func readSecret(name string) (string, error) {
 }
 
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
-	group := tenure.Group{FullyQualifiedNamespace: to.namespace, EventHubName: eventHub, ConsumerGroup: consumerGroup}
+	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
-		group: group.Fold(), transport: to, cache: cache{asking: semaphore.NewWeighted(1)}, login: "the Azure identity",
+		group: hubrules.Fold(group), transport: to, cache: cache{asking: semaphore.NewWeighted(1)}, login: "the Azure identity",
 	}
 	c.current.Store(client)
 	return c

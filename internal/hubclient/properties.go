@@ -33,7 +33,7 @@ func (c *Client) HubProperties(ctx context.Context, since time.Time) (azeventhub
 	asked := time.Now()
 	properties, err := c.GetEventHubProperties(ctx, nil)
 	if err != nil {
-		return properties, fmt.Errorf("get the properties of event hub %s: %w", c.group.EventHubName, err)
+		return properties, fmt.Errorf("get the properties of event hub %s: %w", c.group.Stream, err)
 	}
 	c.cache.asked, c.cache.properties = asked, properties
 	return properties, nil

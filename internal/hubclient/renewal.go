@@ -34,7 +34,7 @@ func isRefused(err error) bool {
 
 // ask queries the hub with the SDK's client, and retries if the connection string was replaced.
 func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerClient) error) error {
-	what := "asking about event hub " + c.group.FullyQualifiedNamespace + "/" + c.group.EventHubName
+	what := "asking about event hub " + c.group.Namespace + "/" + c.group.Stream
 	for {
 		used := c.SDK()
 		err := question(used)
@@ -88,15 +88,15 @@ func (c *Client) reloadClient() error {
 	}
 	hub := ""
 	if parsed.EntityPath == nil {
-		hub = c.group.EventHubName
+		hub = c.group.Stream
 	}
 	if !strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.namespace) ||
-		hub == "" && !strings.EqualFold(*parsed.EntityPath, c.group.EventHubName) {
+		hub == "" && !strings.EqualFold(*parsed.EntityPath, c.group.Stream) {
 		return errors.New("the file now has the connection string of another event hub: restart the process to use it")
 	}
 	options := c.transport.options
 	options.InstanceID = c.InstanceID()
-	client, err := azeventhubs.NewConsumerClientFromConnectionString(text, hub, c.group.ConsumerGroup, &options)
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(text, hub, c.group.Name, &options)
 	if err != nil {
 		return errors.New("the connection string in the file cannot be used")
 	}

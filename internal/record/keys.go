@@ -127,7 +127,7 @@ func (k Keys) Parse(key string) (g tenure.Group, kind Kind, name string, err err
 // GroupOf returns the group that a key belongs to, even if the rest of the key is invalid.
 func (k Keys) GroupOf(key string) (tenure.Group, bool) {
 	g, _, _, err := k.split(key)
-	return g, err == nil || g.ConsumerGroup != ""
+	return g, err == nil || g.Name != ""
 }
 
 func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err error) {
@@ -138,7 +138,7 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 		layout := k.Prefix + "/<namespace>/<event hub>/<consumer group>/<kind>/<name>"
 		return g, kind, name, &tenure.RecordError{Field: "key", Value: key, Err: errors.New("want " + layout)}
 	}
-	for i, into := range []*string{&g.FullyQualifiedNamespace, &g.EventHubName, &g.ConsumerGroup} {
+	for i, into := range []*string{&g.Namespace, &g.Stream, &g.Name} {
 		if *into, err = UnescapeSegment(segments[i]); err != nil {
 			return g, kind, name, err
 		}

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/vectors"
 )
 
@@ -58,9 +59,9 @@ func anyName() *rapid.Generator[string] {
 
 func anyGroup(t *rapid.T, label string) tenure.Group {
 	return tenure.Group{
-		FullyQualifiedNamespace: anyName().Draw(t, label+" namespace"),
-		EventHubName:            anyName().Draw(t, label+" hub"),
-		ConsumerGroup:           anyName().Draw(t, label+" group"),
+		Namespace: anyName().Draw(t, label+" namespace"),
+		Stream:    anyName().Draw(t, label+" hub"),
+		Name:      anyName().Draw(t, label+" group"),
 	}
 }
 
@@ -75,10 +76,10 @@ func TestGroupsDoNotListEachOther(t *testing.T) {
 			b = a
 		case 1:
 			b = a
-			b.ConsumerGroup += "/" + anyName().Draw(t, "tail")
+			b.Name += "/" + anyName().Draw(t, "tail")
 		case 2:
 			b = a
-			b.ConsumerGroup += anyName().Draw(t, "tail")
+			b.Name += anyName().Draw(t, "tail")
 		}
 		kd := rapid.SampledFrom([]Kind{KindCheckpoint, KindMember, KindOwnership, KindGrace}).Draw(t, "kind")
 		key := k.Key(b, kd, anyName().Draw(t, "name"))
@@ -106,7 +107,7 @@ func FuzzKeyRoundTrip(f *testing.F) {
 	}
 	f.Add("a", "b", "c/ownership", "0")
 	f.Fuzz(func(t *testing.T, namespace, hub, group, name string) {
-		g := tenure.Group{FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: group}
+		g := tenure.Group{Namespace: namespace, Stream: hub, Name: group}
 		if Validate(g).Err() != nil || name == "" || !utf8.ValidString(name) {
 			return
 		}
@@ -191,7 +192,7 @@ func TestVectorsOfKeys(t *testing.T) {
 
 	require.NotEmpty(t, all.Groups)
 	for _, v := range all.Groups {
-		g := tenure.Group{FullyQualifiedNamespace: v.Namespace, EventHubName: v.EventHub, ConsumerGroup: v.ConsumerGroup}
+		g := tenure.Group{Namespace: v.Namespace, Stream: v.EventHub, Name: v.ConsumerGroup}
 		require.Equal(t, v.Keys, k.Group(g), v.About)
 		require.Equal(t, v.Text, g.String(), v.About)
 		parsed, err := tenure.ParseGroup(v.Text)
@@ -222,9 +223,9 @@ func TestVectorsOfKeys(t *testing.T) {
 
 	require.NotEmpty(t, all.Folded)
 	for _, v := range all.Folded {
-		folded := tenure.Group{FullyQualifiedNamespace: v.Name, EventHubName: v.Name, ConsumerGroup: v.Name}.Fold()
-		require.Equal(t, tenure.Group{FullyQualifiedNamespace: v.Folded, EventHubName: v.Folded, ConsumerGroup: v.Folded},
+		folded := hubrules.Fold(tenure.Group{Namespace: v.Name, Stream: v.Name, Name: v.Name})
+		require.Equal(t, tenure.Group{Namespace: v.Folded, Stream: v.Folded, Name: v.Folded},
 			folded)
-		require.Equal(t, folded, folded.Fold())
+		require.Equal(t, folded, hubrules.Fold(folded))
 	}
 }

@@ -21,10 +21,10 @@ func WhyTaken(owner string, before, after tenure.Checkpoint) string {
 // SetTo says where an operator has set a checkpoint.
 func SetTo(c tenure.Checkpoint) string {
 	switch {
-	case c.SequenceNumber == nil:
+	case !c.Position.HasSequenceNumber():
 		return "set its checkpoint"
-	case *c.SequenceNumber < 0:
+	case c.Position.SequenceNumber() < 0:
 		return "set its checkpoint to earliest"
 	}
-	return "set its checkpoint to " + strconv.FormatInt(*c.SequenceNumber, 10)
+	return "set its checkpoint to " + strconv.FormatInt(c.Position.SequenceNumber(), 10)
 }

@@ -15,6 +15,9 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
+// ErrNoKeeper means that a session has no lease.
+var ErrNoKeeper = errors.New("store has no lease keeper and cannot claim")
+
 // leaseState is the part of a session that depends on its lease.
 type leaseState struct {
 	// held is shared by requests that put records on the lease. A reclaim acquires it exclusively, because it must see
@@ -110,7 +113,7 @@ func (s *Session) RenewalReads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 // Term waits for a trusted term. By then the store has reclaimed what it owned before.
 func (s *Session) Term(ctx context.Context) (*lease.Term, error) {
 	if s.Keeper == nil {
-		return nil, lease.ErrNoKeeper
+		return nil, ErrNoKeeper
 	}
 	term, err := s.Keeper.Term(ctx)
 	if err != nil {

@@ -36,6 +36,10 @@ type Session struct {
 	// Keeper is nil if the store cannot claim.
 	Keeper *lease.Keeper
 
+	// AuditsOnRequest leaves it to the store's user to call Store.Audit, except while an orphaned claim is possible.
+	// Package balancer sets it before the first claim, because it knows when an audit is likely to find something.
+	AuditsOnRequest bool
+
 	// Resyncs counts listings by [Session.Follow] after the first one.
 	Resyncs *prometheus.CounterVec
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
@@ -24,11 +25,11 @@ func TestHangingHandlerIsNotIdle(t *testing.T) {
 		group, lags := tenure.NewGroup("orders", "billing"), map[string]int64{"0": 0, "1": 4}
 		for id := range lags {
 			require.NoError(t, store.SetCheckpoint(t.Context(), tenure.Checkpoint{
-				Group: group, PartitionID: id, SequenceNumber: new(int64(6)), Arrivals: new(int64(1000)),
+				Group: group, PartitionID: id, Position: tenure.At(6), Arrivals: new(int64(1000)),
 			}))
 		}
 		p := newPlanner(Config{
-			Records: groups.New(store.Session()), Store: store, Group: group,
+			Records: groups.New(access.Session(store)), Store: store, Group: group,
 			Lag: func(_ context.Context, after tenure.Checkpoint) (int64, error) { return lags[after.PartitionID], nil },
 		}, nil)
 		for range patienceReadings {

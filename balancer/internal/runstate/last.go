@@ -68,9 +68,8 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	call := r.calls
 	r.mu.Unlock()
 	return r.write(r.Last(), call, func(c tenure.Checkpoint) error {
-		if c.Finished = r.Finished(); c.Finished && c.SequenceNumber == nil && c.Offset == nil {
-			c.Offset = new("") // The record needs an offset or a sequence number.
-		}
+		c.Finished = r.Finished()
+		c.EmptyOffset = c.Finished && c.Position.IsZero() // The record needs an offset or a sequence number.
 		if release {
 			// The call must end with the term. A later response could only say that the expired record is gone, and the
 			// member would forget that a part is done.

@@ -31,7 +31,7 @@ func Context(t *testing.T) context.Context {
 // Group returns a group that only this test uses.
 func Group(t *testing.T) tenure.Group {
 	t.Helper()
-	return tenure.Group{FullyQualifiedNamespace: "ns", EventHubName: t.Name(), ConsumerGroup: "group"}
+	return tenure.Group{Namespace: "ns", Stream: t.Name(), Name: "group"}
 }
 
 // Partitions returns the ids 0 to n-1.
@@ -54,7 +54,7 @@ func Claims(group tenure.Group, owner string, ids []string) []tenure.Ownership {
 
 // At returns a checkpoint for an owned partition.
 func At(o tenure.Ownership, sequence int64) tenure.Checkpoint {
-	return tenure.Checkpoint{Group: o.Group, PartitionID: o.PartitionID, SequenceNumber: &sequence}
+	return tenure.Checkpoint{Group: o.Group, PartitionID: o.PartitionID, Position: tenure.At(sequence)}
 }
 
 // StartKeeper starts a keeper, and closes it when the test ends.

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
@@ -18,7 +19,7 @@ var checkpoints = []test{
 		for i := range int64(10) {
 			store := []CheckpointStore{t.a, t.b}[i%2]
 			at := t.checkpoint("0", 100-i)
-			at.Offset = new(strconv.FormatInt(1000*i, 10))
+			at.Position = at.Position.WithOffset(strconv.FormatInt(1000*i, 10))
 			require.NoError(t, store.UpdateCheckpoint(t.Context(), at))
 			t.requireCheckpoints(t.group, at)
 		}
@@ -27,9 +28,9 @@ var checkpoints = []test{
 		const exact = 1 << 53 // the integers that every language holds exactly are smaller
 		var want []tenure.Checkpoint
 		add := func(sequenceNumber *int64, offset *string) {
-			c := tenure.Checkpoint{
-				Group: t.group, PartitionID: strconv.Itoa(len(want)), SequenceNumber: sequenceNumber, Offset: offset,
-			}
+			c := record.WithNullable(tenure.Checkpoint{
+				Group: t.group, PartitionID: strconv.Itoa(len(want)),
+			}, sequenceNumber, offset)
 			want = append(want, c)
 			require.NoError(t, t.a.UpdateCheckpoint(t.Context(), c))
 		}
@@ -57,7 +58,7 @@ var checkpoints = []test{
 	}},
 	{name: "an oversize offset is refused before anything is sent", run: func(t *scope) {
 		c := t.checkpoint("0", 1)
-		c.Offset = new(strings.Repeat("x", 2<<20))
+		c.Position = c.Position.WithOffset(strings.Repeat("x", 2<<20))
 		t.refused(t.a.UpdateCheckpoint(t.Context(), c), "checkpoint")
 	}},
 	{name: "checkpoints outlive owners", run: func(t *scope) {
@@ -78,12 +79,12 @@ var checkpoints = []test{
 	}},
 	{name: "the caller's positions are not kept nor changed", run: func(t *scope) {
 		sequenceNumber, offset := int64(7), "70"
-		c := tenure.Checkpoint{Group: t.group, PartitionID: "0", SequenceNumber: &sequenceNumber, Offset: &offset}
+		c := tenure.Checkpoint{Group: t.group, PartitionID: "0", Position: tenure.At(sequenceNumber).WithOffset(offset)}
 		require.NoError(t, t.a.UpdateCheckpoint(t.Context(), c))
 		require.EqualValues(t, 7, sequenceNumber)
 		require.Equal(t, "70", offset)
 		want := t.checkpoint("0", 7)
-		want.Offset = new("70")
+		want.Position = want.Position.WithOffset("70")
 		sequenceNumber, offset = 8, "80"
 		t.requireCheckpoints(t.group, want)
 	}},

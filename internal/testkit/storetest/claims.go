@@ -146,9 +146,9 @@ var claims = []test{
 		first := t.claim(t.a, "ann", "0")
 		before := t.owned()
 		for name, rename := range map[string]func(*tenure.Group){
-			"namespace": func(g *tenure.Group) { g.FullyQualifiedNamespace += ".other" },
-			"hub":       func(g *tenure.Group) { g.EventHubName += "-other" },
-			"group":     func(g *tenure.Group) { g.ConsumerGroup += "-other" },
+			"namespace": func(g *tenure.Group) { g.Namespace += ".other" },
+			"hub":       func(g *tenure.Group) { g.Stream += "-other" },
+			"group":     func(g *tenure.Group) { g.Name += "-other" },
 		} {
 			elsewhere := first
 			rename(&elsewhere.Group)
@@ -166,8 +166,8 @@ var claims = []test{
 	}},
 	{name: "one call claims in several groups", run: func(t *scope) {
 		claims := t.ownerships("ann", "0", "0", "0")
-		claims[1].EventHubName = "invoices"
-		claims[2].ConsumerGroup = "billing"
+		claims[1].Group.Stream = "invoices"
+		claims[2].Group.Name = "billing"
 		for _, won := range t.win(t.a, claims...) {
 			t.requireListed(t.b, won.Group, won)
 		}

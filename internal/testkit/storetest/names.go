@@ -11,10 +11,10 @@ import (
 var names = []test{
 	{name: "an empty name is refused before anything is sent", run: func(t *scope) {
 		for field, empty := range map[string]func(*tenure.Ownership){
-			"FullyQualifiedNamespace": func(o *tenure.Ownership) { o.FullyQualifiedNamespace = "" },
-			"EventHubName":            func(o *tenure.Ownership) { o.EventHubName = "" },
-			"ConsumerGroup":           func(o *tenure.Ownership) { o.ConsumerGroup = "" },
-			"PartitionID":             func(o *tenure.Ownership) { o.PartitionID = "" },
+			"Namespace":   func(o *tenure.Ownership) { o.Group.Namespace = "" },
+			"Stream":      func(o *tenure.Ownership) { o.Group.Stream = "" },
+			"Name":        func(o *tenure.Ownership) { o.Group.Name = "" },
+			"PartitionID": func(o *tenure.Ownership) { o.PartitionID = "" },
 		} {
 			claims := t.ownerships("ann", "0", "1", "2")
 			empty(&claims[1])
@@ -51,36 +51,36 @@ var names = []test{
 		t.requireOwned(renewed...)
 	}},
 	{name: "groups whose names begin alike are apart", run: func(t *scope) {
-		unique := t.group.EventHubName + t.group.FullyQualifiedNamespace
+		unique := t.group.Stream + t.group.Namespace
 		var groups []tenure.Group
 		for _, name := range []string{"a", "a/b", "ab", "a%2fb", "b", "a ", "a/checkpoint", "a/ownership/0"} {
 			groups = append(groups,
-				tenure.Group{FullyQualifiedNamespace: name, EventHubName: unique, ConsumerGroup: "c"},
-				tenure.Group{FullyQualifiedNamespace: unique, EventHubName: name, ConsumerGroup: "c"},
-				tenure.Group{FullyQualifiedNamespace: unique, EventHubName: "h", ConsumerGroup: name},
+				tenure.Group{Namespace: name, Stream: unique, Name: "c"},
+				tenure.Group{Namespace: unique, Stream: name, Name: "c"},
+				tenure.Group{Namespace: unique, Stream: "h", Name: name},
 			)
 		}
 		won := make([]tenure.Ownership, len(groups))
 		for i, group := range groups {
 			claim := tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "ann"}
 			won[i] = t.winOne(t.a, claim)
-			at := tenure.Checkpoint{Group: group, PartitionID: "0", SequenceNumber: new(int64(i))}
+			at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i))}
 			require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
 		}
 		for i, group := range groups {
 			t.requireListed(t.b, group, won[i])
-			t.requireCheckpoints(group, tenure.Checkpoint{Group: group, PartitionID: "0", SequenceNumber: new(int64(i))})
+			t.requireCheckpoints(group, tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i))})
 		}
 	}},
 	{name: "a namespace may name a port", run: func(t *scope) {
-		t.group.FullyQualifiedNamespace = "localhost:" + t.group.FullyQualifiedNamespace + ":5672"
+		t.group.Namespace = "localhost:" + t.group.Namespace + ":5672"
 		won := t.claim(t.a, "ann", "0")
 		t.requireOwned(won)
 	}},
 	{name: "names in another case mean another group", needs: []need{exact}, run: func(t *scope) {
 		for i, group := range spellings(t.group) {
 			won := t.winOne(t.a, tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "ann"})
-			at := tenure.Checkpoint{Group: group, PartitionID: "0", SequenceNumber: new(int64(i))}
+			at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i))}
 			require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
 			t.requireListed(t.b, group, won)
 			t.requireCheckpoints(group, at)
@@ -97,7 +97,7 @@ var names = []test{
 				require.Equal(t, group, won.Group)
 				t.requireListed(t.b, group, won)
 
-				at := tenure.Checkpoint{Group: group, PartitionID: "0", SequenceNumber: new(int64(i)), Offset: new("100")}
+				at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i)).WithOffset("100")}
 				require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
 				for _, other := range spellings(t.group) {
 					at.Group = other
@@ -122,8 +122,8 @@ var names = []test{
 // spellings are a group and the same with each of its names in upper case.
 func spellings(g tenure.Group) []tenure.Group {
 	namespace, hub, group := g, g, g
-	namespace.FullyQualifiedNamespace = strings.ToUpper(g.FullyQualifiedNamespace)
-	hub.EventHubName = strings.ToUpper(g.EventHubName)
-	group.ConsumerGroup = strings.ToUpper(g.ConsumerGroup)
+	namespace.Namespace = strings.ToUpper(g.Namespace)
+	hub.Stream = strings.ToUpper(g.Stream)
+	group.Name = strings.ToUpper(g.Name)
 	return []tenure.Group{g, namespace, hub, group}
 }

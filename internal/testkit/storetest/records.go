@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 var records = []test{
@@ -42,9 +43,9 @@ var records = []test{
 		} {
 			partition := strconv.Itoa(i)
 			t.put(checkpointKind, partition, c.value, false)
-			want = append(want, tenure.Checkpoint{
-				Group: t.group, PartitionID: partition, SequenceNumber: c.sequenceNumber, Offset: c.offset,
-			})
+			want = append(want, record.WithNullable(tenure.Checkpoint{
+				Group: t.group, PartitionID: partition,
+			}, c.sequenceNumber, c.offset))
 		}
 		t.requireCheckpoints(t.group, want...)
 	}},

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // scope has the two stores and the group of a test.
@@ -30,9 +31,9 @@ type scope struct {
 
 func newGroup() tenure.Group {
 	return tenure.Group{
-		FullyQualifiedNamespace: strings.ToLower(rand.Text()) + ".servicebus.windows.net",
-		EventHubName:            "orders",
-		ConsumerGroup:           "$default",
+		Namespace: strings.ToLower(rand.Text()) + ".servicebus.windows.net",
+		Stream:    "orders",
+		Name:      "$default",
 	}
 }
 
@@ -145,7 +146,7 @@ func withoutTimes(ownerships []tenure.Ownership) []tenure.Ownership {
 // checkpoint returns a checkpoint of a partition.
 func (t *scope) checkpoint(partition string, sequenceNumber int64) tenure.Checkpoint {
 	offset := strconv.FormatInt(100*sequenceNumber, 10)
-	return tenure.Checkpoint{Group: t.group, PartitionID: partition, SequenceNumber: &sequenceNumber, Offset: &offset}
+	return tenure.Checkpoint{Group: t.group, PartitionID: partition, Position: tenure.At(sequenceNumber).WithOffset(offset)}
 }
 
 // update writes a checkpoint.
@@ -161,8 +162,8 @@ func (t *scope) positions() map[string]int64 {
 	positions := make(map[string]int64, len(listed))
 	for _, c := range listed {
 		require.NotContains(t, positions, c.PartitionID, "listed twice")
-		require.NotNil(t, c.SequenceNumber)
-		positions[c.PartitionID] = *c.SequenceNumber
+		require.NotNil(t, record.NullableNumber(c.Position))
+		positions[c.PartitionID] = c.Position.SequenceNumber()
 	}
 	return positions
 }

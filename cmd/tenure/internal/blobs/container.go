@@ -21,6 +21,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Container is a storage container with checkpoints.
@@ -94,9 +96,9 @@ func Check(all []tenure.Checkpoint) error {
 	var problems []error
 	for _, c := range all {
 		switch {
-		case c.SequenceNumber == nil:
+		case !c.Position.HasSequenceNumber():
 			problems = append(problems, fmt.Errorf("the checkpoint of partition %q has no sequence number", c.PartitionID))
-		case c.Offset == nil:
+		case c.Position.Offset() == "":
 			problems = append(problems, fmt.Errorf("the checkpoint of partition %q has no offset", c.PartitionID))
 		}
 	}
@@ -115,19 +117,19 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 	if err != nil {
 		return err
 	}
-	found.spellings[names], found.spellings[names.Fold()] = true, true
+	found.spellings[names], found.spellings[hubrules.Fold(names)] = true, true
 	writing, ctx := errgroup.WithContext(ctx)
 	writing.SetLimit(parallelWrites)
 	for _, checkpoint := range all {
 		writing.Go(func() error {
 			for names := range found.spellings {
 				err := store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
-					FullyQualifiedNamespace: names.FullyQualifiedNamespace,
-					EventHubName:            names.EventHubName,
-					ConsumerGroup:           names.ConsumerGroup,
+					FullyQualifiedNamespace: names.Namespace,
+					EventHubName:            names.Stream,
+					ConsumerGroup:           names.Name,
 					PartitionID:             checkpoint.PartitionID,
-					SequenceNumber:          checkpoint.SequenceNumber,
-					Offset:                  checkpoint.Offset,
+					SequenceNumber:          record.NullableNumber(checkpoint.Position),
+					Offset:                  record.NullableOffset(checkpoint),
 				}, nil)
 				if err != nil {
 					return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))
@@ -214,10 +216,10 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 		return // Another program wrote the blob.
 	}
 	kind, partition := strings.ToLower(parts[3]), parts[4]
-	spelling := tenure.Group{FullyQualifiedNamespace: parts[0], EventHubName: parts[1], ConsumerGroup: parts[2]}
-	switch isOurs := spelling.Fold() == l.group.Fold(); {
+	spelling := tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]}
+	switch isOurs := hubrules.Fold(spelling) == hubrules.Fold(l.group); {
 	case !isOurs && kind == "checkpoint":
-		l.Others[spelling.Fold().String()] = true
+		l.Others[hubrules.Fold(spelling).String()] = true
 	case !isOurs:
 	case kind == "ownership":
 		l.spellings[spelling] = true
@@ -253,16 +255,19 @@ func (l *Contents) addCheckpoint(name, partition string, metadata map[string]*st
 
 // parseMetadata returns the checkpoint in a blob's metadata.
 func parseMetadata(metadata map[string]*string) (tenure.Checkpoint, error) {
-	c := tenure.Checkpoint{Offset: valueOf(metadata, "offset")}
+	var c tenure.Checkpoint
 	if text := valueOf(metadata, "sequencenumber"); text != nil {
 		number, err := strconv.ParseInt(*text, 10, 64)
 		if err != nil {
 			return c, fmt.Errorf("its sequencenumber is %q, not a decimal number", *text)
 		}
-		c.SequenceNumber = &number
+		c.Position = tenure.At(number)
 	}
-	c = c.WithoutPlaceholders()
-	if c.SequenceNumber == nil && c.Offset == nil {
+	if offset := valueOf(metadata, "offset"); offset != nil {
+		c.Position = c.Position.WithOffset(*offset)
+	}
+	c = hubrules.CleanCheckpoint(c)
+	if c.Position.IsZero() {
 		return c, errors.New("its metadata have neither sequencenumber nor offset")
 	}
 	return c, nil
@@ -283,7 +288,7 @@ func valueOf(metadata map[string]*string, key string) *string {
 // container for each hub.
 func (l *Contents) olderPartition(name string) (partition string, ok bool) {
 	folder, partition := path.Split(name)
-	group := l.group.ConsumerGroup + "/"
-	full := l.group.FullyQualifiedNamespace + "/" + l.group.EventHubName + "/" + group
+	group := l.group.Name + "/"
+	full := l.group.Namespace + "/" + l.group.Stream + "/" + group
 	return partition, partition != "" && (strings.EqualFold(folder, full) || strings.EqualFold(folder, group))
 }

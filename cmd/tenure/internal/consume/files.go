@@ -17,9 +17,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
 const (
@@ -74,7 +74,7 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 }
 
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
-	c := &filesConsumer{Config: config, Files: f, records: groups.New(config.Store.Session()), mirror: mirror}
+	c := &filesConsumer{Config: config, Files: f, records: groups.New(access.Session(config.Store)), mirror: mirror}
 	c.SourceInterval = sourceInterval
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
@@ -180,7 +180,7 @@ func (c *filesConsumer) rewrite(
 	ctx context.Context, seen *groups.Snapshot, names []string, at tenure.Position,
 ) error {
 	return c.records.RewriteCheckpoints(ctx, seen, lists.Map(names, func(name string) tenure.Checkpoint {
-		return record.WithPosition(tenure.Checkpoint{Group: c.group, PartitionID: name, OwnerID: c.OwnerID}, at)
+		return tenure.Checkpoint{Group: c.group, PartitionID: name, OwnerID: c.OwnerID, Position: at}
 	}), nil)
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 
@@ -47,20 +48,20 @@ func OpenHub(file string, r Request) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Group.FullyQualifiedNamespace == tenure.NewGroup("", "").FullyQualifiedNamespace {
-		r.Group.FullyQualifiedNamespace = "" // GROUP was given without a namespace.
+	if r.Group.Namespace == tenure.NewGroup("", "").Namespace {
+		r.Group.Namespace = "" // GROUP was given without a namespace.
 	}
-	if r.Group.EventHubName == "" {
+	if r.Group.Stream == "" {
 		parsed, _ := azeventhubs.ParseConnectionString(hub.ConnectionString)
 		if parsed.EntityPath == nil {
 			return nil, problem.Misuse("--group is missing, and no connection string names an event hub",
 				"Give the event hub and a consumer group, such as --group orders/support. For files, give --source files:DIR.")
 		}
-		r.Group.EventHubName, r.Group.ConsumerGroup = *parsed.EntityPath, azeventhubs.DefaultConsumerGroup
+		r.Group.Stream, r.Group.Name = *parsed.EntityPath, azeventhubs.DefaultConsumerGroup
 	}
 	if r.OwnerID == "" && r.Owners == nil {
 		// Positions are the same in all consumer groups. In the group's own one, only the owner of a partition can read it.
-		r.Group.ConsumerGroup = azeventhubs.DefaultConsumerGroup
+		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
 	client, err := hub.Client(r.Group, r.OwnerID)
 	if err != nil {
@@ -107,7 +108,7 @@ func FindConnectionString(file string, lookup func(string) string, log *zap.Logg
 // string's one is used. Invalid settings are reported as a [problem.Error].
 func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
-	namespace := group.FullyQualifiedNamespace
+	namespace := group.Namespace
 	if h.ConnectionString == "" {
 		switch {
 		case namespace == "":
@@ -122,13 +123,13 @@ func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 		if err != nil {
 			return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
 		}
-		client, err := hubclient.NewClient(namespace, group.EventHubName, group.ConsumerGroup, credential, options)
+		client, err := hubclient.NewClient(namespace, group.Stream, group.Name, credential, options)
 		if err != nil {
 			return nil, err
 		}
 		openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
 			o.Client = *options
-			return eventhubs.New(namespace, group.EventHubName, group.ConsumerGroup, credential, &o)
+			return eventhubs.New(namespace, group.Stream, group.Name, credential, &o)
 		}
 		return &Client{Client: client, openStream: openStream, address: client.Address()}, nil
 	}
@@ -137,12 +138,12 @@ func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 	if err != nil {
 		return nil, invalidConnectionString(h.ConnectionString) // The SDK's error can quote a key if a semicolon is missing.
 	}
-	of := tenure.Group{FullyQualifiedNamespace: parsed.FullyQualifiedNamespace}.Fold().FullyQualifiedNamespace
-	if namespace != "" && of != group.Fold().FullyQualifiedNamespace {
+	of := hubrules.Fold(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
+	if namespace != "" && of != hubrules.Fold(group).Namespace {
 		return nil, problem.Misuse(fmt.Sprintf("the connection string is for %s, but the group belongs to %s", of, namespace),
 			"Give the connection string of "+namespace+".")
 	}
-	name := group.EventHubName
+	name := group.Stream
 	if parsed.EntityPath != nil {
 		if !strings.EqualFold(name, *parsed.EntityPath) {
 			return nil, problem.Misuse(
@@ -155,13 +156,13 @@ func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 	if h.File != "" {
 		open, stream, from = hubclient.NewClientFromFile, eventhubs.FromFile, h.File
 	}
-	client, err := open(from, name, group.ConsumerGroup, options)
+	client, err := open(from, name, group.Name, options)
 	if err != nil {
 		return nil, invalidConnectionString(h.ConnectionString)
 	}
 	openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
 		o.Client = *options
-		return stream(from, name, group.ConsumerGroup, &o)
+		return stream(from, name, group.Name, &o)
 	}
 	address := cmp.Or(client.Address(), parsed.FullyQualifiedNamespace)
 	return &Client{Client: client, openStream: openStream, address: address}, nil
@@ -197,7 +198,7 @@ type Client struct {
 // Check requests the hub's properties. It returns problems as a [problem.Error].
 func (c *Client) Check(ctx context.Context) error {
 	c.log.Info("connecting to Event Hubs", zap.String("address", c.address),
-		zap.String("event_hub", c.Group().EventHubName))
+		zap.String("event_hub", c.Group().Stream))
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	if _, err := c.GetEventHubProperties(bounded, nil); err != nil {
@@ -214,7 +215,7 @@ func (c *Client) explain(err error) error {
 	hubError := func(what, do string) error {
 		return &problem.Error{Kind: problem.EventHubs, What: what, Do: do, Err: err}
 	}
-	hub, namespace := c.Group().EventHubName, c.Group().FullyQualifiedNamespace
+	hub, namespace := c.Group().Stream, c.Group().Namespace
 	var unknownHost *net.DNSError
 	var login *azidentity.AuthenticationFailedError
 	var service *azeventhubs.Error
@@ -231,7 +232,7 @@ func (c *Client) explain(err error) error {
 			"A connection string needs a key with the Listen right; an identity needs the role Azure Event Hubs Data "+
 				"Receiver.")
 	case errors.As(err, &unknownHost):
-		return hubError(fmt.Sprintf("the name %s cannot be resolved", c.Group().FullyQualifiedNamespace),
+		return hubError(fmt.Sprintf("the name %s cannot be resolved", c.Group().Namespace),
 			"Check the namespace and this machine's DNS.")
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return hubError("nothing listens at "+c.address,
@@ -254,7 +255,7 @@ func (c *Client) inUse(partition, do string) error {
 	return &problem.Error{
 		Kind: problem.EventHubs, Err: ErrLinkOwned, Do: do,
 		What: fmt.Sprintf("Event Hubs refuses a link to partition %s in consumer group %s", partition,
-			c.Group().ConsumerGroup),
+			c.Group().Name),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
@@ -72,7 +73,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 			}
 		}
 		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
-		return consumer.New(config.Store.Session().Client, guardedStream{stream, g}, handler, &options)
+		return consumer.New(access.Session(config.Store).Client, guardedStream{stream, g}, handler, &options)
 	})
 	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
 		return errors.Join(refused, explainEnd(err))

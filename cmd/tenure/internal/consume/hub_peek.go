@@ -93,11 +93,11 @@ func (c *Client) peekPartition(
 			return errors.Join(err, ctx.Err())
 		case isLinkOwned(hubErr):
 			return c.inUse(partition, "Looking needs a consumer group of its own. Create one, and give it as --group "+
-				c.Group().EventHubName+"/NAME.\n  The other program was not disturbed.")
+				c.Group().Stream+"/NAME.\n  The other program was not disturbed.")
 		case isNotFound(hubErr):
 			return &problem.Error{
 				Kind: problem.EventHubs, Do: "Check --group, or create the consumer group.",
-				What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().EventHubName, c.Group().ConsumerGroup),
+				What: fmt.Sprintf("event hub %q has no consumer group %q", c.Group().Stream, c.Group().Name),
 			}
 		case from.Offset != nil && strings.Contains(hubErr.Error(), "com.microsoft:argument-error"):
 			return problem.Misuse(fmt.Sprintf("--from: partition %s has no offset %s", partition, *from.Offset),

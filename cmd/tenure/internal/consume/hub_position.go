@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.
@@ -46,24 +47,24 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	if err != nil {
 		return at, c.explain(err)
 	}
-	number := at.SequenceNumber
-	if at.Stream != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
+	number := record.NullableNumber(at.Position)
+	if at.Position.Generation() != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
 		return at, nil
 	}
-	at.Stream = c.Generation()
+	at.Position = at.Position.WithGeneration(c.Generation())
 	switch {
-	case at.Offset != nil:
+	case at.Position.Offset() != "":
 	case *number < properties.BeginningSequenceNumber:
-		at.Offset = new("-1") // The event has expired. The next one is the first that the hub still has.
+		at.Position = at.Position.WithOffset("-1") // The event has expired. The next one is the first that the hub still has.
 	case *number == properties.LastEnqueuedSequenceNumber:
-		at.Offset = &properties.LastEnqueuedOffset
+		at.Position = at.Position.WithOffset(properties.LastEnqueuedOffset)
 	default:
 		event, err := c.receiveOne(ctx, at.PartitionID, azeventhubs.StartPosition{SequenceNumber: number, Inclusive: true})
 		if err != nil {
 			return at, err
 		}
 		if event.SequenceNumber == *number { // In a compacted hub, the event may be missing.
-			at.Offset = &event.Offset
+			at.Position = at.Position.WithOffset(event.Offset)
 		}
 	}
 	return at, nil

@@ -31,7 +31,7 @@ func TestHubSettings(t *testing.T) {
 		group            tenure.Group
 		words            string
 	}{
-		"nothing":            {"", tenure.Group{EventHubName: "orders"}, "EVENTHUB_CONNECTION_STRING"},
+		"nothing":            {"", tenure.Group{Stream: "orders"}, "EVENTHUB_CONNECTION_STRING"},
 		"short namespace":    {"", hubGroup("ns", "orders"), "Write it in full"},
 		"namespace as a URL": {"", hubGroup("sb://ns.servicebus.windows.net", "orders"), "not a host name"},
 		"another hub":        {whole + ";EntityPath=a", hubGroup("", "b"), `"b", but the connection string is for "a"`},
@@ -87,7 +87,7 @@ func TestHubSettings(t *testing.T) {
 }
 
 func hubGroup(namespace, hub string) tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: "billing"}
+	return tenure.Group{Namespace: namespace, Stream: hub, Name: "billing"}
 }
 
 // answered is like the SDK's internal error for a management response.

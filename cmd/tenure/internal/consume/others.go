@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/seam"
 )
@@ -37,7 +38,7 @@ type guard struct {
 // guarded calls run, unless other programs consume in the group. If one joins later, it cancels the context of run. In
 // both cases it returns an error that names them. With ShareGroup it allows them.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
-	mirror, err := groups.New(c.Store.Session()).Watch(ctx, group, nil)
+	mirror, err := groups.New(access.Session(c.Store)).Watch(ctx, group, nil)
 	switch {
 	case ctx.Err() != nil:
 		return nil

@@ -41,21 +41,21 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 	before := *r
 	*r = make(rates, len(s.Checkpoints))
 	for id, c := range s.Checkpoints {
-		if c.SequenceNumber == nil {
+		if !c.Position.HasSequenceNumber() {
 			continue
 		}
 		_, byMember := s.Members[c.OwnerID]
 		byOperator := c.OwnerID != "" && !byMember && s.Ownerships[id].OwnerID == ""
 		was, known := before[id]
-		if !known || byOperator || *c.SequenceNumber != was.position && (!was.isNew || *c.SequenceNumber < was.position) {
-			was = rate{*c.SequenceNumber, now, before != nil, 0, UnknownRate}
+		if !known || byOperator || c.Position.SequenceNumber() != was.position && (!was.isNew || c.Position.SequenceNumber() < was.position) {
+			was = rate{c.Position.SequenceNumber(), now, before != nil, 0, UnknownRate}
 		}
-		if passed := now.Sub(was.at); *c.SequenceNumber > was.position && passed >= minSpan {
-			latest := float64(*c.SequenceNumber-was.position) / passed.Seconds()
+		if passed := now.Sub(was.at); c.Position.SequenceNumber() > was.position && passed >= minSpan {
+			latest := float64(c.Position.SequenceNumber()-was.position) / passed.Seconds()
 			if was.perSecond != UnknownRate {
 				latest += (was.perSecond - latest) * math.Exp(-passed.Seconds()/rateSpan.Seconds())
 			}
-			was = rate{*c.SequenceNumber, now, true, passed, latest}
+			was = rate{c.Position.SequenceNumber(), now, true, passed, latest}
 		}
 		(*r)[id] = was
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // A partition that has failed counts as failing after a move, until the next owner's handler works.
@@ -196,14 +197,15 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		"reset: eve@desk set its checkpoint to 4, and a first stops the old handler": {
 			Members: member("a"), Planner: planned,
 			Assignments: map[string]groups.Assignment{"a": {Partitions: []string{"7"}, Revision: 100}},
-			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7", OwnerID: "eve@desk", SequenceNumber: new(int64(4)),
-				LastModifiedTime: time.Now()}},
+			Checkpoints: map[string]tenure.Checkpoint{"7": {
+				PartitionID: "7", OwnerID: "eve@desk", Position: tenure.At(4), LastModifiedTime: time.Now(),
+			}},
 			Written: map[string]int64{"7": 100},
 		},
 		"paused: poisoned": {Controls: groups.Controls{Paused: control("7", "poisoned")}},
 		"finished": {
 			Controls:    groups.Controls{Finished: control("7", "")},
-			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7", Offset: new("")}},
+			Checkpoints: map[string]tenure.Checkpoint{"7": record.WithNullable(tenure.Checkpoint{PartitionID: "7"}, nil, new(""))},
 		},
 		"failed: no database": {
 			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},

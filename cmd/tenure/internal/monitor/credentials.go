@@ -50,10 +50,10 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	switch {
 	case !s.Identity:
 		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
-			group.EventHubName, group.FullyQualifiedNamespace)
-	case !azure.MatchString(strings.ToLower(group.FullyQualifiedNamespace)):
+			group.Stream, group.Namespace)
+	case !azure.MatchString(strings.ToLower(group.Namespace)):
 		return nil, fmt.Errorf("%s is not a namespace of Event Hubs, and must not get a token of the Azure identity",
-			group.FullyQualifiedNamespace)
+			group.Namespace)
 	}
 	client, err := consume.Hub{}.Client(group, "")
 	if err != nil {

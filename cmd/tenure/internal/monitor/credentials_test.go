@@ -25,7 +25,7 @@ func TestCredentialsAreFound(t *testing.T) {
 	write("other", "Endpoint=sb://other.servicebus.windows.net/"+secret)
 	s := Secrets{Folder: folder}
 	of := func(namespace, hub string) tenure.Group {
-		return tenure.Group{FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: "g"}
+		return tenure.Group{Namespace: namespace, Stream: hub, Name: "g"}
 	}
 	open := func(namespace, hub string) (address string, err error) {
 		client, err := s.Open(of(namespace, hub))

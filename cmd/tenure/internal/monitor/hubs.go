@@ -105,7 +105,7 @@ type Hubs struct {
 type hubName struct{ namespace, name string }
 
 func hubOf(group tenure.Group) hubName {
-	return hubName{group.FullyQualifiedNamespace, group.EventHubName}
+	return hubName{group.Namespace, group.Stream}
 }
 
 // hub is one event hub.
@@ -144,7 +144,7 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	case one.turn <- struct{}{}:
 		defer func() { <-one.turn }()
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for event hub %s: %w", group.EventHubName, context.Cause(ctx))
+		return nil, fmt.Errorf("wait for event hub %s: %w", group.Stream, context.Cause(ctx))
 	}
 	if time.Since(one.queriedAt) >= hubInterval {
 		one.queriedAt = time.Now()
@@ -211,8 +211,8 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, one *hub, log *zap
 	})
 	if err != nil {
 		if (one.err == nil || one.err.Error() != err.Error()) && h.ctx.Err() == nil {
-			log.Warn("reading an event hub's lag failed (will retry)", zap.String("namespace", group.FullyQualifiedNamespace),
-				zap.String("event_hub", connlimit.Truncate(group.EventHubName)), zap.Error(err))
+			log.Warn("reading an event hub's lag failed (will retry)", zap.String("namespace", group.Namespace),
+				zap.String("event_hub", connlimit.Truncate(group.Stream)), zap.Error(err))
 		}
 		return err
 	}
@@ -337,4 +337,4 @@ func (h *Hubs) close(client Hub) {
 }
 
 // IsHub reports whether a group can belong to an event hub.
-func IsHub(group tenure.Group) bool { return group.FullyQualifiedNamespace != "local" }
+func IsHub(group tenure.Group) bool { return group.Namespace != "local" }

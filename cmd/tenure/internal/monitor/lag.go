@@ -18,13 +18,13 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
-	case checkpoint.Finished && (checkpoint.Stream == "" || checkpoint.Stream == ends.Stream):
+	case checkpoint.Finished && (checkpoint.Position.Generation() == "" || checkpoint.Position.Generation() == ends.Stream):
 		return 0, nil
-	case checkpoint.Stream == "" && s.Revision > ends.Revision:
-		checkpoint.Stream = ends.Stream // It can be past the end just because it is newer.
+	case checkpoint.Position.Generation() == "" && s.Revision > ends.Revision:
+		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream) // It can be past the end just because it is newer.
 	}
-	processed, _, _ := ahead.Decode(checkpoint.Ahead, checkpoint.SequenceNumber) // The record was validated.
-	return hubclient.LagAfter(partition, ends.Stream, record.PositionOf(checkpoint), processed), nil
+	processed, _, _ := ahead.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position)) // The record was validated.
+	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }
 
 // lagsAt returns the lags of a group's partitions, without those that are unknown.
@@ -64,14 +64,14 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 			return needed, err
 		}
 		c := s.Checkpoints[id]
-		isNewer := c.SequenceNumber != nil && *c.SequenceNumber > partition.LastEnqueuedSequenceNumber &&
-			s.Revision > ends.Revision && (c.Stream == "" || c.Stream == ends.Stream)
+		isNewer := c.Position.HasSequenceNumber() && c.Position.SequenceNumber() > partition.LastEnqueuedSequenceNumber &&
+			s.Revision > ends.Revision && (c.Position.Generation() == "" || c.Position.Generation() == ends.Stream)
 		needed.busy = needed.busy || lag > 0 || ends.Arrived[id] > 0 || isNewer
 		if before := ends.Lags[s.Group][id]; before != nil {
 			lag = min(lag, *before) // The checkpoint may be newer, and that of a hub that was created again since.
 		}
 		// Events that wait for a failing one of their key would keep no other replica busy. But the last one must not stop.
-		_, blocked, _ := ahead.Decode(c.Ahead, c.SequenceNumber)
+		_, blocked, _ := ahead.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
 		if s.Ownerships[id].OwnerID != "" && lag > 0 {
 			if ends.Arrived == nil {

@@ -71,18 +71,18 @@ func (h *fakeHub) GetPartitionProperties(
 const hubStream = "2026-01-02T03:04:05Z"
 
 var hubGroup = tenure.Group{
-	FullyQualifiedNamespace: "ns.servicebus.windows.net", EventHubName: "orders", ConsumerGroup: "billing",
+	Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "billing",
 }
 
 // Each partition counts with its lag, up to that of one replica.
 func TestReplicasForLag(t *testing.T) {
-	at := func(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{SequenceNumber: &sequence} }
+	at := func(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 	handled := map[string]tenure.Checkpoint{"0": at(120), "1": at(130)}
 	finished, recreated := at(100), at(100_000)
 	finished.Finished = true
 	ahead, blocked := at(100), at(100) // 1 and 20 events of which are not handled
 	ahead.Ahead, blocked.Ahead = "100,0,1,19", "100,20"
-	recreated.Stream = "an earlier hub's"
+	recreated.Position = recreated.Position.WithGeneration("an earlier hub's")
 	for name, test := range map[string]struct {
 		lasts       []int64
 		checkpoints map[string]tenure.Checkpoint
@@ -187,7 +187,7 @@ func TestAFleetThatKeepsUpNeedsOneReplica(t *testing.T) {
 				hub.lasts = []int64{100 + n*perSecond, 100 + n*perSecond}
 			}
 			if n%checkpointEvery == 0 {
-				c := tenure.Checkpoint{SequenceNumber: new(hub.lasts[0]), Stream: hubStream}
+				c := tenure.Checkpoint{Position: tenure.At(hub.lasts[0]).WithGeneration(hubStream)}
 				all.Update(&groups.Snapshot{
 					Group: hubGroup, Revision: n + 1, Checkpoints: map[string]tenure.Checkpoint{"0": c, "1": c},
 					Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "a"}},

@@ -26,7 +26,7 @@ import (
 
 func invented(i int) tenure.Group {
 	return tenure.Group{
-		FullyQualifiedNamespace: "ns.servicebus.windows.net", EventHubName: fmt.Sprintf("invented-%d", i), ConsumerGroup: "x",
+		Namespace: "ns.servicebus.windows.net", Stream: fmt.Sprintf("invented-%d", i), Name: "x",
 	}
 }
 
@@ -51,7 +51,7 @@ func TestInventedHubsAreForgotten(t *testing.T) {
 		}
 		require.LessOrEqual(t, len(hubs.hubs), maxHubs)
 		long := invented(0)
-		long.EventHubName = strings.Repeat("x", maxNames)
+		long.Stream = strings.Repeat("x", maxNames)
 		_, err := hubs.Ends(t.Context(), long)
 		require.ErrorContains(t, err, "such a long name")
 		require.NotNil(t, hubs.lagsOf(hubGroup), "hubs without a group are forgotten first")

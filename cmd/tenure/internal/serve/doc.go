@@ -2,11 +2,11 @@
 // the protocol.
 //
 // Each client process has one connection, and each connection is a [session]. The session owns a lease and an
-// [eventhubs.ProcessorStore] that uses it, like a process written in Go would. The store remembers the partitions that
+// [processorstore.Store] that uses it, like a process written in Go would. The store remembers the partitions that
 // the client has claimed, and rejects checkpoints for others. When the session ends, it revokes the lease, which
 // releases the client's partitions.
 //
-//	connection ──lines──▶ session ──calls──▶ client ──▶ eventhubs.ProcessorStore
+//	connection ──lines──▶ session ──calls──▶ client ──▶ processorstore.Store
 //	                         │                  (names, ages, earlier ownerships)
 //	                         └──────── lease.Keeper
 //

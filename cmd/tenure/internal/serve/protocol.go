@@ -265,7 +265,7 @@ func failureOf(err error) *failure {
 		{tenure.ErrOwnershipLost, ownershipLost},
 		{tenure.ErrCheckpointConflict, checkpointConflict},
 		{tenure.ErrClosed, sessionEnded},
-		{lease.ErrClosed, sessionEnded},
+		{lease.ErrKeeperClosed, sessionEnded},
 		{tenure.ErrPermissionDenied, permissionDenied},
 		{tenure.ErrUnsupported, permissionDenied},
 		{tenure.ErrNoSpace, noSpace},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
@@ -206,10 +207,10 @@ func TestAges(t *testing.T) {
 	mine := c.claimOne("sdk", "ann", "")
 	process := processtest.Start(t, s.etcd.Endpoints(), nil)
 	group := tenure.Group{
-		FullyQualifiedNamespace: "example.servicebus.windows.net", EventHubName: "orders", ConsumerGroup: "$default",
+		Namespace: "example.servicebus.windows.net", Stream: "orders", Name: "$default",
 	}
 	member := groups.Member{OwnerID: "member", Instance: "1", Weight: 1}
-	_, err := groups.New(process.Store.Session()).Join(t.Context(), group, member)
+	_, err := groups.New(access.Session(process.Store)).Join(t.Context(), group, member)
 	require.NoError(t, err)
 	_, err = process.Store.Claim(t.Context(), group, "member", []string{"member"}, nil)
 	require.NoError(t, err)

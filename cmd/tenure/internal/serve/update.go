@@ -8,6 +8,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // update is a call of methodUpdate.
@@ -26,9 +27,9 @@ func (s *session) hold(id jsontext.Value, p updateParams) {
 	at := partition{s.client.group(c.group), c.PartitionID}
 	u := &update{
 		id: id, timeout: p.duration(), previous: s.lastUpdates[at], done: make(chan struct{}),
-		at: tenure.Checkpoint{
-			Group: at.group, PartitionID: at.id, SequenceNumber: (*int64)(c.SequenceNumber), Offset: c.Offset,
-		},
+		at: record.WithNullable(tenure.Checkpoint{
+			Group: at.group, PartitionID: at.id,
+		}, (*int64)(c.SequenceNumber), c.Offset),
 	}
 	s.lastUpdates[at], s.held = u.done, append(s.held, u)
 }

@@ -30,7 +30,7 @@ func newModel(tb testing.TB, partitions int) *model {
 	checkpoints := make([]tenure.Checkpoint, partitions)
 	for i := range checkpoints {
 		n := int64(i)
-		checkpoints[i] = tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i), SequenceNumber: &n}
+		checkpoints[i] = tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i), Position: tenure.At(n)}
 	}
 	require.NoError(tb, store.RewriteCheckpoints(tb.Context(), mirror.Snapshot(), checkpoints, nil))
 	require.Eventually(tb, func() bool { return len(mirror.Snapshot().Checkpoints) == partitions }, time.Minute,

@@ -14,6 +14,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // line is a line of a file.
@@ -36,7 +38,7 @@ func Write(w io.Writer, s *groups.Snapshot) error {
 	for _, id := range inspect.Sorted(s.Checkpoints) {
 		c := s.Checkpoints[id]
 		if err := json.MarshalEncode(encoder, line{
-			s.Group.String(), id, c.SequenceNumber, c.Offset, c.OwnerID, c.LastModifiedTime, c.Stream, c.Finished, c.Ahead,
+			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime, c.Position.Generation(), c.Finished, c.Ahead,
 		}); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
@@ -100,11 +102,11 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	case l.Partition == "":
 		return tenure.Checkpoint{}, errors.New("partition is missing")
 	}
-	c := tenure.Checkpoint{
-		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID, SequenceNumber: l.SequenceNumber, Offset: l.Offset,
-		Stream: l.Stream, Finished: l.Finished, Ahead: l.Ahead,
-	}.WithoutPlaceholders()
-	if c.SequenceNumber == nil && c.Offset == nil {
+	c := hubrules.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
+		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID,
+		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead,
+	}, l.SequenceNumber, l.Offset))
+	if !record.HasPosition(c) {
 		return tenure.Checkpoint{}, errors.New("it has neither sequence_number nor offset")
 	}
 	return c, nil

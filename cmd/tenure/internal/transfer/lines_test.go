@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 func TestReadReturnsWhatWriteWrote(t *testing.T) {
@@ -18,19 +19,19 @@ func TestReadReturnsWhatWriteWrote(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.StringN(1, 8, -1)
 		group := tenure.Group{
-			FullyQualifiedNamespace: name.Draw(t, "namespace"), EventHubName: name.Draw(t, "hub"),
-			ConsumerGroup: name.Draw(t, "group"),
+			Namespace: name.Draw(t, "namespace"), Stream: name.Draw(t, "hub"),
+			Name: name.Draw(t, "group"),
 		}
 		s := &groups.Snapshot{Group: group, Checkpoints: make(map[string]tenure.Checkpoint)}
 		for _, id := range rapid.SliceOfDistinct(name, rapid.ID).Draw(t, "partitions") {
 			c := tenure.Checkpoint{Group: group, PartitionID: id, OwnerID: rapid.String().Draw(t, "owner")}
 			if rapid.Bool().Draw(t, "has a sequence number") {
 				n := rapid.Int64Min(-1).Draw(t, "sequence number")
-				c.SequenceNumber = &n
+				c = record.WithNullable(c, &n, record.NullableOffset(c))
 			}
-			if c.SequenceNumber == nil || rapid.Bool().Draw(t, "has an offset") {
+			if !c.Position.HasSequenceNumber() || rapid.Bool().Draw(t, "has an offset") {
 				offset := "@" + rapid.String().Draw(t, "offset") // Some texts without "@" are placeholders for no offset.
-				c.Offset = &offset
+				c = record.WithNullable(c, record.NullableNumber(c.Position), &offset)
 			}
 			s.Checkpoints[id] = c
 		}

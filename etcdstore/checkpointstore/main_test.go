@@ -1,4 +1,4 @@
-package eventhubs_test
+package checkpointstore_test
 
 import (
 	"testing"

@@ -1,4 +1,6 @@
-package eventhubs
+// Package processorstore adapts package etcdstore to the processors of the Event Hubs SDKs. Package checkpointstore and
+// "tenure serve" are built on it.
+package processorstore
 
 import (
 	"context"
@@ -12,21 +14,23 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
 )
 
-// ProcessorStore is a store for one processor of an Event Hubs SDK, in any language. It takes and returns records, as
-// the CheckpointStore of the SDKs does. [CheckpointStore] is the same for the SDK for Go.
+// Store is a store for one processor of an Event Hubs SDK, in any language. It takes and returns records, as
+// the CheckpointStore of the SDKs does. Package checkpointstore wraps it for the SDK for Go.
 //
 // The processors renew their claims every round, write checkpoints without naming an owner, list their start positions
-// separately, and do not close the reader of a partition that they have lost. So a ProcessorStore remembers what each
+// separately, and do not close the reader of a partition that they have lost. So a Store remembers what each
 // reader knows, and from that decides which checkpoints it may write.
-type ProcessorStore struct {
+type Store struct {
 	store   *etcdstore.Store
 	session *session.Session
-	options ProcessorOptions
+	options Options
 	streams sync.Map // by group: the result of Stream when the group's checkpoints were last listed, or a reader resumed
 
 	claiming *semaphore.Weighted // acquired during claims
@@ -36,8 +40,8 @@ type ProcessorStore struct {
 	resumed map[partition]tenure.Ownership // of an earlier session, until the processor claims them. See Resume
 }
 
-// ProcessorOptions configures [NewProcessorStore].
-type ProcessorOptions struct {
+// Options configures [New].
+type Options struct {
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false.
 	UnfencedCheckpoints bool
 
@@ -62,13 +66,13 @@ type partition struct {
 
 func partitionOf(o tenure.Ownership) partition { return partition{o.Group, o.PartitionID} }
 
-// NewProcessorStore returns a store for a processor, which needs an [etcdstore.Store] of its own.
-func NewProcessorStore(store *etcdstore.Store, options *ProcessorOptions) *ProcessorStore {
+// New returns a store for a processor, which needs an [etcdstore.Store] of its own.
+func New(store *etcdstore.Store, options *Options) *Store {
 	if options == nil {
-		options = &ProcessorOptions{}
+		options = &Options{}
 	}
-	return &ProcessorStore{
-		store: store, session: store.Session(), options: *options, claiming: semaphore.NewWeighted(1),
+	return &Store{
+		store: store, session: access.Session(store), options: *options, claiming: semaphore.NewWeighted(1),
 		readers: make(map[partition]*reader), resumed: make(map[partition]tenure.Ownership),
 	}
 }
@@ -77,7 +81,7 @@ func NewProcessorStore(store *etcdstore.Store, options *ProcessorOptions) *Proce
 // the latest ownerships that the earlier store has returned, with an empty OwnerID for those that were lost or
 // relinquished. Then claim the others with their etags. The store rejects the checkpoints of these readers as the
 // earlier one would, if another owner or a tool has written in the meantime. It cannot detect a deleted checkpoint.
-func (p *ProcessorStore) Resume(previous ...tenure.Ownership) {
+func (p *Store) Resume(previous ...tenure.Ownership) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range previous {
@@ -87,7 +91,7 @@ func (p *ProcessorStore) Resume(previous ...tenure.Ownership) {
 
 // ListOwnership returns the group's ownerships. It first waits until the store has a valid lease, and has reclaimed the
 // partitions that it owned before it lost the last one. Corrupt records are logged, and listed as relinquished.
-func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
+func (p *Store) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	ctx, leave, err := p.session.Enter(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -122,9 +126,9 @@ func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) 
 // empty OwnerID relinquishes the partition: the record remains, and names nobody.
 //
 // A partition whose checkpoint cannot be decoded is not granted, because the processor would start at the end of the
-// stream. Neither is one without an offset, with [ProcessorOptions].NeedsOffset. Errors are those of
+// stream. Neither is one without an offset, with [Options].NeedsOffset. Errors are those of
 // [etcdstore.Store.Claim]. Successful claims are returned even if there is an error.
-func (p *ProcessorStore) ClaimOwnership(
+func (p *Store) ClaimOwnership(
 	ctx context.Context, ownerships []tenure.Ownership,
 ) ([]tenure.Ownership, error) {
 	if err := p.validate(ownerships); err != nil {
@@ -157,7 +161,7 @@ func (p *ProcessorStore) ClaimOwnership(
 		failures = append(failures, err)
 		for _, o := range owned {
 			if usable, err := p.prepareStart(ctx, o); !usable {
-				failures = append(failures, err, o.Release(releasing, nil))
+				failures = append(failures, err, o.Release(releasing, tenure.Position{}))
 				continue
 			}
 			at := partitionOf(o.Record())
@@ -181,9 +185,9 @@ func (p *ProcessorStore) ClaimOwnership(
 }
 
 // claim claims partitions, each with the etag that the processor knows. A processor's renewal is a new ownership.
-func (p *ProcessorStore) claim(
+func (p *Store) claim(
 	ctx context.Context, group tenure.Group, owner string, claims []tenure.Ownership,
-) ([]*etcdstore.Ownership, error) {
+) ([]*etcdstore.Claim, error) {
 	ids, known := make([]string, len(claims)), make([]tenure.Ownership, len(claims))
 	for i, o := range claims {
 		ids[i], known[i] = o.PartitionID, tenure.Ownership{Group: group, PartitionID: o.PartitionID, ETag: o.ETag}
@@ -195,7 +199,7 @@ func (p *ProcessorStore) claim(
 }
 
 // validate returns all problems with the ownerships to claim. A malformed etag is not a problem: the claim fails.
-func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
+func (p *Store) validate(ownerships []tenure.Ownership) error {
 	problems, seen := new(record.Problems), make(map[partition]int, len(ownerships))
 	for i, o := range ownerships {
 		problems.Element("ownerships", i)
@@ -214,7 +218,7 @@ func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
 
 // isOutdated reports whether a claim has an etag from before the ownership that it would renew. After a lost lease, the
 // processor may know the etag that its last claim has returned, or a later one that it has listed.
-func (p *ProcessorStore) isOutdated(o tenure.Ownership) bool {
+func (p *Store) isOutdated(o tenure.Ownership) bool {
 	r := p.reader(partitionOf(o))
 	if r == nil {
 		return false
@@ -224,20 +228,20 @@ func (p *ProcessorStore) isOutdated(o tenure.Ownership) bool {
 }
 
 // prepareStart reports whether a processor can start at the checkpoint of a partition that the store has claimed.
-func (p *ProcessorStore) prepareStart(ctx context.Context, o *etcdstore.Ownership) (usable bool, err error) {
-	start, _, unreadable := o.Start()
+func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bool, err error) {
+	start, _, unreadable := access.Claim(o).Start()
 	if unreadable != nil {
 		p.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
 			zap.Error(unreadable))
 		return false, nil
 	}
-	if p.options.NeedsOffset && start.SequenceNumber != nil && start.Offset == nil {
+	if p.options.NeedsOffset && start.Position.HasSequenceNumber() && record.NullableOffset(start) == nil {
 		to := "earliest"
-		if *start.SequenceNumber >= 0 {
-			to = fmt.Sprintf("sequence:%d --source eventhubs", *start.SequenceNumber)
+		if start.Position.SequenceNumber() >= 0 {
+			to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
 		}
 		p.session.Log.Error("checkpoint has no offset, where this client starts: the partition cannot be claimed",
-			zap.String("partition", start.PartitionID), zap.Int64p("sequence_number", start.SequenceNumber), zap.String("remedy",
+			zap.String("partition", start.PartitionID), zap.Int64p("sequence_number", record.NullableNumber(start.Position)), zap.String("remedy",
 				fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
 		return false, nil
 	}
@@ -245,7 +249,7 @@ func (p *ProcessorStore) prepareStart(ctx context.Context, o *etcdstore.Ownershi
 		// Processors ignore the list of events that are handled ahead of the position. They could repeat a key's older event
 		// and end, and the next owner would leave out the newer one.
 		start.Ahead = ""
-		if err := o.Checkpoint(ctx, start); err != nil {
+		if err := access.Claim(o).Checkpoint(ctx, start); err != nil {
 			return false, err
 		}
 	}
@@ -254,7 +258,7 @@ func (p *ProcessorStore) prepareStart(ctx context.Context, o *etcdstore.Ownershi
 
 // grant continues a partition's reader with the ownership that a claim with this etag has won. The caller must hold the
 // semaphore claiming.
-func (p *ProcessorStore) grant(ctx context.Context, o *etcdstore.Ownership, etag string) {
+func (p *Store) grant(ctx context.Context, o *etcdstore.Claim, etag string) {
 	at := partitionOf(o.Record())
 	p.mu.Lock()
 	r := p.readers[at]
@@ -278,7 +282,7 @@ func (p *ProcessorStore) grant(ctx context.Context, o *etcdstore.Ownership, etag
 }
 
 // readStream finds out which event hub a group has, and remembers it for the group's checkpoints.
-func (p *ProcessorStore) readStream(ctx context.Context, group tenure.Group) string {
+func (p *Store) readStream(ctx context.Context, group tenure.Group) string {
 	if p.options.Stream == nil {
 		return ""
 	}
@@ -289,13 +293,13 @@ func (p *ProcessorStore) readStream(ctx context.Context, group tenure.Group) str
 
 // isOfEarlierHub reports whether a checkpoint is known to be from another event hub than stream.
 func isOfEarlierHub(c tenure.Checkpoint, stream string) bool {
-	return c.Stream != "" && stream != "" && c.Stream != stream
+	return c.Position.Generation() != "" && stream != "" && c.Position.Generation() != stream
 }
 
 // releaseRelinquished releases the partitions that could not be relinquished. The processor has stopped, so the store
 // must not keep them.
-func (p *ProcessorStore) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
-	var given []*etcdstore.Ownership
+func (p *Store) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
+	var given []*etcdstore.Claim
 	for _, o := range ownerships {
 		if r := p.reader(partitionOf(o)); r != nil && o.OwnerID == "" && r.knows(o.ETag) {
 			given = append(given, r.latest())
@@ -305,9 +309,9 @@ func (p *ProcessorStore) releaseRelinquished(ctx context.Context, ownerships []t
 }
 
 // Release releases partitions, as returned by the processor's latest claims. It ignores those that were lost or claimed
-// again. It outlives ctx as [etcdstore.Ownership.Release] does.
-func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Ownership) error {
-	var released []*etcdstore.Ownership
+// again. It outlives ctx as [etcdstore.Claim.Release] does.
+func (p *Store) Release(ctx context.Context, ownerships ...tenure.Ownership) error {
+	var released []*etcdstore.Claim
 	for _, o := range ownerships {
 		if r := p.reader(partitionOf(o)); r != nil && r.knows(o.ETag) {
 			released = append(released, r.latest())
@@ -318,8 +322,8 @@ func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Owner
 
 // ReleaseAll releases all partitions that the processor owns, and returns how many. Use it for one that has stopped
 // without releasing them.
-func (p *ProcessorStore) ReleaseAll(ctx context.Context) (int, error) {
-	var all []*etcdstore.Ownership
+func (p *Store) ReleaseAll(ctx context.Context) (int, error) {
+	var all []*etcdstore.Claim
 	p.mu.Lock()
 	for _, r := range p.readers {
 		// After a lost lease, the store may still keep the partition for its owner.
@@ -334,7 +338,7 @@ func (p *ProcessorStore) ReleaseAll(ctx context.Context) (int, error) {
 
 // ListCheckpoints returns the group's checkpoints, and omits corrupt ones. The store assumes that readers of partitions
 // which the processor has claimed, but not yet written a checkpoint for, start from the returned positions.
-func (p *ProcessorStore) ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenure.Checkpoint, error) {
+func (p *Store) ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenure.Checkpoint, error) {
 	stream := p.readStream(ctx, group)
 	kvs, _, err := p.session.List(ctx, group, record.KindCheckpoint)
 	if err != nil {
@@ -355,12 +359,12 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, group tenure.Group
 		}
 		if isOfEarlierHub(c, stream) {
 			p.session.Log.Warn("event hub was recreated, starting at its first event", zap.String("partition", id),
-				zap.String("checkpoint_of", c.Stream), zap.String("created", stream))
-			c.SequenceNumber, c.Offset = new(int64(-1)), new("-1")
+				zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", stream))
+			c.Position = hubrules.BeforeFirst().WithGeneration(c.Position.Generation())
 		}
 		checkpoints = append(checkpoints, c)
 		if r := unlisted[id]; r != nil {
-			r.listed(kv.ModRevision, c.SequenceNumber)
+			r.listed(kv.ModRevision, record.NullableNumber(c.Position))
 			delete(unlisted, id)
 		}
 	}
@@ -371,7 +375,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, group tenure.Group
 }
 
 // readersOf returns the readers of a group by partition.
-func (p *ProcessorStore) readersOf(group tenure.Group) map[string]*reader {
+func (p *Store) readersOf(group tenure.Group) map[string]*reader {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	readers := make(map[string]*reader)
@@ -384,7 +388,7 @@ func (p *ProcessorStore) readersOf(group tenure.Group) map[string]*reader {
 }
 
 // reader returns the reader of a partition, or nil if the processor has never claimed it.
-func (p *ProcessorStore) reader(at partition) *reader {
+func (p *Store) reader(at partition) *reader {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.readers[at]

@@ -1,4 +1,4 @@
-package eventhubs
+package checkpointstore
 
 import (
 	"context"
@@ -11,7 +11,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // Options configures [New].
@@ -45,7 +48,7 @@ type Options struct {
 // CheckpointStore is an [azeventhubs.CheckpointStore] in etcd. It is safe for concurrent use.
 type CheckpointStore struct {
 	store     *etcdstore.Store
-	processor *ProcessorStore
+	processor *processorstore.Store
 	watchdog  *watchdog
 }
 
@@ -73,11 +76,11 @@ func (c *CheckpointStore) Close(ctx context.Context) error { return c.store.Clos
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 	log := loglimit.New(options.Logger)
-	of := &ProcessorOptions{UnfencedCheckpoints: options.UnfencedCheckpoints}
+	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints}
 	if options.Stream != nil {
 		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
 	}
-	processor := NewProcessorStore(store, of)
+	processor := processorstore.New(store, of)
 	c := &CheckpointStore{store: store, processor: processor}
 	c.watchdog = newWatchdog(options.IdleLimit, func(idle time.Duration) {
 		released, err := processor.ReleaseAll(context.Background())
@@ -173,8 +176,8 @@ func (c *CheckpointStore) ListCheckpoints(
 			EventHubName:            eventHubName,
 			ConsumerGroup:           consumerGroup,
 			PartitionID:             cp.PartitionID,
-			Offset:                  cp.Offset,
-			SequenceNumber:          cp.SequenceNumber,
+			Offset:                  record.NullableOffset(cp),
+			SequenceNumber:          record.NullableNumber(cp.Position),
 		}
 	}
 	return checkpoints, nil
@@ -186,25 +189,29 @@ func (c *CheckpointStore) ListCheckpoints(
 // name is empty or the checkpoint has neither offset nor sequence number; [tenure.ErrOwnershipLost] if another consumer
 // owns the partition, or has owned it since this reader started; [tenure.ErrCheckpointConflict] once if another client
 // has written the checkpoint; ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written; the
-// permanent errors of [etcdstore.Ownership.Checkpoint]. With [Options.UnfencedCheckpoints] there is neither a lost
+// permanent errors of [etcdstore.Claim.Checkpoint]. With [Options.UnfencedCheckpoints] there is neither a lost
 // ownership nor a conflict.
 func (c *CheckpointStore) SetCheckpoint(
 	ctx context.Context, checkpoint azeventhubs.Checkpoint, _ *azeventhubs.SetCheckpointOptions,
 ) error {
 	defer c.watchdog.call()()
-	return c.processor.UpdateCheckpoint(ctx, tenure.Checkpoint{
-		Group:          groupOf(checkpoint.FullyQualifiedNamespace, checkpoint.EventHubName, checkpoint.ConsumerGroup),
-		PartitionID:    checkpoint.PartitionID,
-		Offset:         checkpoint.Offset,
-		SequenceNumber: checkpoint.SequenceNumber,
-	})
+	return c.processor.UpdateCheckpoint(ctx, record.WithNullable(tenure.Checkpoint{
+		Group:       groupOf(checkpoint.FullyQualifiedNamespace, checkpoint.EventHubName, checkpoint.ConsumerGroup),
+		PartitionID: checkpoint.PartitionID,
+	}, checkpoint.SequenceNumber, checkpoint.Offset))
 }
 
 // groupOf returns the group with folded names, as in keys.
 func groupOf(namespace, hub, consumerGroup string) tenure.Group {
-	return tenure.Group{
-		FullyQualifiedNamespace: namespace,
-		EventHubName:            hub,
-		ConsumerGroup:           consumerGroup,
-	}.Fold()
+	return hubrules.Fold(tenure.Group{
+		Namespace: namespace,
+		Stream:    hub,
+		Name:      consumerGroup,
+	})
+}
+
+// partition identifies a partition.
+type partition struct {
+	group tenure.Group
+	id    string
 }

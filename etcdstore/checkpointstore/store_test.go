@@ -1,4 +1,4 @@
-package eventhubs_test
+package checkpointstore_test
 
 import (
 	"context"
@@ -19,7 +19,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
@@ -66,10 +67,10 @@ func listCheckpoints(t *testing.T, store azeventhubs.CheckpointStore) []azeventh
 }
 
 // start gives a process on a fresh etcd the adapter.
-func start(t *testing.T, options *eventhubs.Options) (*processtest.Process, *eventhubs.CheckpointStore) {
+func start(t *testing.T, options *checkpointstore.Options) (*processtest.Process, *checkpointstore.CheckpointStore) {
 	t.Helper()
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), nil)
-	return p, eventhubs.On(p.Store, options)
+	return p, checkpointstore.On(p.Store, options)
 }
 
 // TestClaimRounds is what the SDK's own tests of its stores expect over rounds of claiming and listing.
@@ -223,7 +224,7 @@ func TestListingIsDatedAfterTheAnswer(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
-	store := eventhubs.On(p.Store, nil)
+	store := checkpointstore.On(p.Store, nil)
 	claim(t, store, claimOf("ann", "0"))
 	cluster.Member(0).Stop()
 
@@ -259,7 +260,7 @@ func TestOutageIsWaitedOut(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
-	store := eventhubs.On(p.Store, nil)
+	store := checkpointstore.On(p.Store, nil)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
 	cluster.Member(0).Stop()
 
@@ -298,8 +299,8 @@ func TestClosedStoreSaysSo(t *testing.T) {
 func TestUnfencedCheckpoints(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
-	owner := eventhubs.On(processtest.Start(t, endpoints, nil).Store, nil)
-	unfenced := eventhubs.On(processtest.Start(t, endpoints, nil).Store, &eventhubs.Options{UnfencedCheckpoints: true})
+	owner := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
+	unfenced := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, &checkpointstore.Options{UnfencedCheckpoints: true})
 	claim(t, owner, claimOf("ann", "0"))
 	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 1), nil))
 	require.NoError(t, unfenced.SetCheckpoint(t.Context(), checkpointOf("0", 9), nil), "the last write wins")
@@ -311,7 +312,7 @@ func TestUnfencedCheckpoints(t *testing.T) {
 func TestDeadConsumerIsReleased(t *testing.T) {
 	t.Parallel()
 	core, logged := observer.New(zapcore.ErrorLevel)
-	p, store := start(t, &eventhubs.Options{IdleLimit: 100 * time.Millisecond, Logger: zap.New(core)})
+	p, store := start(t, &checkpointstore.Options{IdleLimit: 100 * time.Millisecond, Logger: zap.New(core)})
 	deleted := p.Client.Watch(t.Context(), "/tenure/v1/", clientv3.WithPrefix(), clientv3.WithFilterPut())
 	list(t, store)
 	claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"), claimOf("", "2"))
@@ -340,8 +341,8 @@ func TestCorruptRecordsAreNoErrors(t *testing.T) {
 	t.Parallel()
 	core, logged := observer.New(zapcore.ErrorLevel)
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), &etcdstore.Options{Logger: zap.New(core)})
-	store := eventhubs.On(p.Store, nil)
-	prefix := "/tenure/v1/" + groupOf(namespace, hub, group).Fold().String()
+	store := checkpointstore.On(p.Store, nil)
+	prefix := "/tenure/v1/" + hubrules.Fold(groupOf(namespace, hub, group)).String()
 	put := func(key, value string) {
 		_, err := p.Client.Put(t.Context(), prefix+key, value)
 		require.NoError(t, err)
@@ -379,8 +380,8 @@ func TestCorruptRecordsAreNoErrors(t *testing.T) {
 func TestNamesMeetInAnyCase(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
-	ann := eventhubs.On(processtest.Start(t, endpoints, nil).Store, nil)
-	bob := eventhubs.On(processtest.Start(t, endpoints, nil).Store, nil)
+	ann := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
+	bob := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
 	won := claim(t, ann, claimOf("Ann", "0"))
 	require.Equal(t, namespace, won[0].FullyQualifiedNamespace)
 	require.NoError(t, ann.SetCheckpoint(t.Context(), checkpointOf("0", 7), nil))

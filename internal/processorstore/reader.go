@@ -1,4 +1,4 @@
-package eventhubs
+package processorstore
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 )
@@ -20,9 +21,9 @@ import (
 // lost leases, and even the loss of the partition.
 type reader struct {
 	mu       sync.Mutex
-	owned    *etcdstore.Ownership // that the latest claim has won; it may have ended
-	claimed  string               // the etag that the processor's own latest claim has returned
-	conflict error                // to return once, because another client has written the checkpoint
+	owned    *etcdstore.Claim // that the latest claim has won; it may have ended
+	claimed  string           // the etag that the processor's own latest claim has returned
+	conflict error            // to return once, because another client has written the checkpoint
 
 	// started reports that listings do not tell where the reader is: it has written a checkpoint since the partition came
 	// from another owner, or it is from an earlier session.
@@ -35,7 +36,7 @@ type reader struct {
 }
 
 // latest returns the ownership that the latest claim has won.
-func (r *reader) latest() *etcdstore.Ownership {
+func (r *reader) latest() *etcdstore.Claim {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.owned
@@ -52,16 +53,16 @@ func (r *reader) knows(etag string) bool {
 }
 
 // follow continues the reader with the next ownership. returned says that the processor gets its etag.
-func (r *reader) follow(next *etcdstore.Ownership, returned bool) {
+func (r *reader) follow(next *etcdstore.Claim, returned bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.owned != nil {
-		start, _, _ := next.Start()
-		switch next.WrittenSince(r.owned) {
-		case etcdstore.WrittenByReader:
-		case etcdstore.WrittenByTool:
+		start, _, _ := access.Claim(next).Start()
+		switch access.Claim(next).WrittenSince(access.Claim(r.owned)) {
+		case access.WrittenByReader:
+		case access.WrittenByTool:
 			r.lowest, r.overtaken, r.conflict = nil, false, conflictOf(next.Record().PartitionID)
-		case etcdstore.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
+		case access.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
 			r.overtake(start)
 			r.conflict = conflictOf(next.Record().PartitionID)
 		}
@@ -75,14 +76,14 @@ func (r *reader) follow(next *etcdstore.Ownership, returned bool) {
 // overtake notes a checkpoint that was written while the reader did not own the partition. It is zero if it was
 // deleted. The caller must hold the mutex.
 func (r *reader) overtake(by tenure.Checkpoint) {
-	r.started, r.lowest, r.overtaken = false, clone(by.SequenceNumber), true
+	r.started, r.lowest, r.overtaken = false, record.NullableNumber(by.Position), true
 }
 
 // resumedReader returns the reader of a partition that a processor has owned in an earlier session, as was. claimed is
 // the etag with which it has claimed the partition now. stream identifies the event hub, or is "".
-func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Ownership, stream string) *reader {
+func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, stream string) *reader {
 	r := &reader{}
-	start, found, _ := next.Start()
+	start, found, _ := access.Claim(next).Start()
 	isOpen := was.OwnerID != "" && claimed == was.ETag // Otherwise the processor knows that it has lost the partition.
 	switch {
 	case !found:
@@ -90,7 +91,7 @@ func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Ownersh
 		r.overtake(tenure.Checkpoint{}) // Nothing tells which of the two hubs the reader has opened.
 	case start.OwnerID != next.Record().OwnerID:
 		r.overtake(start)
-		if revision, _ := record.ParseETag(was.ETag); next.Expected() < revision {
+		if revision, _ := record.ParseETag(was.ETag); access.Claim(next).Expected() < revision {
 			// The reader may have started there, so only a lower sequence number proves that it has not.
 			r.overtaken = false
 		} else if isOpen {
@@ -106,20 +107,20 @@ func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Ownersh
 func (r *reader) listed(revision int64, sequenceNumber *int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	expected := r.owned.Expected()
+	expected := access.Claim(r.owned).Expected()
 	isLower := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest // The hub was created again.
 	switch {
 	case r.started:
 	case revision > expected:
-		r.lowest, r.overtaken, r.conflict = clone(sequenceNumber), r.owned.Err() != nil, nil
-		r.owned.Expect(revision)
+		r.lowest, r.overtaken, r.conflict = sequenceNumber, r.owned.Err() != nil, nil
+		access.Claim(r.owned).Expect(revision)
 	case isLower, revision == expected && r.overtaken && r.owned.Err() == nil:
-		r.lowest, r.overtaken, r.conflict = clone(sequenceNumber), false, nil
+		r.lowest, r.overtaken, r.conflict = sequenceNumber, false, nil
 	}
 }
 
 // admit returns the ownership under which a checkpoint may be written, or an error that rejects it.
-func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Ownership, error) {
+func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Claim, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	err := cmp.Or(r.checkPosition(at), r.conflict)
@@ -132,11 +133,11 @@ func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Ownership, error) {
 
 // checkPosition returns an error if a checkpoint may be before that of another owner. The caller must hold the mutex.
 func (r *reader) checkPosition(at tenure.Checkpoint) error {
-	isComparable := r.lowest != nil && at.SequenceNumber != nil // Offsets are opaque.
+	isComparable := r.lowest != nil && at.Position.HasSequenceNumber() // Offsets are opaque.
 	switch {
-	case isComparable && *at.SequenceNumber < *r.lowest:
+	case isComparable && at.Position.SequenceNumber() < *r.lowest:
 		return fmt.Errorf("%w: sequence number %d is below %d, which another owner of partition %.128q has reached: "+
-			"the event comes from a reader of an earlier ownership", tenure.ErrOwnershipLost, *at.SequenceNumber, *r.lowest,
+			"the event comes from a reader of an earlier ownership", tenure.ErrOwnershipLost, at.Position.SequenceNumber(), *r.lowest,
 			at.PartitionID)
 	case !isComparable && r.overtaken:
 		return fmt.Errorf("%w: the checkpoint of partition %.128q has changed since its reader started, and cannot be "+
@@ -150,22 +151,14 @@ func conflictOf(partition string) error {
 	return fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, partition)
 }
 
-// clone copies a sequence number, because callers may change those that the store returns.
-func clone(n *int64) *int64 {
-	if n == nil {
-		return nil
-	}
-	return new(*n)
-}
-
 // UpdateCheckpoint writes a checkpoint for a partition that the processor owns, or that is unowned. Errors:
 //   - [tenure.ErrOwnershipLost]: another consumer owns the partition, or has owned it since this reader started.
 //   - [tenure.ErrCheckpointConflict], once: another client has written the checkpoint. The next write replaces it.
-//   - the others of [etcdstore.Ownership.Checkpoint].
-func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
+//   - the others of [etcdstore.Claim.Checkpoint].
+func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
 	r := p.reader(partition{at.Group, at.PartitionID})
-	if at.Stream == "" && p.options.Stream != nil {
-		at.Stream = p.streamOf(at.Group, r)
+	if at.Position.Generation() == "" && p.options.Stream != nil {
+		at.Position = at.Position.WithGeneration(p.streamOf(at.Group, r))
 	}
 	if p.options.UnfencedCheckpoints {
 		for {
@@ -182,7 +175,7 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 		if err != nil {
 			return err
 		}
-		err = owned.Checkpoint(ctx, at)
+		err = access.Claim(owned).Checkpoint(ctx, at)
 		switch {
 		case err == nil:
 			r.mu.Lock()
@@ -209,18 +202,18 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 
 // streamOf returns the event hub to which a reader's checkpoints belong. If the store does not know the group's hub,
 // they continue the checkpoint that the claim has found. r may be nil.
-func (p *ProcessorStore) streamOf(group tenure.Group, r *reader) string {
+func (p *Store) streamOf(group tenure.Group, r *reader) string {
 	known, _ := p.streams.Load(group)
 	if stream, _ := known.(string); stream != "" || r == nil {
 		return stream
 	}
-	start, _, _ := r.latest().Start()
-	return start.Stream
+	start, _, _ := access.Claim(r.latest()).Start()
+	return start.Position.Generation()
 }
 
 // claimAgain reports whether the reader has another ownership than the one that has ended: the processor has renewed
 // its claim meanwhile, or the store has kept the partition, after a conflict or a lost lease.
-func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Ownership) (bool, error) {
+func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Claim) (bool, error) {
 	if p.claiming.Acquire(ctx, 1) != nil { // A renewal may be in flight.
 		return false, context.Cause(ctx)
 	}
@@ -245,7 +238,7 @@ func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *etcds
 
 // writeUnowned writes a checkpoint if the partition has no owner. If it had a reader, r, the checkpoint must be the one
 // that the reader knows, or have been written by this store.
-func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
+func (p *Store) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
 	ownership, checkpoint := p.session.Keys.Partition(at.Group, at.PartitionID)
 	if err := record.Validate(at.Group).Err(); err != nil {
 		return err
@@ -281,7 +274,7 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.
 func (r *reader) admitUnowned(at tenure.Checkpoint, found *mvccpb.KeyValue, isOwn bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	revision, expected := found.GetModRevision(), r.owned.Expected()
+	revision, expected := found.GetModRevision(), access.Claim(r.owned).Expected()
 	claim, _ := record.ParseETag(r.owned.Record().ETag)
 	switch {
 	case isOwn, revision == expected && revision < claim:
@@ -292,7 +285,7 @@ func (r *reader) admitUnowned(at tenure.Checkpoint, found *mvccpb.KeyValue, isOw
 		r.overtake(stored)
 		r.overtaken = found != nil // Otherwise there is nothing to move back.
 		if revision != expected {
-			r.owned.Expect(revision)
+			access.Claim(r.owned).Expect(revision)
 			return conflictOf(at.PartitionID)
 		}
 	}

@@ -1,4 +1,4 @@
-package eventhubs_test
+package checkpointstore_test
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -99,7 +99,7 @@ func ExampleNew() { //nolint:testableexamples // it needs an event hub
 		return
 	}
 	defer func() { _ = client.Close() }()
-	checkpoints, err := eventhubs.New(ctx, client, nil)
+	checkpoints, err := checkpointstore.New(ctx, client, nil)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -156,12 +156,12 @@ func handle(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient
 }
 
 // openStore is what each process does.
-func openStore(ctx context.Context, endpoint string) (store *eventhubs.CheckpointStore, closeAll func()) {
+func openStore(ctx context.Context, endpoint string) (store *checkpointstore.CheckpointStore, closeAll func()) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
 	if err != nil {
 		log.Fatal(err)
 	}
-	if store, err = eventhubs.New(ctx, client, nil); err != nil {
+	if store, err = checkpointstore.New(ctx, client, nil); err != nil {
 		log.Fatal(err)
 	}
 	return store, func() {

@@ -1,4 +1,4 @@
-package eventhubs_test
+package processorstore_test
 
 import (
 	"context"
@@ -15,8 +15,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -26,7 +27,7 @@ import (
 
 // processor is a process with a processor, in a group that the test's processes share.
 type processor struct {
-	*eventhubs.ProcessorStore
+	*processorstore.Store
 
 	process *processtest.Process
 	group   tenure.Group
@@ -34,11 +35,11 @@ type processor struct {
 }
 
 func startProcessor(
-	t *testing.T, endpoints []string, name string, options *eventhubs.ProcessorOptions,
+	t *testing.T, endpoints []string, name string, options *processorstore.Options,
 ) *processor {
 	t.Helper()
 	p := processtest.Start(t, endpoints, nil)
-	return &processor{eventhubs.NewProcessorStore(p.Store, options), p, harness.Group(t), name}
+	return &processor{processorstore.New(p.Store, options), p, harness.Group(t), name}
 }
 
 // claim claims partition 0 with the etag of a record, and demands to get it.
@@ -56,7 +57,7 @@ func (p *processor) claim(t *testing.T, etag string) tenure.Ownership {
 func (p *processor) write(t *testing.T, sequence int64) error {
 	t.Helper()
 	return p.UpdateCheckpoint(harness.Context(t),
-		tenure.Checkpoint{Group: p.group, PartitionID: "0", SequenceNumber: &sequence})
+		tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.At(sequence)})
 }
 
 // requirePosition demands that partition 0 has a checkpoint at a sequence number.
@@ -65,7 +66,7 @@ func (p *processor) requirePosition(t *testing.T, sequence int64) {
 	listed, err := p.process.Store.ListCheckpoints(harness.Context(t), p.group)
 	require.NoError(t, err)
 	require.Len(t, listed, 1)
-	require.Equal(t, sequence, *listed[0].SequenceNumber)
+	require.Equal(t, sequence, listed[0].Position.SequenceNumber())
 }
 
 // TestAListingDoesNotLetAnOldReaderIn has a partition stolen between two listings of a processor that has a reader for
@@ -94,7 +95,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
 	store, err := etcdstore.NewWithKeeper(client, harness.StartKeeper(t, client, 20*time.Second), nil)
 	require.NoError(t, err)
-	a := &processor{eventhubs.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
 	b := startProcessor(t, etcdtest.Shared(), "b", nil)
 	first := a.claim(t, "")
 	require.NoError(t, a.write(t, 1))
@@ -105,7 +106,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 		close(sending)
 		<-deliver
 	}, nil)
-	store.Session().Txn.AssumeSlow()
+	access.Session(store).Txn.AssumeSlow()
 	written := make(chan error, 1)
 	go func() { written <- a.write(t, 2) }()
 	<-sending
@@ -177,7 +178,7 @@ func TestAListingFromBeforeALapse(t *testing.T) {
 	keeper := harness.StartKeeper(t, client, 3*time.Second)
 	store, err := etcdstore.NewWithKeeper(client, keeper, nil)
 	require.NoError(t, err)
-	a := &processor{eventhubs.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
 	a.claim(t, "")
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
@@ -203,8 +204,8 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 	b := startProcessor(t, etcdtest.Shared(), "b", nil)
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
 	require.NoError(t, err)
-	last := tenure.Checkpoint{SequenceNumber: new(int64(41)), Ahead: "41,0,1,958"}
-	require.NoError(t, owned[0].Release(t.Context(), &last))
+	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
+	require.NoError(t, access.Claim(owned[0]).Release(t.Context(), &last))
 
 	won := b.claim(t, "")
 	checkpoint := func() tenure.Checkpoint {
@@ -213,7 +214,7 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 		return found[0]
 	}
 	first := checkpoint()
-	require.EqualValues(t, 41, *first.SequenceNumber)
+	require.EqualValues(t, 41, first.Position.SequenceNumber())
 	require.Empty(t, first.Ahead)
 	b.claim(t, won.ETag) // renews it
 	require.Equal(t, first, checkpoint())
@@ -243,26 +244,26 @@ func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
 func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	t.Parallel()
 	hub := "first"
-	a := startProcessor(t, etcdtest.Shared(), "a", &eventhubs.ProcessorOptions{
+	a := startProcessor(t, etcdtest.Shared(), "a", &processorstore.Options{
 		Stream: func(context.Context, tenure.Group) string { return hub },
 	})
 	require.NoError(t, a.Release(harness.Context(t), a.claim(t, "")))
 	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
 	require.NoError(t, err)
-	left := tenure.Checkpoint{SequenceNumber: new(int64(100)), Stream: hub}
-	require.NoError(t, other[0].Release(t.Context(), &left))
+	left := tenure.Checkpoint{Position: tenure.At(100).WithGeneration(hub)}
+	require.NoError(t, access.Claim(other[0]).Release(t.Context(), &left))
 
 	hub = "second"
 	a.claim(t, "")
 	listed, err := a.ListCheckpoints(harness.Context(t), a.group)
 	require.NoError(t, err)
-	require.Equal(t, int64(-1), *listed[0].SequenceNumber)
-	require.Equal(t, "-1", *listed[0].Offset)
+	require.Equal(t, int64(-1), listed[0].Position.SequenceNumber())
+	require.Equal(t, "-1", listed[0].Position.Offset())
 	require.NoError(t, a.write(t, 3))
 	listed, err = a.ListCheckpoints(harness.Context(t), a.group)
 	require.NoError(t, err)
-	require.Equal(t, int64(3), *listed[0].SequenceNumber)
-	require.Equal(t, "second", listed[0].Stream)
+	require.Equal(t, int64(3), listed[0].Position.SequenceNumber())
+	require.Equal(t, "second", listed[0].Position.Generation())
 }
 
 // TestLateStartPositionsAreRejected writes the checkpoint of a partition that the store has never owned. A copy of each
@@ -274,7 +275,7 @@ func TestLateStartPositionsAreRejected(t *testing.T) {
 	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close(context.Background())) })
-	a := &processor{eventhubs.NewProcessorStore(store, nil), nil, harness.Group(t), ""}
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), ""}
 	operator := startProcessor(t, etcdtest.Shared(), "operator", nil)
 	for _, before := range []string{"no checkpoint", "a checkpoint"} {
 		var copies []*pb.TxnRequest
@@ -287,7 +288,7 @@ func TestLateStartPositionsAreRejected(t *testing.T) {
 			require.NoError(t, err)
 			if answer.Succeeded {
 				require.NoError(t, operator.process.Store.SetCheckpoint(harness.Context(t),
-					tenure.Checkpoint{Group: a.group, PartitionID: "0", SequenceNumber: new(int64(5))}))
+					tenure.Checkpoint{Group: a.group, PartitionID: "0", Position: tenure.At(5)}))
 			}
 		}, nil)
 		require.ErrorIs(t, a.write(t, 1), tenure.ErrCheckpointConflict, before)
@@ -310,7 +311,7 @@ func simulatedProcessors(t *testing.T) func(name string) *processor {
 		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
-		return &processor{eventhubs.NewProcessorStore(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
+		return &processor{processorstore.New(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
 	}
 }
 
@@ -319,7 +320,7 @@ func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 	t.Parallel()
 	writeOffset := func(t *testing.T, p *processor) error {
 		t.Helper()
-		return p.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: p.group, PartitionID: "0", Offset: new("11")})
+		return p.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.AtOffset("11")})
 	}
 	list := func(t *testing.T, p *processor) {
 		t.Helper()

@@ -1,4 +1,4 @@
-package eventhubs_test
+package checkpointstore_test
 
 import (
 	"context"
@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
@@ -28,9 +29,9 @@ func (a *adapted) ClaimOwnership(ctx context.Context, ownerships []tenure.Owners
 	var claims []azeventhubs.Ownership
 	for _, o := range ownerships {
 		claim := azeventhubs.Ownership{
-			FullyQualifiedNamespace: o.FullyQualifiedNamespace,
-			EventHubName:            o.EventHubName,
-			ConsumerGroup:           o.ConsumerGroup,
+			FullyQualifiedNamespace: o.Group.Namespace,
+			EventHubName:            o.Group.Stream,
+			ConsumerGroup:           o.Group.Name,
 			PartitionID:             o.PartitionID,
 			OwnerID:                 o.OwnerID,
 			LastModifiedTime:        o.LastModifiedTime,
@@ -45,7 +46,7 @@ func (a *adapted) ClaimOwnership(ctx context.Context, ownerships []tenure.Owners
 }
 
 func (a *adapted) ListOwnership(ctx context.Context, g tenure.Group) ([]tenure.Ownership, error) {
-	listed, err := a.store.ListOwnership(ctx, g.FullyQualifiedNamespace, g.EventHubName, g.ConsumerGroup, nil)
+	listed, err := a.store.ListOwnership(ctx, g.Namespace, g.Stream, g.Name, nil)
 	return ownershipsOf(listed), err
 }
 
@@ -64,32 +65,30 @@ func ownershipsOf(all []azeventhubs.Ownership) []tenure.Ownership {
 }
 
 func (a *adapted) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure.Checkpoint, error) {
-	listed, err := a.store.ListCheckpoints(ctx, g.FullyQualifiedNamespace, g.EventHubName, g.ConsumerGroup, nil)
+	listed, err := a.store.ListCheckpoints(ctx, g.Namespace, g.Stream, g.Name, nil)
 	var checkpoints []tenure.Checkpoint
 	for _, c := range listed {
-		checkpoints = append(checkpoints, tenure.Checkpoint{
-			Group:          groupOf(c.FullyQualifiedNamespace, c.EventHubName, c.ConsumerGroup),
-			PartitionID:    c.PartitionID,
-			SequenceNumber: c.SequenceNumber,
-			Offset:         c.Offset,
-		})
+		checkpoints = append(checkpoints, record.WithNullable(tenure.Checkpoint{
+			Group:       groupOf(c.FullyQualifiedNamespace, c.EventHubName, c.ConsumerGroup),
+			PartitionID: c.PartitionID,
+		}, c.SequenceNumber, c.Offset))
 	}
 	return checkpoints, err
 }
 
 func (a *adapted) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) error {
 	return a.store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
-		FullyQualifiedNamespace: c.FullyQualifiedNamespace,
-		EventHubName:            c.EventHubName,
-		ConsumerGroup:           c.ConsumerGroup,
+		FullyQualifiedNamespace: c.Group.Namespace,
+		EventHubName:            c.Group.Stream,
+		ConsumerGroup:           c.Group.Name,
 		PartitionID:             c.PartitionID,
-		SequenceNumber:          c.SequenceNumber,
-		Offset:                  c.Offset,
+		SequenceNumber:          record.NullableNumber(c.Position),
+		Offset:                  record.NullableOffset(c),
 	}, nil)
 }
 
 func groupOf(namespace, hub, group string) tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: group}
+	return tenure.Group{Namespace: namespace, Stream: hub, Name: group}
 }
 
 func TestConformance(t *testing.T) {
@@ -108,7 +107,7 @@ func TestConformance(t *testing.T) {
 				t.Helper()
 				p := processtest.Start(t, cluster.Endpoints(), nil)
 				// A busy machine must not make the suite's own pauses look like a dead consumer.
-				return &adapted{eventhubs.On(p.Store, &eventhubs.Options{IdleLimit: time.Hour}), p}
+				return &adapted{checkpointstore.On(p.Store, &checkpointstore.Options{IdleLimit: time.Hour}), p}
 			}
 			storetest.Run(t, open, storetest.Capabilities{
 				Adapted:       true,

@@ -1,4 +1,4 @@
-package eventhubs
+package checkpointstore
 
 import (
 	"sync"

@@ -1,7 +1,7 @@
-// Package eventhubs is a checkpoint store for the Processor of the Azure Event Hubs SDK (azeventhubs/v2). It keeps
+// Package checkpointstore is a checkpoint store for the Processor of the Azure Event Hubs SDK (azeventhubs/v2). It keeps
 // ownership and checkpoints in etcd:
 //
-//	checkpoints, err := eventhubs.New(ctx, etcd, nil)
+//	checkpoints, err := checkpointstore.New(ctx, etcd, nil)
 //	processor, err := azeventhubs.NewProcessor(consumerClient, checkpoints, nil)
 //
 // Each Processor needs a store of its own.
@@ -52,7 +52,7 @@
 //
 // # Names
 //
-// The store folds namespace, event hub and consumer group with [tenure.Group.Fold], so that consumers that spell them
+// The store folds namespace, event hub and consumer group to lower case, so that consumers that spell them
 // differently share a group. It returns names as the caller has written them.
 //
 // # Differences from the SDK's BlobStore
@@ -73,4 +73,4 @@
 // A process can keep renewing its lease although its consumer has stopped or hangs. If the consumer does not use the
 // store for [Options.IdleLimit], or for three times its longest pause if that is longer, the store releases its
 // partitions and logs an error. Until the second listing the limit is ten minutes.
-package eventhubs
+package checkpointstore

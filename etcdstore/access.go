@@ -1,0 +1,59 @@
+package etcdstore
+
+import (
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// The aliases keep the embedded fields unexported.
+type (
+	storeHandle = access.StoreHandle
+	claimHandle = access.ClaimHandle
+)
+
+// fullClaim implements [access.FullClaim].
+type fullClaim struct{ *Claim }
+
+func (o fullClaim) Start() (tenure.Checkpoint, bool, error) {
+	if o.start == nil {
+		return tenure.Checkpoint{}, false, o.startErr
+	}
+	return *o.start, true, nil
+}
+
+func (o fullClaim) Checkpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
+	return o.write(ctx, at, false, ops)
+}
+
+func (o fullClaim) Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error {
+	return o.release(ctx, last, ops)
+}
+
+func (o fullClaim) WrittenSince(earlier access.FullClaim) access.Writer {
+	revision, _ := record.ParseETag(earlier.Record().ETag)
+	switch {
+	case o.startIsOwn || o.Expected() == earlier.Expected():
+		return access.WrittenByReader
+	case o.replaced == revision: // so nobody has owned the partition in between
+		return access.WrittenByTool
+	default:
+		return access.WrittenByOwner
+	}
+}
+
+func (o fullClaim) Expected() int64 {
+	o.store.mu.Lock()
+	defer o.store.mu.Unlock()
+	return o.expected
+}
+
+func (o fullClaim) Expect(revision int64) {
+	o.store.mu.Lock()
+	defer o.store.mu.Unlock()
+	o.expected = revision
+}

@@ -1,0 +1,69 @@
+// Package hubrules has the conventions that the checkpoint stores of all Event Hubs clients share: how names are folded,
+// and which values are placeholders. It does not import the SDK.
+package hubrules
+
+import (
+	"math"
+	"strings"
+
+	"github.com/tenure-go/tenure"
+)
+
+// Fold returns the group with normalized names:
+//
+//   - ASCII letters are in lower case. Event Hubs ignores the case of namespaces, hubs and consumer groups, and the
+//     .NET, Java, JavaScript and Python checkpoint stores fold it too. Other letters are unchanged, because languages
+//     and locales disagree about them.
+//   - The namespace has no port. An emulator's is localhost:5672 for some clients, and localhost for others.
+func Fold(g tenure.Group) tenure.Group {
+	if host, port, found := strings.Cut(g.Namespace, ":"); found && isNumber(port) {
+		g.Namespace = host
+	}
+	return tenure.Group{Namespace: foldASCII(g.Namespace), Stream: foldASCII(g.Stream), Name: foldASCII(g.Name)}
+}
+
+func isNumber(s string) bool {
+	return s != "" && strings.Trim(s, "0123456789") == ""
+}
+
+func foldASCII(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
+		return s // as most names, and it needs no copy
+	}
+	folded := []byte(s)
+	for i, c := range folded {
+		if 'A' <= c && c <= 'Z' {
+			folded[i] = c + 'a' - 'A'
+		}
+	}
+	return string(folded)
+}
+
+// BeforeFirst is [tenure.Earliest] with the offset that the SDKs' processors need.
+func BeforeFirst() tenure.Position { return tenure.Earliest().WithOffset("-1") }
+
+// Clean removes the placeholders that Event Hubs clients store for an unknown offset or sequence number. The result may
+// be zero. Offset -1 becomes [BeforeFirst].
+func Clean(at tenure.Position) tenure.Position {
+	var clean tenure.Position
+	if at.HasSequenceNumber() && at.SequenceNumber() != math.MinInt64 {
+		clean = tenure.At(at.SequenceNumber())
+	}
+	switch at.Offset() {
+	case "no offset", "-9223372036854775808", "None", "null", "undefined": // .NET writes the first two, Python None.
+	case "-1":
+		clean = BeforeFirst()
+	default:
+		clean = clean.WithOffset(at.Offset())
+	}
+	return clean.WithGeneration(at.Generation())
+}
+
+// CleanCheckpoint applies [Clean], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
+// namespace of [tenure.NewGroup] are not those of an event hub, and are returned unchanged.
+func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
+	if c.Group != tenure.NewGroup(c.Group.Stream, c.Name) {
+		c.Position, c.EmptyOffset = Clean(c.Position), false
+	}
+	return c
+}
