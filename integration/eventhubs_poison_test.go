@@ -46,7 +46,7 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	require.Equal(t, "event 20 is poisoned", all[0].Error)
 	require.Equal(t, "a", all[0].OwnerID)
 	require.Equal(t, int64(40), all[1].SequenceNumber)
-	require.Contains(t, all[1].Error, "panicked")
+	require.Contains(t, all[1].Error, "panic: poisoned")
 	require.NoError(t, store.ForgetSkipped(t.Context(), all[0]))
 	left, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
