@@ -18,6 +18,9 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
+// ErrAlreadyClaimed means that the store already has a valid [Claim] of the partition for this owner.
+var ErrAlreadyClaimed = errors.New("already claimed")
+
 // ClaimOptions configures [Store.Claim].
 type ClaimOptions struct {
 	// Take has ownerships as [Store.ListOwnership] has returned them. The claim takes these partitions from their owners,
@@ -25,8 +28,12 @@ type ClaimOptions struct {
 	// that are not claimed are ignored. Defaults to none: partitions that have other owners are not claimed.
 	Take []tenure.Ownership
 
+	// Keep also returns the claims that the owner already has, as the same pointers. Use it in a loop that claims all
+	// partitions that the process should have. Defaults to false: they are an [ErrAlreadyClaimed].
+	Keep bool
+
 	// Restart ends the ownerships that the owner already has, and starts new ones. Use it when a handler starts again:
-	// what its last run has left behind then writes no checkpoint any more. Defaults to false: the owner keeps them.
+	// what its last run has left behind then writes no checkpoint any more. Defaults to false.
 	Restart bool
 
 	// Explain returns why a partition moves, and who had it before, or "" if the caller does not know. Both are stored for
@@ -38,13 +45,13 @@ type ClaimOptions struct {
 	Processor bool
 }
 
-// Claim claims partitions for an owner, many in one transaction. It returns those that the owner has afterwards, in the
-// order of the arguments: the ones that it has won, and those that it had before, as the same pointers. So it can be
-// called again and again with all partitions that the owner should have.
+// Claim claims partitions for an owner, many in one transaction. It returns those that it has won, in the order of the
+// arguments. A partition that has another owner is omitted, which is no error: claim it again later, or see
+// [ClaimOptions].Take. If the owner has lost a partition, that Claim ends, and the partition is claimed like any other.
 //
-// A partition that has another owner is left out, which is no error: claim it again later, or see [ClaimOptions].Take.
-// If the owner has lost a partition that it had, that Claim ends, and the partition is claimed like any other. Of
-// concurrent calls that claim a partition for the same owner, at least one returns it.
+// Claiming a partition that the owner already has is an [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart says
+// what is meant. Of concurrent calls without them, only one returns the partition. For workers that each take the next
+// free partition, use [Store.ClaimNext].
 //
 // An empty owner relinquishes partitions that are listed in Take: their records stay, and name nobody. Processors of
 // the Event Hubs SDKs do that. Others call [Claim.Release].
@@ -52,8 +59,8 @@ type ClaimOptions struct {
 // Claim waits until the store has a valid lease, and retries transient failures until ctx ends. Errors:
 // [tenure.ErrInvalidArgument] before any request is sent; [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error, with
 // [tenure.ErrOutcomeUnknown] if a claim may have succeeded or may still succeed (the store then releases the
-// partition); [tenure.ErrLeaseGone]; [tenure.ErrPermissionDenied]. The other partitions are returned even if there is
-// an error.
+// partition); [tenure.ErrLeaseGone]; [tenure.ErrPermissionDenied]; [ErrAlreadyClaimed]. The other partitions are
+// returned even if there is an error.
 func (s *Store) Claim(
 	ctx context.Context, group tenure.Group, owner string, partitions []string, options *ClaimOptions,
 ) ([]*Claim, error) {
@@ -104,7 +111,29 @@ func (s *Store) claimUnderLease(
 		s.auditOn(term)
 		s.mu.Unlock()
 	}
-	return s.resultOf(all)
+	var refused error
+	if !options.Keep {
+		refused = refuseKept(all)
+	}
+	owned, err := s.resultOf(all)
+	return owned, errors.Join(err, refused)
+}
+
+// refuseKept removes the claims that other calls have won from the outcomes, and returns an error if there are any.
+func refuseKept(claims []*attempt) error {
+	var refused error
+	for _, c := range claims {
+		if c.owned == nil || c.isNew {
+			continue
+		}
+		c.owned = nil
+		if refused == nil {
+			refused = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: use Store.ClaimNext for "+
+				"workers that share partitions, or set ClaimOptions.Keep to get the same Claim again",
+				c.wanted.PartitionID, ErrAlreadyClaimed, c.wanted.OwnerID)
+		}
+	}
+	return refused
 }
 
 // deleteUnwanted deletes the records of claims that a release has overtaken. They would keep others from claiming the
@@ -160,6 +189,7 @@ type attempt struct {
 	// The outcome:
 	owned *Claim // nil if the claim is lost
 	err   error
+	isNew bool // this attempt has won owned
 	again bool // the partition has no owner, and the claim must be sent again with what it replaces now
 
 	unwanted int64 // the ModRevision of a record that the claim has put although the owner has released the partition
@@ -384,7 +414,7 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 		c.unwanted = a.won
 		s.auditOn(term) // in case the caller cannot delete it
 	default:
-		c.owned = s.newOwnership(c, term, a)
+		c.owned, c.isNew = s.newOwnership(c, term, a), true
 		k.replace(c.owned, a.won, term)
 		s.log(c.owned, zap.DebugLevel, "partition claimed", c.wanted.Reason)
 	}

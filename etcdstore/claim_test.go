@@ -28,12 +28,12 @@ func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
 
 	for _, ids := range [][]string{ids[:1], ids} { // Several claims are merged into one transaction.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
-		confirmed, _ := ann.Claim(ctx, group, "ann", ids, nil) // It times out.
+		confirmed, _ := ann.Claim(ctx, group, "ann", ids, keep()) // It times out.
 		cancel()
 		require.Empty(t, confirmed)
 	}
 	etcd.Heal(follower)
-	confirmed, err := ann.Claim(harness.Context(t), group, "ann", ids, nil)
+	confirmed, err := ann.Claim(harness.Context(t), group, "ann", ids, keep())
 	require.NoError(t, err)
 	require.Empty(t, confirmed)
 	<-owned[0].Lost()

@@ -7,7 +7,7 @@
 // # Usage
 //
 // Each process has one store. It claims partitions, whose names are any strings, and gets a [Claim] for each one
-// that it has then:
+// that it wins:
 //
 //	store, err := etcdstore.New(ctx, client, nil)
 //	group := tenure.NewGroup("cameras", "watched")
@@ -18,12 +18,17 @@
 //	}
 //	err = store.Close(ctx) // releases everything
 //
+// # Share a list of work
+//
+// Each worker calls [Store.ClaimNext] in a loop, and [Claim.Finish] when its partition is done. The workers of a
+// process share one store and one owner. The example of ClaimNext is a whole program.
+//
 // # Write a balancer
 //
-// Call [Store.Claim] every second or so, with all partitions that the process should have. The list may be empty, and
-// the process keeps partitions that are not in it until it releases them. Claim also returns those that the process has
-// already, as the same pointers, which costs one read for all. So start a handler for each pointer that you have not
-// seen before.
+// Call [Store.Claim] with [ClaimOptions].Keep every second or so, with all partitions that the process should have. The
+// list may be empty, and the process keeps partitions that are not in it until it releases them. With Keep, Claim also
+// returns those that the process has already, as the same pointers, which costs one read for all. So start a handler
+// for each pointer that you have not seen before.
 //
 //   - A handler works while its [Claim] lasts: its context is [Claim.Context]. [Claim.Err] is safer before
 //     each step, because it checks the clock, and any error of it means stop. If the partition comes back, wait until

@@ -23,7 +23,7 @@ func balance(
 		var owned []*etcdstore.Claim
 		share, err := shareOf(ctx, store, group, server, cameras)
 		if err == nil {
-			owned, err = store.Claim(ctx, group, server, share, nil)
+			owned, err = store.Claim(ctx, group, server, share, &etcdstore.ClaimOptions{Keep: true})
 		}
 		if err != nil {
 			log.Print("the next round tries again: ", err)
@@ -63,7 +63,7 @@ func shareOf(
 ) ([]string, error) {
 	// Each server owns a partition with its own name, in a group for that. So the owners there are the servers that run.
 	servers := tenure.NewGroup("cameras", "servers")
-	_, err := store.Claim(ctx, servers, server, []string{server}, nil)
+	_, err := store.Claim(ctx, servers, server, []string{server}, &etcdstore.ClaimOptions{Keep: true})
 	if err != nil {
 		return nil, err
 	}

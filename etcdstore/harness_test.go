@@ -39,12 +39,15 @@ func startWithKeeper(t *testing.T, client *clientv3.Client) *Store {
 	return startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
 }
 
+// keep returns the options of an owner that claims its partitions again and again.
+func keep() *ClaimOptions { return &ClaimOptions{Keep: true} }
+
 // claimAll claims partitions and demands that the owner has all of them.
 func claimAll(
 	t *testing.T, s *Store, group tenure.Group, owner string, partitions []string, options ...*ClaimOptions,
 ) []*Claim {
 	t.Helper()
-	owned, err := s.Claim(harness.Context(t), group, owner, partitions, append(options, nil)[0])
+	owned, err := s.Claim(harness.Context(t), group, owner, partitions, append(options, keep())[0])
 	require.NoError(t, err)
 	require.Equal(t, partitions, idsOf(owned))
 	return owned

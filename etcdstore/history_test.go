@@ -186,7 +186,7 @@ func (h *history) recent(owner string) (o *Claim) {
 }
 
 func (h *history) claimSome(ctx context.Context, s simulatedStore, owner string) {
-	options := &ClaimOptions{Restart: h.intN(4) == 0}
+	options := &ClaimOptions{Keep: true, Restart: h.intN(4) == 0}
 	if h.byForce && h.intN(5) == 0 {
 		options.Take, _ = s.ListOwnership(ctx, h.group)
 	}

@@ -317,7 +317,7 @@ func testRules(t *testing.T, prefix string, newClient func() *clientv3.Client) {
 // claim claims partitions, and returns those that the owner has.
 func (t *rulesTest) claim(s *Store, owner string, partitions ...string) []*Claim {
 	t.Helper()
-	owned, err := s.Claim(t.Context(), t.group, owner, partitions, nil)
+	owned, err := s.Claim(t.Context(), t.group, owner, partitions, keep())
 	require.NoError(t, err)
 	return owned
 }

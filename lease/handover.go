@@ -21,8 +21,8 @@ const (
 	reclaimMaxBackoff = time.Second
 )
 
-// Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrKeeperClosed] once
-// Close has been called.
+// Attach makes d the keeper's dependent. It returns [ErrInUse] if the keeper already has one, and [ErrKeeperClosed]
+// once Close has been called.
 func (k *Keeper) Attach(d Dependent) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

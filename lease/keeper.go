@@ -119,9 +119,9 @@ func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Dur
 // configuration error. Later it is probably being rotated.
 func retriableAtStart(err error) bool { return etcderr.Transient(err) && !etcderr.PasswordRefused(err) }
 
-// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns [ErrKeeperClosed]
-// once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there is no trusted
-// term, as returned by [Term.Err].
+// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns
+// [ErrKeeperClosed] once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there
+// is no trusted term, as returned by [Term.Err].
 func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 	for {
 		current, changed, err := k.trusted()
@@ -179,10 +179,10 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	return nil, k.changed, err
 }
 
-// Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the lease.
-// When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within its TTL,
-// Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and does
-// nothing if the keeper is already closed.
+// Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the
+// lease. When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within
+// its TTL, Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and
+// does nothing if the keeper is already closed.
 //
 // If ctx is canceled, before the call or during it, Close still tries for up to 2 s. So "defer keeper.Close(ctx)" also
 // deletes the keys after a signal. A deadline that has already passed counts as a cancellation. A future deadline is

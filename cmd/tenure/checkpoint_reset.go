@@ -162,7 +162,8 @@ func (a *app) completeFrom(
 		}
 	}
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" && !f.isUnread(c.PartitionID)
+		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" &&
+			!f.isUnread(c.PartitionID)
 	})
 	if len(without) == 0 {
 		return nil
@@ -332,7 +333,8 @@ func explainRewrite(err error, force bool) error {
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && (a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
+		inspect.SamePosition(a, now) &&
+		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 
 // showRewrites prints the changes that --dry-run does not make.

@@ -1,5 +1,5 @@
-// Package checkpointstore is a checkpoint store for the Processor of the Azure Event Hubs SDK (azeventhubs/v2). It keeps
-// ownership and checkpoints in etcd:
+// Package checkpointstore is a checkpoint store for the Processor of the Azure Event Hubs SDK (azeventhubs/v2). It
+// keeps ownership and checkpoints in etcd:
 //
 //	checkpoints, err := checkpointstore.New(ctx, etcd, nil)
 //	processor, err := azeventhubs.NewProcessor(consumerClient, checkpoints, nil)

@@ -118,7 +118,8 @@ func readSecret(name string) (string, error) {
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
 	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
-		group: hubrules.Fold(group), transport: to, cache: cache{asking: semaphore.NewWeighted(1)}, login: "the Azure identity",
+		group: hubrules.Fold(group), transport: to, cache: cache{asking: semaphore.NewWeighted(1)},
+		login: "the Azure identity",
 	}
 	c.current.Store(client)
 	return c

@@ -1,5 +1,5 @@
-// Package hubrules has the conventions that the checkpoint stores of all Event Hubs clients share: how names are folded,
-// and which values are placeholders. It does not import the SDK.
+// Package hubrules has the conventions that the checkpoint stores of all Event Hubs clients share: how names are
+// folded, and which values are placeholders. It does not import the SDK.
 package hubrules
 
 import (

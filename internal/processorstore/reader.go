@@ -137,8 +137,8 @@ func (r *reader) checkPosition(at tenure.Checkpoint) error {
 	switch {
 	case isComparable && at.Position.SequenceNumber() < *r.lowest:
 		return fmt.Errorf("%w: sequence number %d is below %d, which another owner of partition %.128q has reached: "+
-			"the event comes from a reader of an earlier ownership", tenure.ErrOwnershipLost, at.Position.SequenceNumber(), *r.lowest,
-			at.PartitionID)
+			"the event comes from a reader of an earlier ownership", tenure.ErrOwnershipLost,
+			at.Position.SequenceNumber(), *r.lowest, at.PartitionID)
 	case !isComparable && r.overtaken:
 		return fmt.Errorf("%w: the checkpoint of partition %.128q has changed since its reader started, and cannot be "+
 			"compared with this one: close the reader, and start again at the listed checkpoint", tenure.ErrOwnershipLost,

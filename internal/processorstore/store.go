@@ -241,7 +241,8 @@ func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bo
 			to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
 		}
 		p.session.Log.Error("checkpoint has no offset, where this client starts: the partition cannot be claimed",
-			zap.String("partition", start.PartitionID), zap.Int64p("sequence_number", record.NullableNumber(start.Position)), zap.String("remedy",
+			zap.String("partition", start.PartitionID),
+			zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
 				fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
 		return false, nil
 	}

@@ -146,7 +146,8 @@ func withoutTimes(ownerships []tenure.Ownership) []tenure.Ownership {
 // checkpoint returns a checkpoint of a partition.
 func (t *scope) checkpoint(partition string, sequenceNumber int64) tenure.Checkpoint {
 	offset := strconv.FormatInt(100*sequenceNumber, 10)
-	return tenure.Checkpoint{Group: t.group, PartitionID: partition, Position: tenure.At(sequenceNumber).WithOffset(offset)}
+	at := tenure.At(sequenceNumber).WithOffset(offset)
+	return tenure.Checkpoint{Group: t.group, PartitionID: partition, Position: at}
 }
 
 // update writes a checkpoint.

@@ -47,7 +47,8 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 		_, byMember := s.Members[c.OwnerID]
 		byOperator := c.OwnerID != "" && !byMember && s.Ownerships[id].OwnerID == ""
 		was, known := before[id]
-		if !known || byOperator || c.Position.SequenceNumber() != was.position && (!was.isNew || c.Position.SequenceNumber() < was.position) {
+		if !known || byOperator || c.Position.SequenceNumber() != was.position &&
+			(!was.isNew || c.Position.SequenceNumber() < was.position) {
 			was = rate{c.Position.SequenceNumber(), now, before != nil, 0, UnknownRate}
 		}
 		if passed := now.Sub(was.at); c.Position.SequenceNumber() > was.position && passed >= minSpan {

@@ -18,12 +18,15 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
-	case checkpoint.Finished && (checkpoint.Position.Generation() == "" || checkpoint.Position.Generation() == ends.Stream):
+	case checkpoint.Finished &&
+		(checkpoint.Position.Generation() == "" || checkpoint.Position.Generation() == ends.Stream):
 		return 0, nil
 	case checkpoint.Position.Generation() == "" && s.Revision > ends.Revision:
-		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream) // It can be past the end just because it is newer.
+		// It can be past the end just because it is newer.
+		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
-	processed, _, _ := ahead.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position)) // The record was validated.
+	// The record was validated.
+	processed, _, _ := ahead.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }
 

@@ -38,7 +38,8 @@ func Write(w io.Writer, s *groups.Snapshot) error {
 	for _, id := range inspect.Sorted(s.Checkpoints) {
 		c := s.Checkpoints[id]
 		if err := json.MarshalEncode(encoder, line{
-			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime, c.Position.Generation(), c.Finished, c.Ahead,
+			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime,
+			c.Position.Generation(), c.Finished, c.Ahead,
 		}); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
