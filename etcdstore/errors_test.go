@@ -58,8 +58,8 @@ func TestArgumentError(t *testing.T) {
 	err := record.Validate(tenure.Group{Stream: "orders", Name: "\xff"}).Err()
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.NotErrorIs(t, err, tenure.ErrCorruptRecord)
-	require.EqualError(t, err, `invalid argument: group.FullyQualifiedNamespace is "", want a non-empty string`+"\n"+
-		`invalid argument: group.ConsumerGroup is "\xff", want valid UTF-8`)
+	require.EqualError(t, err, `invalid argument: group.Namespace is "", want a non-empty string`+"\n"+
+		`invalid argument: group.Name is "\xff", want valid UTF-8`)
 }
 
 // Messages stay short and on one line, whatever was stored.

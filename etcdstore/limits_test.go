@@ -69,7 +69,7 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told 
 			}
 			take(t, other, "other", stolen...)
 			require.NoError(t, other.Release(harness.Context(t), take(t, other, "other", gone...)...))
-			owned, err := s.Claim(harness.Context(t), group, "owner", harness.Partitions(1000), nil)
+			owned, err := s.Claim(harness.Context(t), group, "owner", harness.Partitions(1000), keep())
 			require.NoError(t, err)
 			lost := idsOf(stolen)
 			notLost := slices.DeleteFunc(idsOf(won), func(id string) bool { return slices.Contains(lost, id) })

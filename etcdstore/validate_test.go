@@ -79,13 +79,14 @@ func TestValidateClaims(t *testing.T) {
 func TestValidateCheckpoint(t *testing.T) {
 	t.Parallel()
 	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
-	zero, empty, invalid, large := int64(0), "", "\xff", strings.Repeat("o", record.MaxBytes)
+	invalid, large := "\xff", strings.Repeat("o", record.MaxBytes)
 	tests := map[string]struct {
 		checkpoint tenure.Checkpoint
 		fields     []string
 	}{
-		"only a sequence number": {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.At(zero)}, nil},
-		"only an offset":         {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset(empty)}, nil},
+		"only a sequence number": {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.At(0)}, nil},
+		"only an offset":         {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset("7")}, nil},
+		"only an empty offset":   {tenure.Checkpoint{Group: orders, PartitionID: "0", EmptyOffset: true}, nil},
 		"neither":                {tenure.Checkpoint{Group: orders, PartitionID: "0"}, []string{"checkpoint.Offset"}},
 		"everything empty": {tenure.Checkpoint{}, []string{
 			"checkpoint.Namespace", "checkpoint.Stream", "checkpoint.Name",
