@@ -29,9 +29,10 @@ type outcome struct {
 // execute runs a command with the hub's connection string. It adds no --endpoints.
 func (s *hubTest) execute(stdin string, arguments ...string) outcome {
 	s.t.Helper()
+	binary := tenureBinary(s.t) // The build must not count against the timeout.
 	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
 	defer cancel()
-	command := exec.CommandContext(ctx, tenureBinary(s.t), arguments...)
+	command := exec.CommandContext(ctx, binary, arguments...)
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 	var stdout, stderr strings.Builder
 	command.Stdin, command.Stdout, command.Stderr = strings.NewReader(stdin), &stdout, &stderr
@@ -113,9 +114,10 @@ func TestPeekAtAHub(t *testing.T) {
 func TestPeekFollowsAHub(t *testing.T) {
 	t.Parallel()
 	s := &hubTest{t: t, hub: standin.Start(t, standin.Options{Partitions: 1, Events: 5})}
+	binary := tenureBinary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	command := exec.CommandContext(ctx, tenureBinary(t), "peek", "--from", "latest")
+	command := exec.CommandContext(ctx, binary, "peek", "--from", "latest")
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 	command.Stderr = t.Output()
 	stdout, err := command.StdoutPipe()
