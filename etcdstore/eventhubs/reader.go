@@ -1,13 +1,11 @@
 package eventhubs
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
@@ -122,7 +120,10 @@ func (r *reader) listed(revision int64, sequenceNumber *int64) {
 func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Ownership, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	err := cmp.Or(r.checkPosition(at), r.conflict)
+	err := r.checkPosition(at)
+	if err == nil {
+		err = r.conflict
+	}
 	r.conflict = nil // Either error tells the program that the checkpoint has changed.
 	if err != nil && r.overtaken {
 		r.started = false // It may close the reader, and start another one.
@@ -261,7 +262,8 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.
 	}
 	found := answer.Record(1)
 	if r != nil {
-		if err := r.admitUnowned(at, found, p.session.IsOwn(record.WriteID(found))); err != nil {
+		isOwn := p.session.IsOwn(record.WriteID(found))
+		if err := r.admitUnowned(at, found.GetModRevision(), found.GetValue(), isOwn); err != nil {
 			return err
 		}
 	}
@@ -276,21 +278,22 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, r *reader, at tenure.
 	return err
 }
 
-// admitUnowned returns an error if a checkpoint may not replace found, which may be nil. Concurrent calls may have been
-// admitted before one of them found another owner's checkpoint, so it checks the position again.
-func (r *reader) admitUnowned(at tenure.Checkpoint, found *mvccpb.KeyValue, isOwn bool) error {
+// admitUnowned returns an error if a checkpoint may not replace the stored one, whose revision is 0 if there is none.
+// Concurrent calls may have been admitted before one of them found another owner's checkpoint, so it checks the
+// position again.
+func (r *reader) admitUnowned(at tenure.Checkpoint, revision int64, value []byte, isOwn bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	revision, expected := found.GetModRevision(), r.owned.Expected()
+	expected := r.owned.Expected()
 	claim, _ := record.ParseETag(r.owned.Record().ETag)
 	switch {
 	case isOwn, revision == expected && revision < claim:
-	case found != nil && revision < expected: // Another call has read a later one.
+	case revision > 0 && revision < expected: // Another call has read a later one.
 		return conflictOf(at.PartitionID)
 	default: // It was written after the claim, even if a listing has shown it.
-		stored, _, _ := record.DecodeCheckpoint(found.GetValue())
+		stored, _, _ := record.DecodeCheckpoint(value)
 		r.overtake(stored)
-		r.overtaken = found != nil // Otherwise there is nothing to move back.
+		r.overtaken = revision > 0 // Otherwise there is nothing to move back.
 		if revision != expected {
 			r.owned.Expect(revision)
 			return conflictOf(at.PartitionID)
