@@ -113,8 +113,8 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer/internal/runstate", "last.go", `			return owned.Release(ctx, &c)
-`, `			err := owned.Release(ctx, nil)
+			edit("balancer/internal/runstate", "last.go", `			return owned.Release(linger.Off(ctx), &c)
+`, `			err := owned.Release(linger.Off(ctx), nil)
 			if err == nil {
 				_ = owned.Checkpoint(ctx, c)
 			}
@@ -207,15 +207,9 @@ func All() []Defect {
 		w.superseded = nil
 `),
 			}, simulation},
-		{"An Event Hubs consumer releases a partition without flushing what the handler has collected", []build.Edit{
-			edit("balancer/eventhubs", "delivery.go", `				d.stop(d.flush(ctx))`,
-				`				d.stop(nil)`),
-		}, Finder{"balancer/eventhubs", "TestSinksAreFlushedBeforeAPartitionMoves"}},
-		{"An Event Hubs consumer does not limit the time that its handler needs for a batch", []build.Edit{
-			edit("balancer/eventhubs", "batch_sizer.go",
-				`	fitting := float64(events) * float64(s.limit) / float64(max(took, 1))`,
-				`	fitting := float64(s.most)`),
-		}, Finder{"balancer/eventhubs", "TestBatchSizesAreAtLeastHalfAsGoodAsTheBest"}},
+		{"A consumer releases a partition without flushing what the handler has collected", []build.Edit{
+			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.handled > d.durable:`, `	case false:`),
+		}, Finder{"balancer/consumer", "TestSinksAreFlushedBeforeAPartitionMoves"}},
 		{"A process with the owner id of another one does not ask whether that one is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!liveness.IsDead(stored.Lock)`, `!liveness.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
@@ -228,8 +222,8 @@ func All() []Defect {
 			all[owner] = a`),
 		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
 		{"The reason of an exclusion quotes the handler's error", []build.Edit{
-			edit("balancer", "failure.go", `times in a row", f.withoutProgress)`,
-				`times in a row: %v", f.withoutProgress, err)`),
+			edit("balancer", "failure.go", `excludeReason(f.WithoutProgress)`,
+				`excludeReason(f.WithoutProgress) + ": " + err.Error()`),
 		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
 		{"Anonymous clients get the whole history of a partition", []build.Edit{
 			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),
