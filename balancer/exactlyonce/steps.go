@@ -18,7 +18,9 @@ import (
 // back, including changes to the cursor.
 //
 // The cursor is stored as JSON, with the limits of [job.Steps]: [job.New] rejects a type C that JSON would not restore,
-// such as a struct with unexported fields.
+// such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named field.
+//
+// A part that was given up is retried from its committed cursor whenever a process of the job starts or restarts.
 //
 // name identifies the record in the database, together with the job's group and the part. Keep it across deployments:
 // under another name every part starts over, even if it was done. A part counts as done only if the database says so.

@@ -46,8 +46,12 @@ func Whole(do func(ctx context.Context, part Part) error) Handler {
 // The next call gets it back, in this process or another. The first call gets the zero value, and changes made by a
 // failed call are discarded.
 //
-// [New] rejects a type C that JSON would not restore, such as a struct with unexported fields. The part is given up if
-// its cursor cannot be stored (more than 64 KiB, or a string that is not UTF-8), or if the stored one does not fit C.
+// [New] rejects a type C that JSON would not restore, such as a struct with unexported fields. Types with their own
+// JSON encoding are allowed, as C or as a named field. One is [time.Time], which keeps its nanoseconds and its UTC
+// offset but not the name of its location, so compare it with Equal.
+//
+// The part is given up if its cursor cannot be stored (more than 64 KiB, or a string that is not UTF-8), or if the
+// stored one does not fit C.
 func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done bool, err error)) Handler {
 	if step == nil {
 		return Handler{}

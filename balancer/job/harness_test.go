@@ -34,6 +34,7 @@ var errBroken = errors.New("broken")
 // fleet is the processes of one job, with an observer that watches the group in etcd.
 type fleet struct {
 	t        *testing.T
+	sim      *etcdsim.Etcd // nil if etcd is real
 	connect  func() *clientv3.Client
 	patience time.Duration // only ends a test that hangs
 	clock    clock.Clock   // by which processes judge trust
@@ -51,7 +52,7 @@ func run(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		etcd, began := etcdsim.New(t, rand.Uint64()), time.Now()
-		f := &fleet{patience: time.Hour, clock: func() time.Duration { return time.Since(began) }}
+		f := &fleet{sim: etcd, patience: time.Hour, clock: func() time.Duration { return time.Since(began) }}
 		f.connect = func() *clientv3.Client {
 			client, _ := etcd.Client()
 			return client

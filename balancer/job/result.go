@@ -60,7 +60,7 @@ func someOf(texts []string) string {
 	return strings.Join(texts, "; ")
 }
 
-// status is the state in etcd of the parts that the source has listed.
+// status is the state in etcd of the job's parts.
 type status struct {
 	group      *groups.Snapshot
 	parts      []string
@@ -68,14 +68,15 @@ type status struct {
 	failed     map[string]string
 }
 
+// read returns the job's status, and adopts the parts in the group's list. A source may omit a part because another
+// process has begun it, and nothing else in etcd is sure to show that.
 func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	group := records.NewReader(j.group)
 	if _, err := group.Read(ctx); err != nil {
 		return status{}, fmt.Errorf("read which parts are done: %w", err)
 	}
-	j.mu.Lock()
-	s := status{group: group.Snapshot, parts: j.parts, failed: make(map[string]string)}
-	j.mu.Unlock()
+	parts, _ := j.addParts(group.Controls.Partitions)
+	s := status{group: group.Snapshot, parts: parts, failed: make(map[string]string)}
 	for _, id := range s.parts {
 		switch control, finished := group.Controls.Finished[id]; {
 		case !finished:
@@ -118,9 +119,6 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 		j.wasDone, j.failedChecks = false, 0
 		return false, nil
 	}
-	if unlisted := found.unlisted(); len(unlisted) > 0 {
-		j.log.Warn("the group has parts that are not done, and that no process lists", zap.Strings("part_ids", unlisted))
-	}
 	j.ended = true
 	if len(found.failed) > 0 {
 		j.result = &Error{Parts: len(found.parts), Failed: found.failed}
@@ -131,15 +129,6 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 	}
 	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
 	return true, nil
-}
-
-// unlisted returns the open parts that only other processes have listed.
-func (s *status) unlisted() []string {
-	return slices.DeleteFunc(slices.Clone(s.group.Controls.Partitions), func(id string) bool {
-		_, finished := s.group.Controls.Finished[id]
-		_, listed := slices.BinarySearch(s.parts, id)
-		return finished || listed
-	})
 }
 
 func (j *Job) outcome() (ended bool, result error) {
@@ -173,6 +162,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	allowed := cmp.Or(j.options.DrainTimeout, seam.DefaultDrainTimeout) + cmp.Or(j.options.LeaseTTL, defaultTTL)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(lastLookTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
+	defer j.endings.awaitAll(ctx)
 	found, err := j.read(ctx, records)
 	if err == nil && len(found.open) == 0 {
 		err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) })

@@ -68,6 +68,19 @@ func TestADeployDoesNotInterruptAJob(t *testing.T) {
 	require.Equal(t, []string{"0", "1"}, f.paid())
 }
 
+// A process is stopped, but the worker that it waits for finishes the job.
+func TestAStoppedProcessThatFinishesTheJobSucceeds(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	last := f.runJob(payment)
+	last.awaitPayment()
+	last.signal(syscall.SIGTERM)
+	last.logged("waiting for the worker", 1)
+	f.proceed()
+	require.NoError(t, last.ended())
+	require.Equal(t, []string{"0"}, f.paid())
+}
+
 // A worker that the drain timeout has signaled is not done, even if it exits with status 0.
 func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
 	t.Parallel()

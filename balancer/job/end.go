@@ -1,0 +1,94 @@
+package job
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// endings are the requests that record that an attempt has not crashed its process. They outlast their ownerships,
+// because an outage that ends an ownership also holds up the request.
+type endings struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu      sync.Mutex
+	pending map[string]chan struct{} // by part; closed when the request has returned
+}
+
+func newEndings() *endings {
+	e := &endings{pending: make(map[string]chan struct{})}
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+	return e
+}
+
+// start sends the request for a part, unless the job is closed. The part must have no other pending one.
+func (e *endings) start(part string, request func(context.Context)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ctx.Err() != nil {
+		return
+	}
+	returned := make(chan struct{})
+	e.pending[part] = returned
+	go func() {
+		defer close(returned)
+		request(e.ctx)
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.pending, part)
+	}()
+}
+
+// await waits until a part has no pending request. It returns false if ctx is canceled first.
+func (e *endings) await(ctx context.Context, part string) bool {
+	e.mu.Lock()
+	returned, isPending := e.pending[part]
+	e.mu.Unlock()
+	if !isPending {
+		return true
+	}
+	select {
+	case <-returned:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// awaitAll waits until the pending requests have returned, or ctx is canceled.
+func (e *endings) awaitAll(ctx context.Context) {
+	e.mu.Lock()
+	parts := slices.Collect(maps.Keys(e.pending))
+	e.mu.Unlock()
+	for _, part := range parts {
+		e.await(ctx, part)
+	}
+}
+
+// close cancels the pending requests, and waits for them.
+func (e *endings) close() {
+	e.cancel()
+	e.awaitAll(context.Background())
+}
+
+// endGrace is how long endAttempt waits once the ownership has ended. The member expects the handler to return then.
+const endGrace = 50 * time.Millisecond
+
+// endAttempt records that the attempt has not crashed the process. After endGrace, that continues in the background.
+func (r *partRun) endAttempt() {
+	r.job.endings.start(r.part.ID, func(ctx context.Context) {
+		if err := r.run.Records().EndRun(ctx, r.run.Ownership()); err != nil {
+			r.log.Warn("end of attempt not recorded, it may count as a crash", zap.Error(err))
+		}
+	})
+	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endGrace)
+		defer cancel()
+		r.job.endings.await(ctx, r.part.ID)
+	}
+}
