@@ -95,6 +95,58 @@ func TestCallsShareTheKeys(t *testing.T) {
 	})
 }
 
+func TestConcurrentBatchesHaveTheirSize(t *testing.T) {
+	for _, test := range []struct{ size, concurrency int }{{500, 8}, {100, 64}} {
+		subtest(t, strconv.Itoa(test.size), func(t *testing.T, w *world) {
+			var full atomic.Int64
+			s := backlog(1_000_000)
+			w.start(s, consumer.Batch(test.size, time.Second, func(ctx context.Context, all []event) error {
+				if len(all) == test.size {
+					full.Add(int64(len(all)))
+				}
+				pass(time.Second)
+				return w.record(ctx, all)
+			}), options{Concurrency: test.concurrency})
+			w.awaitHandled(40_000)
+			require.Greater(t, full.Load(), int64(30_000))
+			require.Empty(t, w.logged("batches will be smaller"))
+		})
+	}
+}
+
+func TestConcurrentBatchesStayWithinBufferBytes(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var inMemory atomic.Int64
+		s := backlog(1_000_000, func(e *event) {
+			e.Size = 1 << 20
+			assert.LessOrEqual(t, inMemory.Add(1), int64(64))
+		})
+		w.start(s, consumer.Batch(500, time.Hour, func(ctx context.Context, all []event) error {
+			pass(time.Second)
+			inMemory.Add(-int64(len(all)))
+			return w.record(ctx, all)
+		}), options{Concurrency: 8})
+		require.Less(t, w.awaitHandled(500), time.Minute)
+	})
+}
+
+func TestOptionsThatCutConcurrentBatchesAreLogged(t *testing.T) {
+	for name, test := range map[string]struct {
+		options options
+		size    int
+	}{
+		"CheckpointCount": {options{Concurrency: 8, CheckpointCount: 1000}, 31},
+		"ReadAhead":       {options{Concurrency: 8, ReadAhead: 1000}, 125},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			w.start(backlog(0), consumer.Batch(500, 0, w.record), test.options)
+			warnings := w.logged("batches will be smaller")
+			require.Len(t, warnings, 1)
+			require.EqualValues(t, test.size, warnings[0].ContextMap()["events"])
+		})
+	}
+}
+
 func TestAllCallsAreUsed(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		const events, work = 12_800, 10 * time.Millisecond

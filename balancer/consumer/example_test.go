@@ -29,7 +29,8 @@ func Example() {
 	defer func() { _ = etcd.Close() }()
 
 	table := []string{"tea", "milk", "honey"}
-	stream := consumer.Poll(tenure.NewGroup("orders", "packing"), balancer.Fixed("shop"), time.Second,
+	const whenIdle = time.Second // after a page without events; other pages follow each other immediately
+	stream := consumer.Poll(tenure.NewGroup("orders", "packing"), balancer.Fixed("shop"), whenIdle,
 		func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[string], _ error) {
 			for id := after.SequenceNumber() + 1; id < int64(len(table)); id++ { // where id > $1 order by id limit 100
 				page.Events = append(page.Events, consumer.Event[string]{Value: table[id], Position: tenure.At(id)})

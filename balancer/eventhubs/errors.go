@@ -2,11 +2,13 @@ package eventhubs
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
@@ -19,7 +21,8 @@ var (
 	// ErrLinkStolen means that another reader of the consumer group has taken over the partition's link, or holds it with a
 	// higher owner level. It is usually the partition's next owner, or an SDK processor in a mixed group. If this consumer
 	// still owns the partition in etcd, the reader is another program, which needs a consumer group of its own.
-	ErrLinkStolen = errors.New("another reader has taken over the partition's link")
+	// It matches [consumer.ErrTakenOver].
+	ErrLinkStolen = fmt.Errorf("%w's link", consumer.ErrTakenOver)
 
 	// ErrNoConsumerGroup means that the consumer group does not exist. It ends the consumer's Run, unless the stream has
 	// read events before. In that case the group was deleted, and the partitions wait until it exists again.
