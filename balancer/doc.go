@@ -36,8 +36,8 @@
 //     ([Options].LeaseTTL). No action is required. A process that restarts on the same machine with the same
 //     [Options].OwnerID does not wait for that (Linux).
 //   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts are canceled with
-//     [ErrTrustEnded]. They restart when etcd is available again. Configure the client with grpc.WithConnectParams and
-//     a MaxDelay well below the lease TTL. Otherwise it may try to reconnect only every two minutes.
+//     [ErrTrustEnded]. They restart when etcd is available again. Create the client with
+//     [github.com/tenure-go/tenure/lease.DialOptions]. Otherwise it may try to reconnect only every two minutes.
 //   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
 //     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
 //     whose handlers work. The error is logged and passed to [Options].OnEvent.

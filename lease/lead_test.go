@@ -139,6 +139,27 @@ func TestLeadReturnsOnlyTheResultOfALeader(t *testing.T) {
 	})
 }
 
+// The function gives up on a write long before the term ends, and returns its error.
+func TestLeadSurvivesAnOutageThatItsFunctionReports(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, link := etcd.Client()
+		terms := 0
+		err := lease.Lead(ctx, client, lockKey, func(ctx context.Context, _ *lease.Lock) error {
+			if terms++; terms > 1 {
+				return errTest
+			}
+			link.Refuse()
+			time.AfterFunc(5*time.Second, link.Heal)
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+			defer cancel()
+			_, err := client.Put(ctx, "rate", "1.08")
+			return err
+		}, &lease.LockOptions{Logger: zap.NewNop()})
+		require.Equal(t, errTest, err)
+		requireHolder(t, client, "")
+	})
+}
+
 func TestLeadReturnsIfItsClientIsClosed(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)

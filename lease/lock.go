@@ -44,7 +44,13 @@ type LockOptions struct {
 type Lock struct {
 	term   *Term
 	record version // as it was created
+	owned  context.Context
 }
+
+// Owned returns a context that lasts as long as the lock is held. Unlike fn's own, it is not canceled with the caller's
+// context, so use it for work that a shutdown must not interrupt. If the lock is lost, its cause wraps [ErrLockLost].
+// It is also canceled when fn has returned.
+func (l *Lock) Owned() context.Context { return l.owned }
 
 // FencingToken returns a number that increases with every acquisition of the lock in this etcd cluster. A system outside
 // etcd can use it to reject former holders: it stores the highest token that it has seen, and rejects lower ones. It
@@ -60,9 +66,10 @@ func (l *Lock) Fence() clientv3.Cmp {
 // WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire it in the order
 // in which they asked, and each of them calls fn. It is not reentrant: a nested call with the same key waits for itself.
 //
-// ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait. fn's context is also canceled, with
-// the cause [ErrLockLost], before the lease can expire, and within a second if an operator deletes the lock's record or
-// revokes its lease. A paused process can still overlap with the next holder: use [Lock.Fence] or [Lock.FencingToken].
+// ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
+// context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
+// operator deletes the lock's record or revokes its lease. A paused process can still overlap with the next holder: use
+// [Lock.Fence] or [Lock.FencingToken].
 //
 // If fn was called, WithLock returns its error. If the lock was lost before fn returned, the error also wraps
 // ErrLockLost, even if fn returned nil. Otherwise the error wraps:
@@ -77,7 +84,8 @@ func (l *Lock) Fence() clientv3.Cmp {
 //
 // Each caller has a record at key + "/" + its lease ID, as with "etcdctl lock" and etcd's package concurrency, which can
 // share the lock. The client's user needs the permission to read and write the prefix key + "/". All other keys with that
-// prefix are ignored and never changed, although WithLock may have to read them.
+// prefix are ignored and never changed, although WithLock may have to read them. Deleting the whole prefix also
+// deletes the records, and so takes the lock from its holder.
 func WithLock(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,
@@ -99,7 +107,9 @@ func WithLock(
 // outages, and credentials that are rejected for a while.
 //
 // If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate calls its own
-// fn. So a leader that should stay one retries its own failures, and returns only when its context is canceled.
+// fn. So a leader that should stay one retries its own failures, and returns only when its context is canceled. An
+// error from fn ends Lead only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts
+// as lost.
 //
 // If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's. It fails with
 // [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it has first joined the
@@ -130,6 +140,10 @@ func Lead(
 		}
 		pause.Reset()
 		result := c.run(ctx, lock, fn)
+		if result.lost == nil && result.returned != nil && !result.isConfirmed && ctx.Err() == nil {
+			lock.term.end(errNotConfirmed)
+			result.lost = errNotConfirmed
+		}
 		if result.lost == nil || ctx.Err() != nil {
 			return result.err()
 		}

@@ -35,6 +35,7 @@ const (
 
 var (
 	errRecordLost   = errors.New("the lock's record was deleted or overwritten, or its lease was revoked")
+	errNotConfirmed = errors.New("etcd did not confirm the lock after the function had failed")
 	errClientClosed = errors.New("the etcd client is closed")
 )
 
@@ -185,7 +186,7 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 			term.end(errRecordLost)
 			return nil, term.Err()
 		case place == 0:
-			return &Lock{term, queue[0].version}, nil
+			return &Lock{term: term, record: queue[0].version}, nil
 		case !c.revokeDeadPredecessors(ctx, queue[:place]):
 			c.log.Info("waiting for the lock", zap.String("holder", queue[0].Holder))
 			if !c.awaitChange(waiting, queue[place-1].version, revision) {
@@ -276,8 +277,9 @@ func (c *candidate) check(ctx context.Context, v version) (revision int64, uncha
 
 // outcome is the result of a call of fn.
 type outcome struct {
-	returned error
-	lost     error // why the term ended; nil if the lock was held until fn returned
+	returned    error
+	lost        error // why the term ended; nil if the lock was held until fn returned
+	isConfirmed bool  // etcd had the record after fn returned
 }
 
 func (o outcome) err() error {
@@ -294,25 +296,26 @@ func (o outcome) err() error {
 func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) outcome {
 	defer c.running.Release(1)
 	c.hasRun = true
-	holding, cancel := endWith(ctx, lock.term)
+	owned, disown := endWith(context.WithoutCancel(ctx), lock.term)
+	lock.owned = owned
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer cancel(nil)
+	defer disown(nil)
 	watching.Go(func() {
-		if backoff.Sleep(holding, holderWatchDelay) == nil && c.awaitChange(holding, lock.record, 0) {
+		if backoff.Sleep(owned, holderWatchDelay) == nil && c.awaitChange(owned, lock.record, 0) {
 			lock.term.end(errRecordLost)
 		}
 	})
+	holding, cancel := endWith(ctx, lock.term)
+	defer cancel(nil)
 	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
 	returned := fn(holding, lock)
-	if holding.Err() == nil {
-		// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.
-		if _, unchanged := c.check(ctx, lock.record); unchanged {
-			return outcome{returned, nil}
-		}
+	// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.
+	revision, unchanged := c.check(owned, lock.record)
+	if !unchanged {
 		lock.term.end(errRecordLost)
 	}
-	return outcome{returned, lock.term.Err()}
+	return outcome{returned: returned, lost: lock.term.Err(), isConfirmed: revision > 0}
 }
 
 // close revokes the leases, which releases the lock or leaves the queue.

@@ -444,10 +444,10 @@ func TestALockNamesTheMissingPermission(t *testing.T) {
 	}
 }
 
-// simulate runs a test with a simulated etcd, in the time of a synctest bubble.
+// simulate runs a test with a simulated etcd, in the time of a synctest bubble. It keeps a processor busy, so it does
+// not run in parallel with the tests in real time.
 func simulate(t *testing.T, test func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd)) {
 	t.Helper()
-	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		ctx := clock.With(t.Context(), func() time.Duration { return time.Since(began) })
@@ -572,7 +572,6 @@ func TestInvalidArgumentsOfALock(t *testing.T) {
 
 // The lease has a minute, so its renewals would be much too late.
 func TestAHolderStopsWithinASecondOfLosingItsRecord(t *testing.T) {
-	t.Parallel()
 	remove := func(kv *mvccpb.KeyValue) clientv3.Op { return clientv3.OpDelete(string(kv.Key)) }
 	for name, lose := range map[string]func(*etcdsim.Etcd, *etcdsim.Link, *mvccpb.KeyValue) clientv3.Op{
 		"deleted": func(_ *etcdsim.Etcd, _ *etcdsim.Link, kv *mvccpb.KeyValue) clientv3.Op { return remove(kv) },
@@ -616,6 +615,31 @@ func TestAHolderStopsWithinASecondOfLosingItsRecord(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The caller's context is canceled, as by SIGTERM, and the function finishes its work.
+func TestALockIsWatchedUntilTheFunctionReturns(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, _ := etcd.Client()
+		for _, waits := range []bool{false, true} {
+			stopping, stop := context.WithCancel(ctx)
+			err := lease.WithLock(stopping, client, lockKey, func(holding context.Context, lock *lease.Lock) error {
+				stop()
+				require.ErrorIs(t, holding.Err(), context.Canceled)
+				<-time.After(time.Minute)
+				require.NoError(t, lock.Owned().Err())
+				began := time.Now()
+				_, err := client.Delete(ctx, lockKey+"/", clientv3.WithPrefix())
+				if waits {
+					await(t, lock.Owned().Done())
+					require.Less(t, time.Since(began), time.Second)
+					require.ErrorIs(t, context.Cause(lock.Owned()), lease.ErrLockLost)
+				}
+				return err
+			}, &lease.LockOptions{Logger: zap.NewNop()})
+			require.ErrorIs(t, err, lease.ErrLockLost)
+		}
+	})
 }
 
 // An operator deletes the record, and a late copy of the holder's request creates it again. The watch is silent.
