@@ -67,8 +67,8 @@ func ExampleWithLock() {
 	// second: out of paper
 }
 
-// Processes try to write the report of 9:00. They run the function one after another, so it checks whether the report is
-// already written. The fence makes etcd reject the mark of a process that has lost the lock meanwhile.
+// Processes try to write the report of 9:00. They run the function one after another, so it checks whether the report
+// is already written. The fence makes etcd reject the mark of a process that has lost the lock meanwhile.
 func ExampleWithLock_once() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()

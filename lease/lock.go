@@ -17,8 +17,9 @@ import (
 type LockOptions struct {
 	// Holder names this process for [Holder] and in the errors of others.
 	//
-	// On Linux, a process that restarts on the same machine with the same Holder revokes the lease of its dead predecessor,
-	// so that the lock does not stay taken for LeaseTTL. An equal name alone never takes a lock from a live process.
+	// On Linux, a process that restarts on the same machine with the same Holder revokes the lease of its dead
+	// predecessor, so that the lock does not stay taken for LeaseTTL. An equal name alone never takes a lock from a live
+	// process.
 	//
 	// Defaults to the host name and a random suffix.
 	Holder string
@@ -28,8 +29,8 @@ type LockOptions struct {
 	// Defaults to 10 s.
 	LeaseTTL time.Duration
 
-	// MaxWait limits the wait for the lock, and not the time for which it is held. If it is negative, WithLock does not wait
-	// for other holders. However short it is, etcd has 5 s to respond. It must be zero for Lead.
+	// MaxWait limits the wait for the lock, and not the time for which it is held. If it is negative, WithLock does not
+	// wait for other holders. However short it is, etcd has 5 s to respond. It must be zero for Lead.
 	//
 	// Defaults to no limit.
 	MaxWait time.Duration
@@ -52,9 +53,9 @@ type Lock struct {
 // It is also canceled when fn has returned.
 func (l *Lock) Owned() context.Context { return l.owned }
 
-// FencingToken returns a number that increases with every acquisition of the lock in this etcd cluster. A system outside
-// etcd can use it to reject former holders: it stores the highest token that it has seen, and rejects lower ones. It
-// accepts a former holder until it has seen the new token, so send that first.
+// FencingToken returns a number that increases with every acquisition of the lock in this etcd cluster. A system
+// outside etcd can use it to reject former holders: it stores the highest token that it has seen, and rejects lower
+// ones. It accepts a former holder until it has seen the new token, so send that first.
 func (l *Lock) FencingToken() int64 { return l.record.modRevision }
 
 // Fence returns an etcd comparison that holds only while the lock is held. The transaction must have an operation too:
@@ -63,8 +64,9 @@ func (l *Lock) Fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(l.record.key), "=", l.record.modRevision)
 }
 
-// WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire it in the order
-// in which they asked, and each of them calls fn. It is not reentrant: a nested call with the same key waits for itself.
+// WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire it in the
+// order in which they asked, and each of them calls fn. It is not reentrant: a nested call with the same key waits for
+// itself.
 //
 // ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
 // context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
@@ -75,17 +77,17 @@ func (l *Lock) Fence() clientv3.Cmp {
 // ErrLockLost, even if fn returned nil. Otherwise the error wraps:
 //
 //   - [ErrLocked] if another caller still held the lock, or was ahead in the queue, after MaxWait;
-//   - ctx's error, or [context.DeadlineExceeded] if etcd did not respond within MaxWait. If etcd is the reason, the error
-//     also wraps [tenure.ErrUnreachable], [tenure.ErrNoLeader] or [tenure.ErrNoSpace];
+//   - ctx's error, or [context.DeadlineExceeded] if etcd did not respond within MaxWait. If etcd is the reason, the
+//     error also wraps [tenure.ErrUnreachable], [tenure.ErrNoLeader] or [tenure.ErrNoSpace];
 //   - [tenure.ErrPermissionDenied], [tenure.ErrUnsupported] or [tenure.ErrInvalidArgument].
 //
-// If etcd does not respond, WithLock tries to release the lock for up to LeaseTTL, or for 2 s if ctx is canceled or fn was
-// not called. It then logs a warning, and the lock is released when its lease expires.
+// If etcd does not respond, WithLock tries to release the lock for up to LeaseTTL, or for 2 s if ctx is canceled or fn
+// was not called. It then logs a warning, and the lock is released when its lease expires.
 //
-// Each caller has a record at key + "/" + its lease ID, as with "etcdctl lock" and etcd's package concurrency, which can
-// share the lock. The client's user needs the permission to read and write the prefix key + "/". All other keys with that
-// prefix are ignored and never changed, although WithLock may have to read them. Deleting the whole prefix also
-// deletes the records, and so takes the lock from its holder.
+// Each caller has a record at key + "/" + its lease ID, as with "etcdctl lock" and etcd's package concurrency, which
+// can share the lock. The client's user needs the permission to read and write the prefix key + "/". All other keys
+// with that prefix are ignored and never changed, although WithLock may have to read them. Deleting the whole prefix
+// also deletes the records, and so takes the lock from its holder.
 func WithLock(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,
@@ -102,18 +104,18 @@ func WithLock(
 	return c.run(ctx, lock, fn).err()
 }
 
-// Lead campaigns for the lock until ctx is canceled, and calls fn for each term as leader. fn's context is canceled as for
-// [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It also survives
-// outages, and credentials that are rejected for a while.
+// Lead campaigns for the lock until ctx is canceled, and calls fn for each term as leader. fn's context is canceled as
+// for [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It also
+// survives outages, and credentials that are rejected for a while.
 //
-// If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate calls its own
-// fn. So a leader that should stay one retries its own failures, and returns only when its context is canceled. An
+// If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate calls its
+// own fn. So a leader that should stay one retries its own failures, and returns only when its context is canceled. An
 // error from fn ends Lead only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts
 // as lost.
 //
-// If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's. It fails with
-// [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it has first joined the
-// queue, when these mean a wrong configuration.
+// If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's. It fails
+// with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it has first
+// joined the queue, when these mean a wrong configuration.
 func Lead(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,

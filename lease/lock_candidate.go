@@ -110,7 +110,8 @@ func (c *candidate) acquire(ctx context.Context) (*Lock, error) {
 	return nil, fmt.Errorf("lease: %s not acquired: %w", c.key, err)
 }
 
-// campaign queues on one lease after another, until it has the lock. It waits for other holders until waiting is canceled.
+// campaign queues on one lease after another, until it has the lock. It waits for other holders until waiting is
+// canceled.
 func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 	if c.keeper == nil {
 		if err := c.join(ctx, waiting); err != nil {
@@ -231,8 +232,8 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 }
 
 // awaitChange reports whether a record changed after revision since, before ctx was canceled. If since is 0, it starts
-// with a read. The renewals of the lease read the record too, because a watch can be silent, and some etcd releases have
-// lost events.
+// with a read. The renewals of the lease read the record too, because a watch can be silent, and some etcd releases
+// have lost events.
 func (c *candidate) awaitChange(ctx context.Context, v version, since int64) bool {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -41,8 +41,9 @@ func getRecords(key string) clientv3.Op {
 	return clientv3.OpGet(key+"/-", clientv3.WithRange(key+"/g"))
 }
 
-// queueOf returns the records of a lock, starting with the holder's. A key is a record only if it is named after its own
-// lease. That excludes other programs' keys, the records of locks further down, and copies that have lost their lease.
+// queueOf returns the records of a lock, starting with the holder's. A key is a record only if it is named after its
+// own lease. That excludes other programs' keys, the records of locks further down, and copies that have lost their
+// lease.
 func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	var queue []lockRecord
 	for _, kv := range kvs {

@@ -220,8 +220,8 @@ func TestTheKeyIsReleased(t *testing.T) {
 	})
 }
 
-// The lease of the killed process has a minute left. Only its successor, which has its name, may revoke it, and only once
-// it is dead.
+// The lease of the killed process has a minute left. Only its successor, which has its name, may revoke it, and only
+// once it is dead.
 func TestOnlyASuccessorRevokesAKilledHolder(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {

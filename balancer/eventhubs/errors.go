@@ -18,9 +18,9 @@ var (
 	// ErrStartRefused means that Event Hubs rejects the partition's start position. The error says how to continue.
 	ErrStartRefused = errors.New("event hubs rejects the start position")
 
-	// ErrLinkStolen means that another reader of the consumer group has taken over the partition's link, or holds it with a
-	// higher owner level. It is usually the partition's next owner, or an SDK processor in a mixed group. If this consumer
-	// still owns the partition in etcd, the reader is another program, which needs a consumer group of its own.
+	// ErrLinkStolen means that another reader of the consumer group has taken over the partition's link, or holds it with
+	// a higher owner level. It is usually the partition's next owner, or an SDK processor in a mixed group. If this
+	// consumer still owns the partition in etcd, the reader is another program, which needs a consumer group of its own.
 	// It matches [consumer.ErrTakenOver].
 	ErrLinkStolen = fmt.Errorf("%w's link", consumer.ErrTakenOver)
 
@@ -28,12 +28,12 @@ var (
 	// read events before. In that case the group was deleted, and the partitions wait until it exists again.
 	ErrNoConsumerGroup = errors.New("the event hub has no such consumer group")
 
-	// ErrUnauthorized means that Event Hubs rejects the key, SAS token or identity, or that it lacks the permission to read.
-	// The error says which, and how to fix it.
+	// ErrUnauthorized means that Event Hubs rejects the key, SAS token or identity, or that it lacks the permission to
+	// read. The error says which, and how to fix it.
 	ErrUnauthorized = hubclient.ErrUnauthorized
 
-	// ErrUndecodable is the Err of an event that cannot be decoded, even with unsupported types as text. The event's Body is
-	// then the raw AMQP message. See [Options].SkipUndecodable.
+	// ErrUndecodable is the Err of an event that cannot be decoded, even with unsupported types as text. The event's Body
+	// is then the raw AMQP message. See [Options].SkipUndecodable.
 	ErrUndecodable = errors.New("an event cannot be decoded")
 )
 

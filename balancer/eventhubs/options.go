@@ -16,8 +16,8 @@ const defaultSilenceLimit = 30 * time.Second
 
 // Options configure a [Stream].
 type Options struct {
-	// StartPositions are the start positions of partitions without a checkpoint. Partitions that are added to the hub later
-	// never start at the latest event.
+	// StartPositions are the start positions of partitions without a checkpoint. Partitions that are added to the hub
+	// later never start at the latest event.
 	//
 	// Defaults to the earliest event that Event Hubs still has. The SDK's Processor starts at the latest one.
 	StartPositions azeventhubs.StartPositions

@@ -79,7 +79,8 @@ func (r *reader) receive(ctx context.Context, limit int) (err error) {
 	return nil
 }
 
-// explain adds the class and the remedy to the error of a link. It returns nil if the reader continues with another link.
+// explain adds the class and the remedy to the error of a link. It returns nil if the reader continues with another
+// link.
 func (r *reader) explain(ctx context.Context, err error) error {
 	what := fmt.Sprintf("partition %s of %s", r.partition.ID, r.Group())
 	switch {

@@ -116,8 +116,8 @@ func TestEventsExactlyOnce(t *testing.T) {
 	})
 }
 
-// TestPoisonEvents prints the milliseconds for each event of 8 partitions over a minute. One event in 100 always fails, and
-// is skipped after three attempts.
+// TestPoisonEvents prints the milliseconds for each event of 8 partitions over a minute. One event in 100 always fails,
+// and is skipped after three attempts.
 func TestPoisonEvents(t *testing.T) {
 	const partitions, length = 8, time.Minute
 	p := newProgram(t, standin.Options{Partitions: partitions, Events: 40_000}, 1)

@@ -172,7 +172,8 @@ func requireKept(t *testing.T, path string, want, got any) {
 	}
 }
 
-// Clusters accept the chart and the manifests, with the values that deploy/README.md names for them. There are no nodes.
+// Clusters accept the chart and the manifests, with the values that deploy/README.md names for them. There are no
+// nodes.
 func TestClustersAcceptTheManifests(t *testing.T) {
 	c := startControlPlane(t)
 	for module, files := range definitions {

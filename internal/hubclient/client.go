@@ -1,5 +1,5 @@
-// Package hubclient has the connection to Azure Event Hubs that package eventhubs and the command share: credentials that can
-// be replaced, events that can always be read, and cached properties.
+// Package hubclient has the connection to Azure Event Hubs that package eventhubs and the command share: credentials
+// that can be replaced, events that can always be read, and cached properties.
 package hubclient
 
 import (

@@ -14,8 +14,8 @@ import (
 // that long.
 const lagHubAge = time.Minute
 
-// Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any consumer
-// group.
+// Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any
+// consumer group.
 func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error) {
 	properties, err := c.PartitionProperties(ctx, partition, time.Now())
 	if err != nil || properties.IsEmpty {
@@ -32,9 +32,9 @@ func (c *Client) Lag(ctx context.Context, partition string, after tenure.Positio
 	return LagAfter(properties, generation, after, processed), nil
 }
 
-// LagAfter returns the number of a partition's events after a position, without those that are processed already or have
-// expired. generation is the hub's current one. All events count if the position has no sequence number, or belongs to an
-// earlier hub of the same name.
+// LagAfter returns the number of a partition's events after a position, without those that are processed already or
+// have expired. generation is the hub's current one. All events count if the position has no sequence number, or
+// belongs to an earlier hub of the same name.
 //
 // Query Event Hubs after reading the position, see [IsOfEarlierHub].
 func LagAfter(

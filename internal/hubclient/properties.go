@@ -62,8 +62,8 @@ func (c *Client) PartitionProperties(
 	return properties, nil
 }
 
-// GenerationOf returns the hub's creation time, as the generation of a position. It distinguishes the hub from earlier ones
-// of the same name. It returns "" if Event Hubs does not report the time.
+// GenerationOf returns the hub's creation time, as the generation of a position. It distinguishes the hub from earlier
+// ones of the same name. It returns "" if Event Hubs does not report the time.
 func GenerationOf(properties azeventhubs.EventHubProperties) string {
 	if properties.CreatedOn.IsZero() {
 		return ""

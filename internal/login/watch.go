@@ -32,8 +32,8 @@ const (
 // options must include the start revision.
 //
 // The watches of a client share one gRPC stream. With a password they cannot, because etcd checks the token that the
-// stream was opened with whenever a watch starts, and tokens expire. Then the watches that start in the same period share
-// a stream, and a watch whose token is rejected anyway moves to another one.
+// stream was opened with whenever a watch starts, and tokens expire. Then the watches that start in the same period
+// share a stream, and a watch whose token is rejected anyway moves to another one.
 func Watch(
 	ctx context.Context, client *clientv3.Client, key string, options ...clientv3.OpOption,
 ) iter.Seq[clientv3.WatchResponse] {

@@ -1,5 +1,5 @@
-// Package retry has the marks with which a handler says whether to retry an error. Package tenure sets them, and packages
-// consumer and job read them.
+// Package retry has the marks with which a handler says whether to retry an error. Package tenure sets them, and
+// packages consumer and job read them.
 package retry
 
 import (

@@ -155,8 +155,8 @@ func (r *handlerRun) await(ctx context.Context) bool {
 // lateTimeout is short enough for a handler to return within the stop grace.
 const lateTimeout = 100 * time.Millisecond
 
-// checkpointLate tries to write a checkpoint after the ownership has ended, as a handler that was paused would. The member
-// rejects that without a request, so the outcome is only known once etcd has rejected the fence too.
+// checkpointLate tries to write a checkpoint after the ownership has ended, as a handler that was paused would. The
+// member rejects that without a request, so the outcome is only known once etcd has rejected the fence too.
 func (r *handlerRun) checkpointLate() error {
 	result := outcome(r.p.Checkpoint(tenure.At(r.next - 1)))
 	ctx, cancel := context.WithTimeout(context.Background(), lateTimeout)

@@ -100,8 +100,8 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 }
 
 // omitsOwnerLevel reports whether to open the next link without an owner level. Processes of this command need none
-// among themselves: links without one do not exclude each other, so the link of a paused process does not block the next owner. The links of
-// other programs have one, and do. See decision 56.
+// among themselves: links without one do not exclude each other, so the link of a paused process does not block the
+// next owner. The links of other programs have one, and do. See decision 56.
 func (g *guard) omitsOwnerLevel() bool {
 	if g.config.ShareGroup {
 		g.forbidden(g.mirror.Snapshot()) // The last check may be older than this member's claim.
