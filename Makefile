@@ -61,8 +61,9 @@ PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./in
 	./integration/services
 
 # These begin first, because they take the longest.
-SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/exactlyonce \
-	./etcdstore ./etcdstore/checkpointstore ./internal/processorstore ./internal/groups ./balancer/exactlyonce ./cmd/tenure/internal/supervise
+SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/consumer ./balancer/job ./integration/exactlyonce \
+	./etcdstore ./etcdstore/checkpointstore ./internal/processorstore ./internal/groups ./balancer/exactlyonce \
+	./cmd/tenure/internal/supervise
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
@@ -158,8 +159,8 @@ snapshot: ## Make a release's archives, checksums, SBOMs, man pages and completi
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
 
 # A package's targets, each for FUZZTIME.
-FUZZED := ./internal/hubclient/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
-	./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
+FUZZED := . ./internal/hubclient/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
+	./cmd/tenure/internal/lines ./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
 
 .PHONY: fuzz
 fuzz: ## Fuzz all that is parsed: keys, etags, values, control records, what workers write, files of checkpoints; each for FUZZTIME (10s)

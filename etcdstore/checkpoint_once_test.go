@@ -139,7 +139,8 @@ func TestOperationsAreNotReadAfterTheirCall(t *testing.T) {
 		put.WithValueBytes(value)
 		nested := []clientv3.Op{clientv3.OpPut("/nested", "first")}
 		s.link.Refuse()
-		err := o.Checkpoint(t.within(time.Second), tenure.At(1), put, clientv3.OpTxn(nil, nested, []clientv3.Op{clientv3.OpPut("/else", "")}))
+		err := o.Checkpoint(t.within(time.Second), tenure.At(1), put,
+			clientv3.OpTxn(nil, nested, []clientv3.Op{clientv3.OpPut("/else", "")}))
 		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 		copy(value, "later")
 		nested[0] = clientv3.OpPut("/nested", "later")

@@ -35,9 +35,11 @@ func TestLoneCallerUsesOneRequestEach(t *testing.T) {
 	group := harness.Group(t)
 	o := claimAll(t, s, group, "owner", []string{"0"})[0]
 	for name, write := range map[string]func(int64) error{
-		"of an owner":     func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n)) },
-		"with operations": func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n), clientv3.OpPut("/op", "")) },
-		"of a tool":       func(n int64) error { return s.SetCheckpoint(harness.Context(t), atOf(group, "1", n)) },
+		"of an owner": func(n int64) error { return o.Checkpoint(harness.Context(t), tenure.At(n)) },
+		"with operations": func(n int64) error {
+			return o.Checkpoint(harness.Context(t), tenure.At(n), clientv3.OpPut("/op", ""))
+		},
+		"of a tool": func(n int64) error { return s.SetCheckpoint(harness.Context(t), atOf(group, "1", n)) },
 	} {
 		sent.Reset()
 		const writes = 20

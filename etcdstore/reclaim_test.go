@@ -136,7 +136,8 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term, won []*Claim) {
 	t.Helper()
 	d = startDistant(t)
-	access.Session(d).AuditsOnRequest = true // Otherwise it would find that the records have left the lease that it still has.
+	// Otherwise it would find that the records have left the lease that it still has.
+	access.Session(d).AuditsOnRequest = true
 	won = claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
 	next = harness.StartKeeper(t, d.direct, 3*time.Second)
 	term, err := next.Term(harness.Context(t))
@@ -248,7 +249,8 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	require.NoError(t, d.reclaim(harness.Context(t), next, tenure.ErrUnreachable))
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 	last := at(1)
-	require.ErrorIs(t, access.Claim(won[0]).Release(harness.Context(t), &last), tenure.ErrOwnershipLost, "without its last checkpoint")
+	require.ErrorIs(t, access.Claim(won[0]).Release(harness.Context(t), &last), tenure.ErrOwnershipLost,
+		"without its last checkpoint")
 	require.NoError(t, d.Release(harness.Context(t), won...))
 	awaitOwnerships(t, d.near, d.group, 0)
 	requireKept(t, d.Store, d.group)

@@ -118,7 +118,8 @@ var rules = []struct {
 		require.EqualValues(t, 3, start.Position.SequenceNumber())
 		third := take(t.T, t.a, "ann", second)[0]
 		require.NoError(t, third.Checkpoint(t.Context(), tenure.At(6)))
-		require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost, "it is not the owner that follows")
+		require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost,
+			"it is not the owner that follows")
 		require.ErrorIs(t, second.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost)
 		require.Equal(t, map[string]int64{"0": 6}, t.positions())
 	}},

@@ -97,7 +97,8 @@ func TestValidateCheckpoint(t *testing.T) {
 			[]string{"checkpoint.OwnerID", "checkpoint.Offset"},
 		},
 		"too large": {
-			tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset(large)}, []string{"checkpoint.PartitionID"},
+			tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset(large)},
+			[]string{"checkpoint.PartitionID"},
 		},
 	}
 	for name, tt := range tests {

@@ -26,7 +26,8 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 	if len(endpoints) == 0 {
 		endpoints = s.etcd
 	}
-	store, err := checkpointstore.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints), &checkpointstore.Options{LeaseTTL: memberTTL})
+	store, err := checkpointstore.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
+		&checkpointstore.Options{LeaseTTL: memberTTL})
 	require.NoError(s.t, err)
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), store,
 		&azeventhubs.ProcessorOptions{

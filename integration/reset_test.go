@@ -74,7 +74,8 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 	latest := reset("latest")["0"]
 	require.Equal(t, int64(7), latest.Position.SequenceNumber())
 	require.Equal(t, end.LastEnqueuedOffset, latest.Position.Offset())
-	require.Equal(t, record.NullableNumber(latest.Position), record.NullableNumber(reset(time.Now().Add(time.Hour).Format(time.RFC3339))["0"].Position))
+	require.Equal(t, record.NullableNumber(latest.Position),
+		record.NullableNumber(reset(time.Now().Add(time.Hour).Format(time.RFC3339))["0"].Position))
 }
 
 // The SDK's processor starts at the position that the operator has set.
@@ -171,7 +172,8 @@ func TestAResetWhileAMemberRuns(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})
 	s.awaitAll()
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", hubrules.Fold(s.group()).String(), "--all",
+	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", hubrules.Fold(s.group()).String(),
+		"--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 	out, err := command.CombinedOutput()

@@ -184,7 +184,9 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 // keepAliveWithoutStream renews the lease of a client with a password. The client would log in for each stream that it
 // opens, and a login costs etcd more than thousands of renewals. So each renewal is a request of its own. For etcd, it
 // is a stream that the client closes after one message. etcd's gRPC proxy ends such a stream without a response.
-func (r *requests) keepAliveWithoutStream(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+func (r *requests) keepAliveWithoutStream(
+	ctx context.Context, id clientv3.LeaseID,
+) (*pb.LeaseKeepAliveResponse, error) {
 	answer, err := spread(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		answer := &pb.LeaseKeepAliveResponse{}
 		err := r.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, answer)

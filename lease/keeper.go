@@ -390,7 +390,10 @@ func withReason(ctx context.Context, reason error) error {
 	if reason == nil {
 		return ctx.Err()
 	}
-	return fmt.Errorf("%w: %w", ctx.Err(), etcderr.Classify(reason))
+	if reason = etcderr.Classify(reason); errors.Is(reason, ctx.Err()) {
+		return reason
+	}
+	return fmt.Errorf("%w: %w", ctx.Err(), reason)
 }
 
 func leaseID(id clientv3.LeaseID) zap.Field {

@@ -48,7 +48,8 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	var queue []lockRecord
 	for _, kv := range kvs {
 		r := lockRecord{
-			version: version{string(kv.Key), kv.ModRevision}, lease: clientv3.LeaseID(kv.Lease), createRevision: kv.CreateRevision,
+			version: version{string(kv.Key), kv.ModRevision}, lease: clientv3.LeaseID(kv.Lease),
+			createRevision: kv.CreateRevision,
 		}
 		if r.lease == clientv3.NoLease || r.key != recordKey(key, r.lease) {
 			continue

@@ -347,7 +347,8 @@ func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Defaults)
 	p := faultproxy.New(t, cluster.Member(0).Address())
-	first := holdLock(t.Context(), etcdtest.NewClient(t, []string{p.Addr()}), &lease.LockOptions{LeaseTTL: 3 * time.Second})
+	first := holdLock(t.Context(), etcdtest.NewClient(t, []string{p.Addr()}),
+		&lease.LockOptions{LeaseTTL: 3 * time.Second})
 	fence := await(t, first.held).Fence()
 	client := cluster.Client(t)
 	second := holdLock(t.Context(), client, nil)

@@ -60,7 +60,8 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 	case after.IsZero():
 		return tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset), nil
 	case hubclient.IsOfEarlierHub(end, r.generation, after):
-		r.env.Log.Warn("event hub was recreated, starting at its first event", zap.String("checkpoint_of", after.Generation()),
+		r.env.Log.Warn("event hub was recreated, starting at its first event",
+			zap.String("checkpoint_of", after.Generation()),
 			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
 		return hubrules.BeforeFirst(), nil
 	}

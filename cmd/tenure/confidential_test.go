@@ -174,7 +174,9 @@ func (s *survey) join(
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
 	server.SetSource(a.ofMember(flags, store, group, member))
-	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) { _ = member.Run(seam.WithClient(ctx, seam.Client{Store: store})) }))
+	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
+		_ = member.Run(seam.WithClient(ctx, seam.Client{Store: store}))
+	}))
 	s.members[name] = append(s.members[name], server.URL())
 	return log
 }

@@ -300,7 +300,8 @@ func TestUnfencedCheckpoints(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
 	owner := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
-	unfenced := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, &checkpointstore.Options{UnfencedCheckpoints: true})
+	unfenced := checkpointstore.On(processtest.Start(t, endpoints, nil).Store,
+		&checkpointstore.Options{UnfencedCheckpoints: true})
 	claim(t, owner, claimOf("ann", "0"))
 	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 1), nil))
 	require.NoError(t, unfenced.SetCheckpoint(t.Context(), checkpointOf("0", 9), nil), "the last write wins")

@@ -139,7 +139,8 @@ func measureClients(t *testing.T, start startClients, n int, length time.Duratio
 func atRest(n int, length time.Duration) comparison {
 	const bare = "bare clients"
 	measure := func(start startClients) func(*testing.T) measures {
-		return func(t *testing.T) measures { return measureClients(t, start, n, length) } //nolint:thelper // It is a measurement.
+		//nolint:thelper // It is a measurement.
+		return func(t *testing.T) measures { return measureClients(t, start, n, length) }
 	}
 	return comparison{
 		name: fmt.Sprintf("%d members at rest", n),

@@ -314,7 +314,8 @@ const intro = "# Benchmarks\n\n" +
 	"once, in a different order each time. Measurements of writes have %d rounds of %v each. Ratios compare results of " +
 	"the same round, and are above 1 if Tenure is better. Absolute numbers depend on the machine. The run took %v.\n\n" +
 	"![Cold start until balanced](benchmarks/processor.svg)\n\n" +
-	"![Checkpoints by number of callers](benchmarks/rates.svg)\n\n![Latency of checkpoints](benchmarks/latencies.svg)\n\n" +
+	"![Checkpoints by number of callers](benchmarks/rates.svg)\n\n" +
+	"![Latency of checkpoints](benchmarks/latencies.svg)\n\n" +
 	"![Time until partitions are balanced](benchmarks/convergence.svg)\n\n"
 
 // machine describes the machine.

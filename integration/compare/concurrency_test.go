@@ -12,8 +12,9 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/standin"
 )
 
-const aboutConcurrency = "One partition has events of 1,000 keys in random order. With a concurrency of 16, the handler is " +
-	"called for up to 16 keys at a time. It takes 10 ms for each event, as a request to a service would, or nothing."
+const aboutConcurrency = "One partition has events of 1,000 keys in random order. With a concurrency of 16, the " +
+	"handler is called for up to 16 keys at a time. It takes 10 ms for each event, as a request to a service " +
+	"would, or nothing."
 
 const (
 	processorTime = "processor time"

@@ -17,9 +17,9 @@ import (
 	"github.com/tenure-go/tenure/internal/liveness"
 )
 
-const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. The time is " +
-	"from the kill until the first worker or handler runs again, in a process with the same owner id. For comparison, " +
-	"the lock of the process is deleted before the kill, so that its successor cannot see that it is dead."
+const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. The " +
+	"time is from the kill until the first worker or handler runs again, in a process with the same owner id. For " +
+	"comparison, the lock of the process is deleted before the kill, so that its successor cannot see that it is dead."
 
 const crashPartitions = 4
 

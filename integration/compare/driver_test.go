@@ -32,7 +32,9 @@ func (p program) consume(ctx context.Context, handle func(hubEvent) error) error
 	}))
 }
 
-func (p program) apply(ctx context.Context, pool *pgxpool.Pool, apply func(context.Context, pgx.Tx, hubEvent) error) error {
+func (p program) apply(
+	ctx context.Context, pool *pgxpool.Pool, apply func(context.Context, pgx.Tx, hubEvent) error,
+) error {
 	db, err := exactlyonce.Pgx(ctx, pool)
 	if err != nil {
 		return err

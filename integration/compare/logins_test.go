@@ -20,8 +20,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-const aboutLogins = "### Logins\n\n40 members start at the same time, each with its own client, until all 40 partitions are " +
-	"handled. etcd runs in another process, with its default cost of passwords."
+const aboutLogins = "### Logins\n\n40 members start at the same time, each with its own client, until all 40 " +
+	"partitions are handled. etcd runs in another process, with its default cost of passwords."
 
 // loginMembers is the number of members, and of partitions.
 const loginMembers = 40

@@ -117,7 +117,8 @@ func (p *processors) add(n int) {
 		})
 		p.running.Go(func() {
 			for partition := range nextPartitions(p.ctx, processor) {
-				defer func() { _ = partition.Close(context.Background()) }() // The processor counts the partition as read until then.
+				// The processor counts the partition as read until then.
+				defer func() { _ = partition.Close(context.Background()) }()
 			}
 		})
 	}

@@ -191,7 +191,8 @@ func costTable(all []groupCost) string {
 		"| recovered, s |\n|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, l := range all {
 		partitions := float64(l.partitions)
-		fmt.Fprintf(&text, "| %d | %d | %s | %s | %s | %s | %s | %s | %s | %s |\n", l.partitions, l.members, formatNumber(l.cold),
+		fmt.Fprintf(&text, "| %d | %d | %s | %s | %s | %s | %s | %s | %s | %s |\n", l.partitions, l.members,
+			formatNumber(l.cold),
 			formatNumber(l.ours), formatNumber(l.etcd), formatNumber((l.ours+l.etcd)/partitions*1e6),
 			formatNumber(l.sent/partitions), formatNumber(l.heap/(1<<20)),
 			formatNumber(100*l.resting), formatNumber(l.recovered))

@@ -184,9 +184,9 @@ func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 	}
 	return comparison{
 		name: fmt.Sprintf("Checkpoints through tenure serve, callers: %d, client processes: %d", callers, sessions),
-		about: "The clients and the Go store are in one process, the service is in a second and etcd in a third, all on one " +
-			"machine. A single client starts the service and uses pipes; several clients use a socket. Each caller waits for " +
-			"a response before it writes again.",
+		about: "The clients and the Go store are in one process, the service is in a second and etcd in a third, all on " +
+			"one machine. A single client starts the service and uses pipes; several clients use a socket. Each caller waits " +
+			"for a response before it writes again.",
 		candidates: []candidate{
 			{"tenure serve", func(t *testing.T) measures { return w.measureWrites(t, callers, through) }},
 			{goStore, func(t *testing.T) measures { return w.measureWrites(t, callers, direct) }},

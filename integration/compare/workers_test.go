@@ -22,9 +22,9 @@ const (
 	workerAfterProcess = `"$0" --version >/dev/null; ` + plainWorker
 )
 
-const aboutWorkers = "### Workers\n\nOne `tenure run` starts shells, until all have printed a line. A loop of fork and " +
-	"exec starts the same shells. A second loop also starts a Tenure process before each one, which is the least that a " +
-	"guard per worker would cost."
+const aboutWorkers = "### Workers\n\nOne `tenure run` starts shells, until all have printed a line. A loop of fork " +
+	"and exec starts the same shells. A second loop also starts a Tenure process before each one, which is the least " +
+	"that a guard per worker would cost."
 
 // workers measures the time to start workers, and Tenure's memory for them.
 func (w *environment) workers(t *testing.T, rounds int) []figure {

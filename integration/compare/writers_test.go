@@ -33,7 +33,8 @@ func startWriters(together bool) startClients {
 			store, err := etcdstore.New(t.Context(), etcdtest.NewClient(t, a.endpoints), nil)
 			require.NoError(t, err)
 			t.Cleanup(func() { _ = store.Close(context.WithoutCancel(t.Context())) })
-			won, err := store.Claim(t.Context(), groupOf("writer-"+strconv.Itoa(i)), "consumer-0", harness.Partitions(partitionsOfWriter), nil)
+			won, err := store.Claim(t.Context(), groupOf("writer-"+strconv.Itoa(i)), "consumer-0",
+				harness.Partitions(partitionsOfWriter), nil)
 			require.NoError(t, err)
 			require.Len(t, won, partitionsOfWriter)
 			for p, o := range won {

@@ -207,7 +207,8 @@ func TestLargeCheckpointsAreRewritten(t *testing.T) {
 	var wanted []tenure.Checkpoint
 	for i := range 30 {
 		offset := strings.Repeat(strconv.Itoa(i%10), 100<<10)
-		wanted = append(wanted, tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i), Position: tenure.AtOffset(offset)})
+		wanted = append(wanted, tenure.Checkpoint{Group: group, PartitionID: strconv.Itoa(i),
+			Position: tenure.AtOffset(offset)})
 	}
 	require.NoError(t, s.RewriteCheckpoints(harness.Context(t), mirror.Snapshot(), wanted, nil))
 	stored, err := s.ListCheckpoints(harness.Context(t), group)

@@ -16,7 +16,9 @@ const lagHubAge = time.Minute
 
 // Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any
 // consumer group.
-func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error) {
+func (c *Client) Lag(
+	ctx context.Context, partition string, after tenure.Position, processed []ahead.Run,
+) (int64, error) {
 	properties, err := c.PartitionProperties(ctx, partition, time.Now())
 	if err != nil || properties.IsEmpty {
 		return 0, err

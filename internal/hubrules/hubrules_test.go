@@ -23,12 +23,14 @@ func TestPlaceholdersAreNoPositions(t *testing.T) {
 		offset         *string
 		want           tenure.Checkpoint
 	}{
-		"both":             {hub, new(int64(9)), new("4096"), at(9, "4096")},
-		".NET's words":     {hub, new(int64(9)), new("no offset"), tenure.Checkpoint{Position: tenure.At(9)}},
-		".NET's number":    {hub, new(int64(math.MinInt64)), new("4096"), tenure.Checkpoint{Position: tenure.AtOffset("4096")}},
+		"both":         {hub, new(int64(9)), new("4096"), at(9, "4096")},
+		".NET's words": {hub, new(int64(9)), new("no offset"), tenure.Checkpoint{Position: tenure.At(9)}},
+		".NET's number": {hub, new(int64(math.MinInt64)), new("4096"),
+			tenure.Checkpoint{Position: tenure.AtOffset("4096")}},
 		"neither":          {hub, new(int64(math.MinInt64)), new("-9223372036854775808"), tenure.Checkpoint{}},
 		"before the first": {hub, new(int64(0)), new("-1"), at(-1, "-1")},
-		"no event hub":     {tenure.NewGroup("a", "b"), nil, new("None"), tenure.Checkpoint{Position: tenure.AtOffset("None")}},
+		"no event hub": {tenure.NewGroup("a", "b"), nil, new("None"),
+			tenure.Checkpoint{Position: tenure.AtOffset("None")}},
 	} {
 		test.want.Group = test.group
 		c := record.WithNullable(tenure.Checkpoint{Group: test.group}, test.sequenceNumber, test.offset)

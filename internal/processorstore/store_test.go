@@ -320,7 +320,8 @@ func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 	t.Parallel()
 	writeOffset := func(t *testing.T, p *processor) error {
 		t.Helper()
-		return p.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.AtOffset("11")})
+		return p.UpdateCheckpoint(t.Context(),
+			tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.AtOffset("11")})
 	}
 	list := func(t *testing.T, p *processor) {
 		t.Helper()

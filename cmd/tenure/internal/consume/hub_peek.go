@@ -93,7 +93,7 @@ func (c *Client) peekPartition(
 			return errors.Join(err, ctx.Err())
 		case isLinkOwned(hubErr):
 			return c.inUse(partition, "Looking needs a consumer group of its own. Create one, and give it as --group "+
-				c.Group().Stream+"/NAME.\n  The other program was not disturbed.")
+				c.Group().Stream+"/NAME.\n  The Basic tier allows no second one. The other program was not disturbed.")
 		case isNotFound(hubErr):
 			return &problem.Error{
 				Kind: problem.EventHubs, Do: "Check --group, or create the consumer group.",

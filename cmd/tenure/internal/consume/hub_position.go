@@ -118,7 +118,9 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 }
 
 // Lag implements [Stream].
-func (c *Client) Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error) {
+func (c *Client) Lag(
+	ctx context.Context, partition string, after tenure.Position, processed []ahead.Run,
+) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	lag, err := c.Client.Lag(ctx, partition, after, processed)

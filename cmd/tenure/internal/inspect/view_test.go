@@ -204,8 +204,9 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		},
 		"paused: poisoned": {Controls: groups.Controls{Paused: control("7", "poisoned")}},
 		"finished": {
-			Controls:    groups.Controls{Finished: control("7", "")},
-			Checkpoints: map[string]tenure.Checkpoint{"7": record.WithNullable(tenure.Checkpoint{PartitionID: "7"}, nil, new(""))},
+			Controls: groups.Controls{Finished: control("7", "")},
+			Checkpoints: map[string]tenure.Checkpoint{"7": record.WithNullable(tenure.Checkpoint{PartitionID: "7"}, nil,
+				new(""))},
 		},
 		"failed: no database": {
 			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},
