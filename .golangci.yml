@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 30m
 
 linters:
   default: all
@@ -48,8 +48,11 @@ linters:
             - "**/balancer/balancertest/*.go"
             - "**/balancer/job/*.go"
             - "**/balancer/consumer/*.go"
+            - "**/balancer/consumer/internal/*/*.go"
+            - "**/balancer/internal/*/*.go"
             - "**/internal/groups/*.go"
             - "**/lease/*.go"
+            - "**/internal/processorstore/*.go" # the command uses it without the Azure SDK
             - "**/internal/record/*.go"
             - "**/internal/session/*.go"
             - "**/internal/txn/*.go"
@@ -70,11 +73,17 @@ linters:
             - google.golang.org/grpc
         eventhubs:
           list-mode: strict
-          files: ["**/etcdstore/checkpointstore/*.go", "**/balancer/eventhubs/*.go", "!$test"]
+          files:
+            - "**/balancer/eventhubs/*.go"
+            - "**/etcdstore/checkpointstore/*.go"
+            - "**/internal/hubclient/*.go"
+            - "**/internal/hubclient/legible/*.go"
+            - "!$test"
           allow:
             - $gostd
             - github.com/Azure/azure-sdk-for-go/sdk/azcore
             - github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2
+            - github.com/Azure/go-amqp # the SDK's own dependency
             - github.com/gorilla/websocket
             - github.com/tenure-go/tenure$
             - github.com/tenure-go/tenure/balancer
@@ -133,10 +142,12 @@ linters:
       benchmark: { begin: false }
     wrapcheck:
       ignore-package-globs:
+        - github.com/tenure-go/tenure # Permanent and Transient only mark an error
         - github.com/tenure-go/tenure/* # wrapped where it came in
       extra-ignore-sigs:
         - .Cause( # a context's own error is what callers compare with
         - .Err(
+        - cmp.Or[ # it returns one of its arguments
 
   exclusions:
     rules:

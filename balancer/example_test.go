@@ -41,7 +41,7 @@ func Example() {
 			log.Panic(err)
 		}
 		var ctx context.Context
-		ctx, stop = context.WithCancel(context.Background()) //nolint:fatcontext // in a program: signal.NotifyContext
+		ctx, stop = context.WithCancel(context.Background()) // in a program: signal.NotifyContext
 		fmt.Println("stopped:", member.Run(ctx))
 		stop()
 	}

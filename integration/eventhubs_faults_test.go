@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -257,7 +256,8 @@ func TestAStreamWithoutAConsumer(t *testing.T) {
 				}
 				for _, event := range page.Events {
 					n := event.Value.SequenceNumber
-					if err := p.Checkpoint(event.Position, clientv3.OpPut("/counts/"+p.ID(), fmt.Sprint(n))); err != nil {
+					count := clientv3.OpPut("/counts/"+p.ID(), strconv.FormatInt(n, 10))
+					if err := p.Checkpoint(event.Position, count); err != nil {
 						return err
 					}
 					s.recordHandled(p.ID(), handledEvent{name, n}, false)

@@ -76,14 +76,14 @@ func (s *hubTest) openReader(level *int64) {
 	require.NoError(s.t, err)
 }
 
-// prints waits until the process prints an event. It may repeat earlier ones.
-func (p *consumeProcess) prints(partition string, sequenceNumber int64) {
+// prints waits until the process prints an event of partition 0. It may repeat earlier ones.
+func (p *consumeProcess) prints(sequenceNumber int64) {
 	p.t.Helper()
 	defer time.AfterFunc(awaitTimeout, func() { _ = p.cmd.Process.Kill() }).Stop()
 	for {
 		event, err := p.next()
-		require.NoError(p.t, err, "event %d of partition %s was not printed", sequenceNumber, partition)
-		if event.Partition == partition && event.SequenceNumber == sequenceNumber {
+		require.NoError(p.t, err, "event %d of partition 0 was not printed", sequenceNumber)
+		if event.Partition == "0" && event.SequenceNumber == sequenceNumber {
 			return
 		}
 	}
@@ -202,18 +202,18 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
 	s.openReader(nil)
 	paused := s.startConsume()
-	paused.prints("0", 0)
+	paused.prints(0)
 	require.NoError(t, paused.cmd.Process.Signal(syscall.SIGSTOP))
 	next := s.startConsume()
 	s.hub.Append("0", 1)
-	next.prints("0", 1)
+	next.prints(1)
 	require.Zero(t, s.steals())
 	require.Len(t, s.hub.Receivers(), 3)
 
 	next.stop()
 	exclusive := s.startConsume("--exclusive")
 	s.hub.Append("0", 1)
-	exclusive.prints("0", 2)
+	exclusive.prints(2)
 	require.Len(t, s.hub.Receivers(), 1)
 	exclusive.stop()
 	paused.stop()
@@ -239,6 +239,6 @@ func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires
 	_, err = s.command("partition", "resume", group.String(), "0")
 	require.NoError(t, err)
-	p.prints("0", 0)
+	p.prints(0)
 	p.stop()
 }

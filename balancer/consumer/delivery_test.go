@@ -23,6 +23,7 @@ func TestADeployWaitsForOneCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		send := consumer.Each(func(ctx context.Context, e event) error {
 			pass(200 * time.Millisecond)
+			//nolint:testifylint // require must not be called outside the test's goroutine.
 			assert.NoError(t, ctx.Err(), "the call was interrupted")
 			assert.Equal(t, consumer.Partition{Group: group, ID: "0", FencingToken: e.Partition.FencingToken}, *e.Partition)
 			assert.Positive(t, e.Partition.FencingToken)
@@ -108,11 +109,13 @@ func TestACallThatRisksTheDrainIsLogged(t *testing.T) {
 
 // A call does not count once the drain has timed out, although it returns nil. The calls before it do.
 func TestADrainThatTimesOutKeepsEarlierWork(t *testing.T) {
+	t.Parallel()
 	for name, overdue := range map[string]time.Duration{"it returns": 0, "it hangs": time.Minute} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			p := w.start(backlog(50), consumer.Each(func(ctx context.Context, e event) error {
 				if e.Value == 7 {
 					<-ctx.Done()
+					//nolint:testifylint // require must not be called outside the test's goroutine.
 					assert.ErrorIs(t, context.Cause(ctx), balancer.ErrDrainTimeout)
 					pass(overdue)
 				}
@@ -143,6 +146,7 @@ func TestNoCallsWhileCheckpointsAreBehind(t *testing.T) {
 
 // At any moment, a crash would repeat at most CheckpointCount events, even if etcd is slow.
 func TestCheckpointCountLimitsRepeats(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct{ size, concurrency int }{{1, 1}, {30, 1}, {500, 1}, {1, 8}, {30, 8}} {
 		subtest(t, strconv.Itoa(test.size)+"x"+strconv.Itoa(test.concurrency), func(t *testing.T, w *world) {
 			const events, count = 2000, 100
@@ -168,6 +172,7 @@ func TestCheckpointCountLimitsRepeats(t *testing.T) {
 
 // A callback ends its goroutine. The run of the partition fails, and the member starts it again.
 func TestGoexitEndsTheRun(t *testing.T) {
+	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
 			var exited atomic.Bool

@@ -313,7 +313,6 @@ func (s stream) Partitions(context.Context) ([]string, error) {
 	return s.ids, nil
 }
 
-//nolint:ireturn // It implements Stream.
 func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[int64], error) {
 	return s.open(ctx, p.ID, at)
 }

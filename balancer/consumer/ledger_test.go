@@ -238,6 +238,7 @@ func (l failingAt) Apply(ctx context.Context, events []event) error {
 // The database is restored while events are being applied. That is neither an attempt of an event nor a failure of the
 // partition.
 func TestALedgerThatHasChangedIsReplaced(t *testing.T) {
+	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
 			db, o := newDatabase(w), options{Concurrency: concurrency, SkipAfter: 1}
@@ -277,6 +278,7 @@ func TestAnIdleLedgerIsVerified(t *testing.T) {
 }
 
 func TestFailuresOfALedger(t *testing.T) {
+	t.Parallel()
 	panics := func() error { panic(errBroken) }
 	fails := func() error { return errBroken }
 	changes := func() error { return consumer.ErrLedgerChanged }

@@ -88,7 +88,7 @@ func (e *effects) handle(ctx context.Context, events []event, healthy time.Time)
 	for _, one := range events {
 		pass(e.upTo(30 * time.Millisecond))
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // It may do that, and the events do not count as processed.
+			return nil // It may do that, and the events do not count as processed.
 		}
 		if one.Key == "bad" && time.Now().Before(healthy) {
 			return errBroken

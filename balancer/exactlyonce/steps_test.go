@@ -36,6 +36,8 @@ func insertTen(ctx context.Context, do execute, part job.Part, cursor *int) (boo
 func (w *world) part() job.Part { return job.Part{Group: w.group, ID: "eu"} }
 
 // openPart returns the ledger of another owner of the part.
+//
+//nolint:ireturn // The type depends on the driver.
 func (w *world) openPart(step applyStep) job.Ledger {
 	return w.open().partLedger("rows", w.part(), step)
 }
@@ -53,6 +55,7 @@ func (w *world) finish(part job.Ledger) {
 	w.t.Helper()
 	for range partRows {
 		done, _, err := part.Step(w.t.Context())
+		//nolint:testifylint // require must not be called outside the test's goroutine.
 		if !assert.NoError(w.t, err) || done {
 			return
 		}

@@ -21,6 +21,7 @@ const doneBefore = "all parts were done before"
 // Each part is done once, and all processes return when the job is done. A process that joins later has nothing to do,
 // and says so, until a checkpoint is reset.
 func TestJobCompletes(t *testing.T) {
+	t.Parallel()
 	test := func(t *testing.T, f *fleet) {
 		var count tally
 		proceed := make(chan struct{})

@@ -75,7 +75,7 @@ func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (te
 		progress = progress[:maxProgress] + "…"
 	}
 	// Each step writes a checkpoint, even without a text: crashes are counted from the latest one.
-	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err //nolint:wrapcheck // The program's.
+	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err
 }
 
 func (l *lazyLedger) close(log *zap.Logger) {
@@ -129,7 +129,7 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 		if err = ledger.ensureOpen(ctx, Part{Group: j.group, ID: id}); err == nil {
 			done, err = ledger.opened.Done(ctx)
 		}
-		return err //nolint:wrapcheck // ledgerError wraps it.
+		return err // ledgerError wraps it.
 	})
 	return done, err
 }

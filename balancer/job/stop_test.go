@@ -134,6 +134,7 @@ func TestCallStopsMidway(t *testing.T) {
 		begun := make(chan struct{})
 		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			call := seam.CallOf(ctx)
+			//nolint:testifylint // require must not be called outside the test's goroutine.
 			assert.NoError(t, call.Checkpoint(tenure.At(3)))
 			close(begun)
 			<-call.Draining()

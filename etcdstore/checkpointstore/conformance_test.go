@@ -29,9 +29,9 @@ func (a *adapted) ClaimOwnership(ctx context.Context, ownerships []tenure.Owners
 	var claims []azeventhubs.Ownership
 	for _, o := range ownerships {
 		claim := azeventhubs.Ownership{
-			FullyQualifiedNamespace: o.Group.Namespace,
-			EventHubName:            o.Group.Stream,
-			ConsumerGroup:           o.Group.Name,
+			FullyQualifiedNamespace: o.Namespace,
+			EventHubName:            o.Stream,
+			ConsumerGroup:           o.Name,
 			PartitionID:             o.PartitionID,
 			OwnerID:                 o.OwnerID,
 			LastModifiedTime:        o.LastModifiedTime,
@@ -78,9 +78,9 @@ func (a *adapted) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure
 
 func (a *adapted) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) error {
 	return a.store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
-		FullyQualifiedNamespace: c.Group.Namespace,
-		EventHubName:            c.Group.Stream,
-		ConsumerGroup:           c.Group.Name,
+		FullyQualifiedNamespace: c.Namespace,
+		EventHubName:            c.Stream,
+		ConsumerGroup:           c.Name,
 		PartitionID:             c.PartitionID,
 		SequenceNumber:          record.NullableNumber(c.Position),
 		Offset:                  record.NullableOffset(c),

@@ -169,7 +169,7 @@ func TestControlsThatNoRecordCanHoldAreRefused(t *testing.T) {
 		`131072 bytes at most`:                                set(Drain, Control{Reason: strings.Repeat("x", 131073)}, "b"),
 		`control.ExpiresAt is`:                                set(Drain, Control{ExpiresAt: time.Unix(1, 0)}, "b"),
 		`kind is "stop", want cordon, drain`:                  set("stop", Control{}, "b"),
-		`group.Stream is ""`:                            s.RemoveControl(harness.Context(t), noHub, Pause, "0"),
+		`group.Stream is ""`:                                  s.RemoveControl(harness.Context(t), noHub, Pause, "0"),
 	} {
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 		require.ErrorContains(t, err, want)

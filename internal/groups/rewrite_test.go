@@ -221,7 +221,7 @@ func TestRewritesThatCannotBeAreRefused(t *testing.T) {
 	r := newRewriting(t, 1)
 	before := revisionNow(t, r.client)
 	other := r.at(1, 1)
-	other.Group.Name = "other"
+	other.Name = "other"
 	err := r.looking.RewriteCheckpoints(harness.Context(t), r.mirror.Snapshot(),
 		[]tenure.Checkpoint{r.at(1, 1), r.at(1, 2), other, {Group: r.group}}, nil)
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)

@@ -62,7 +62,7 @@ func Clean(at tenure.Position) tenure.Position {
 // CleanCheckpoint applies [Clean], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
 // namespace of [tenure.NewGroup] are not those of an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
-	if c.Group != tenure.NewGroup(c.Group.Stream, c.Name) {
+	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
 		c.Position, c.EmptyOffset = Clean(c.Position), false
 	}
 	return c

@@ -31,7 +31,9 @@ var ErrStopped = errors.New("stopped before the part was done")
 type callKey struct{}
 
 // WithCall returns a context for a function of a job's handler.
-func WithCall(ctx context.Context, c Call) context.Context { return context.WithValue(ctx, callKey{}, c) }
+func WithCall(ctx context.Context, c Call) context.Context {
+	return context.WithValue(ctx, callKey{}, c)
+}
 
 // CallOf returns the call if ctx is that of a function of a job's handler, and nil otherwise.
 func CallOf(ctx context.Context) Call { //nolint:ireturn // Package job implements it.

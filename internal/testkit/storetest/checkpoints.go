@@ -85,7 +85,6 @@ var checkpoints = []test{
 		require.Equal(t, "70", offset)
 		want := t.checkpoint("0", 7)
 		want.Position = want.Position.WithOffset("70")
-		sequenceNumber, offset = 8, "80"
 		t.requireCheckpoints(t.group, want)
 	}},
 	{name: "a partition's writes keep their order among many", run: func(t *scope) {

@@ -166,8 +166,8 @@ var claims = []test{
 	}},
 	{name: "one call claims in several groups", run: func(t *scope) {
 		claims := t.ownerships("ann", "0", "0", "0")
-		claims[1].Group.Stream = "invoices"
-		claims[2].Group.Name = "billing"
+		claims[1].Stream = "invoices"
+		claims[2].Name = "billing"
 		for _, won := range t.win(t.a, claims...) {
 			t.requireListed(t.b, won.Group, won)
 		}

@@ -11,9 +11,9 @@ import (
 var names = []test{
 	{name: "an empty name is refused before anything is sent", run: func(t *scope) {
 		for field, empty := range map[string]func(*tenure.Ownership){
-			"Namespace":   func(o *tenure.Ownership) { o.Group.Namespace = "" },
-			"Stream":      func(o *tenure.Ownership) { o.Group.Stream = "" },
-			"Name":        func(o *tenure.Ownership) { o.Group.Name = "" },
+			"Namespace":   func(o *tenure.Ownership) { o.Namespace = "" },
+			"Stream":      func(o *tenure.Ownership) { o.Stream = "" },
+			"Name":        func(o *tenure.Ownership) { o.Name = "" },
 			"PartitionID": func(o *tenure.Ownership) { o.PartitionID = "" },
 		} {
 			claims := t.ownerships("ann", "0", "1", "2")

@@ -88,7 +88,6 @@ type guardedStream struct {
 	guard *guard
 }
 
-//nolint:ireturn // It implements consumer.Stream.
 func (s guardedStream) Open(
 	ctx context.Context, p *consumer.Partition, after tenure.Position,
 ) (consumer.Reader[*azeventhubs.ReceivedEventData], error) {

@@ -140,7 +140,7 @@ func otherPrograms(s *groups.Snapshot) []string {
 			kinds[id] = "member"
 		}
 	}
-	var others []string
+	others := make([]string, 0, len(kinds))
 	for _, id := range slices.Sorted(maps.Keys(kinds)) {
 		others = append(others, id+" ("+kinds[id]+")")
 	}
