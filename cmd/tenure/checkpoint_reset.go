@@ -119,6 +119,8 @@ func (f *rewriteFlags) checkpointsFor(
 	case to.Latest == nil:
 		at := tenure.Earliest()
 		switch {
+		case f.deletes:
+			at = tenure.Position{}
 		case to.SequenceNumber != nil:
 			at = tenure.At(*to.SequenceNumber)
 		case to.Offset != nil:

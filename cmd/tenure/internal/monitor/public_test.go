@@ -22,7 +22,8 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 		// No page needs these.
 		"Failure.Replaces", "Member.Lock", "Member.Replaced", "Member.Process", "PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.Mixed", "Assignment.Finished",
+		"Assignment.Mixed", "Assignment.Finished", "Checkpoint.EmptyOffset", "Member.Command",
+		"Snapshot.GraceCommands",
 	}
 	var compare func(field string, all, public reflect.Value)
 	compare = func(field string, all, public reflect.Value) {
