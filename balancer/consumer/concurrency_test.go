@@ -96,6 +96,7 @@ func TestCallsShareTheKeys(t *testing.T) {
 }
 
 func TestConcurrentBatchesHaveTheirSize(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct{ size, concurrency int }{{500, 8}, {100, 64}} {
 		subtest(t, strconv.Itoa(test.size), func(t *testing.T, w *world) {
 			var full atomic.Int64
@@ -131,6 +132,7 @@ func TestConcurrentBatchesStayWithinBufferBytes(t *testing.T) {
 }
 
 func TestOptionsThatCutConcurrentBatchesAreLogged(t *testing.T) {
+	t.Parallel()
 	for name, test := range map[string]struct {
 		options options
 		size    int

@@ -64,6 +64,7 @@ func TestADrainTimeoutIsNotACrash(t *testing.T) {
 // Parts have only run beside the one that crashes processes. However low MaxAttempts is, they run in isolation before
 // they are given up.
 func TestNoPartIsGivenUpForTheCrashesOfAnother(t *testing.T) {
+	t.Parallel()
 	for attempts := 1; attempts <= isolateAfter+1; attempts++ {
 		t.Run(strconv.Itoa(attempts), func(t *testing.T) {
 			run(t, 3, func(t *testing.T, f *fleet) {

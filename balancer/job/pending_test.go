@@ -57,6 +57,7 @@ func TestARestartRetriesAPartThatIsNoLongerListed(t *testing.T) {
 
 // Only another process has listed a part, before this one joins or afterwards. The job is not done without that part.
 func TestPartsOfOtherProcessesBelongToTheJob(t *testing.T) {
+	t.Parallel()
 	for name, joinsFirst := range map[string]bool{"listed before the join": false, "listed afterwards": true} {
 		start := func(f *fleet, count *tally) (ours, other *process) {
 			if joinsFirst {

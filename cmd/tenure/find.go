@@ -185,7 +185,7 @@ func parseGroup(text string) (tenure.Group, error) {
 	if group.Namespace != "local" {
 		group = hubrules.Fold(group)
 	}
-	return group, err //nolint:wrapcheck // It says what is wrong with the name.
+	return group, err // It says what is wrong with the name.
 }
 
 func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
