@@ -51,6 +51,23 @@ func TestMarksAreStoredTogether(t *testing.T) {
 	})
 }
 
+func TestAStoredPositionIsNotWrittenAgain(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		var sent traffic
+		f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
+			for backoff.Sleep(ctx, time.Second) == nil {
+				p.Mark(tenure.At(7))
+			}
+			return nil
+		}).run()
+		f.await("the mark is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
+		before := sent.read()
+		<-time.After(time.Minute)
+		require.Zero(t, sent.read().since(before).checkpoints)
+	})
+}
+
 // A handler that only writes offsets needs no special case for an operator's reset.
 func TestOffsetsAfterAResetToEarliest(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
