@@ -367,6 +367,7 @@ func (w *testbed) checkIdle() (found proof.Violations) {
 		})
 	}
 	w.calls.await(proof.Unclaimed, func() bool { return len(w.calls.shares()) == 0 })
+	sleep(w.t, 5*time.Second) // The last marks are stored within the default CheckpointInterval.
 	// A member may publish the state of a handler half a minute late. Wait only for such changes.
 	isFailure := func(c proof.Change) bool { return c.Kind == proof.Failure }
 	for deadline := member.Now() + awaitTimeout; ; {
