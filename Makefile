@@ -48,7 +48,7 @@ test-tools: build ## Build what "make ci" needs first: the command, other versio
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	cd integration/deploy && go list -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
-	go list -race -export -test ./integration >/dev/null
+	go list -race -export -test ./integration $(SLOWEST) >/dev/null
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
