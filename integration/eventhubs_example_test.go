@@ -2,11 +2,13 @@ package integration_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -39,6 +41,13 @@ func TestExampleProgram(t *testing.T) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for partition, handled := range s.handled {
+		// The processes have a pipe each, so the test may read a successor's lines before the last ones of its predecessor.
+		last := map[string]int64{"first": -1, "second": -1}
+		for _, h := range handled {
+			require.Greater(t, h.sequence, last[h.by], "partition %s", partition)
+			last[h.by] = h.sequence
+		}
+		slices.SortFunc(handled, func(a, b handledEvent) int { return cmp.Compare(a.sequence, b.sequence) })
 		for i, h := range handled {
 			require.Equal(t, int64(i), h.sequence, "partition %s", partition)
 		}
