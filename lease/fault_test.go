@@ -29,8 +29,9 @@ const (
 	defaultTrials = 20
 	shortTrials   = 2 // of go test ./...
 
-	// trialsAtOnce keeps the machine idle enough for its timestamps to mean something.
-	trialsAtOnce = 100
+	// trialsAtOnce keeps the machine idle enough for its timestamps to mean something. With the race detector, a
+	// busy machine cannot renew as many leases.
+	trialsAtOnce, trialsAtOnceUnderRace = 100, 25
 
 	trialPatience = 2 * time.Minute
 )
@@ -251,6 +252,9 @@ func TestDoneClosesBeforeTheKeyIsGone(t *testing.T) {
 	worst := stallMeter(metering)
 	var group errgroup.Group
 	group.SetLimit(trialsAtOnce)
+	if testenv.UnderRace {
+		group.SetLimit(trialsAtOnceUnderRace)
+	}
 	stream := uint64(0)
 	for trial := range n {
 		for name, fault := range faults {
