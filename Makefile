@@ -92,7 +92,8 @@ test-in-turn:
 	$(TEST) ./integration/simulation
 	@$(MAKE) test-processes
 	@$(MAKE) -j test-integration test-race
-	@$(MAKE) -j test-balancer test-programs test-modules
+	@$(MAKE) test-balancer
+	@$(MAKE) -j test-programs test-modules
 test-meanwhile:
 	@set -e; for target in $(MEANWHILE) test-sequential; do nice -n 19 $(MAKE) $$target; done
 
