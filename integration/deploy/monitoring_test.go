@@ -56,6 +56,10 @@ func serve(t *testing.T) metricLabels {
 	}
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_partition_lag_events", program, "monitor",
 		"--endpoints", endpoints, "--connection-string-dir", secrets)))
+
+	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds metrics of its own.
+	maps.Copy(found, labelsOf(scrape(t, "tenure_events_missed_total", program, "consume", "--group", "orders/$Default",
+		"--endpoints", endpoints)))
 	return found
 }
 
