@@ -39,7 +39,7 @@ run() { # build, test, title; adds a line to the results
 	{ TENURE_COMMAND="$folder/$1.tenure" timeout 300 "$folder/$1.test" -test.run "^$2\$" 2>&1 || true; } |
 		sed -n 's/^.*FIGURES //p' >>"$folder/$1.$3"
 }
-median() { cut -sd' ' -f$column "$folder/$1" | sort -g | awk 'NF { v[++n] = $1 } END { print v[int((n + 1) / 2)] }'; }
+median() { awk -v c="$column" '{ print $c }' "$folder/$1" | sort -g | awk 'NF { v[++n] = $1 } END { print v[int((n + 1) / 2)] }'; }
 isWorse() { # before, now; 1 more in the last digit is not, because processor times count in steps of 0.01 s
 	awk -v b="$1" -v a="$2" 'BEGIN { split(a, part, "."); exit !(b > 0 && b < 0.9 * a && a - b > 1.5 / 10 ^ length(part[2])) }'
 }
