@@ -48,26 +48,27 @@ test-tools: build ## Build what "make ci" needs first: the command, other versio
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	cd integration/deploy && go list -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
-	go list -race -export -test ./integration >/dev/null
+	go list -race -export -test ./integration $(SLOWEST) >/dev/null
 
 # These start no goroutines, so the race detector would only slow them down. `go test ./...` has already run most of their
 # tests, and the results are cached.
-SEQUENTIAL := . ./balancer/eventhubs/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
+SEQUENTIAL := . ./balancer/consumer/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
 	./cmd/tenure/internal/screen ./cmd/tenure/internal/transfer ./docs ./internal/etcderr ./internal/identity \
-	./internal/plan ./internal/record ./internal/tidy
+	./internal/plan ./internal/record ./internal/tidy ./balancer/internal/failure
 
 # The tests of these only start programs, which are built without the race detector.
 PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./integration/page ./integration/release \
 	./integration/services
 
 # These begin first, because they take the longest.
-SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/eventhubs ./integration/exactlyonce \
-	./etcdstore ./etcdstore/eventhubs ./internal/groups ./balancer/exactlyonce ./cmd/tenure/internal/supervise
+SLOWEST := ./balancer ./cmd/tenure ./lease ./balancer/consumer ./balancer/job ./integration/exactlyonce \
+	./etcdstore ./etcdstore/checkpointstore ./internal/processorstore ./internal/groups ./balancer/exactlyonce \
+	./cmd/tenure/internal/supervise
 
 OTHERS = $$(go list ./... | grep -vxF "$$(go list $(SEQUENTIAL) $(PROGRAMS) $(SLOWEST) ./integration ./integration/simulation)")
 
 # In these files of ./integration, members run only in other processes, which are built without the race detector. The
-# conformance tests in servers_test.go are the exception, and etcdstore/eventhubs runs them with the detector.
+# conformance tests in servers_test.go are the exception, and etcdstore/checkpointstore runs them with the detector.
 PROCESS_FILES := auth balance dev files linkage members outage readme restore servers throughput upgrade
 PROCESS_TESTS = ^($(shell sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' $(PROCESS_FILES:%=integration/%_test.go) | paste -sd '|' -))$$
 
@@ -91,7 +92,8 @@ test-in-turn:
 	$(TEST) ./integration/simulation
 	@$(MAKE) test-processes
 	@$(MAKE) -j test-integration test-race
-	@$(MAKE) -j test-balancer test-programs test-modules
+	@$(MAKE) test-balancer
+	@$(MAKE) -j test-programs test-modules
 test-meanwhile:
 	@set -e; for target in $(MEANWHILE) test-sequential; do nice -n 19 $(MAKE) $$target; done
 
@@ -158,8 +160,8 @@ snapshot: ## Make a release's archives, checksums, SBOMs, man pages and completi
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
 
 # A package's targets, each for FUZZTIME.
-FUZZED := ./balancer/eventhubs/internal/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
-	./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
+FUZZED := . ./internal/hubclient/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
+	./cmd/tenure/internal/lines ./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
 
 .PHONY: fuzz
 fuzz: ## Fuzz all that is parsed: keys, etags, values, control records, what workers write, files of checkpoints; each for FUZZTIME (10s)

@@ -55,11 +55,11 @@ var errTest = errors.New("a test's error")
 
 func TestArgumentError(t *testing.T) {
 	t.Parallel()
-	err := record.Validate(tenure.Group{EventHubName: "orders", ConsumerGroup: "\xff"}).Err()
+	err := record.Validate(tenure.Group{Stream: "orders", Name: "\xff"}).Err()
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.NotErrorIs(t, err, tenure.ErrCorruptRecord)
-	require.EqualError(t, err, `invalid argument: group.FullyQualifiedNamespace is "", want a non-empty string`+"\n"+
-		`invalid argument: group.ConsumerGroup is "\xff", want valid UTF-8`)
+	require.EqualError(t, err, `invalid argument: group.Namespace is "", want a non-empty string`+"\n"+
+		`invalid argument: group.Name is "\xff", want valid UTF-8`)
 }
 
 // Messages stay short and on one line, whatever was stored.
@@ -92,7 +92,7 @@ func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
 	_, listed := s.ListOwnership(ended, group)
 	for call, err := range map[string]error{
 		"claim": claimed, "list": listed,
-		"checkpoint": owned.Checkpoint(ended, at(1)), "set": s.SetCheckpoint(ended, atOf(group, "0", 1)),
+		"checkpoint": owned.Checkpoint(ended, tenure.At(1)), "set": s.SetCheckpoint(ended, atOf(group, "0", 1)),
 	} {
 		require.ErrorIs(t, err, cause, call)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	adapter "github.com/tenure-go/tenure/etcdstore/eventhubs"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -26,7 +26,8 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 	if len(endpoints) == 0 {
 		endpoints = s.etcd
 	}
-	store, err := adapter.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints), &adapter.Options{LeaseTTL: memberTTL})
+	store, err := checkpointstore.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
+		&checkpointstore.Options{LeaseTTL: memberTTL})
 	require.NoError(s.t, err)
 	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), store,
 		&azeventhubs.ProcessorOptions{
@@ -105,7 +106,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 	x, y := s.startProcessor("x"), s.startProcessor("y")
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	// A processor goes on reading a partition that it has lost, until it writes a checkpoint. So wait for all three.
 	var held map[string]string
 	s.await("a, x and y read partitions", func() bool {
@@ -127,7 +128,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 
 	y.stop()
 	s.awaitShares(map[string]int{"a": 4})
-	b := s.join("b", consumer{})
+	b := s.join("b", program{})
 	s.awaitShares(map[string]int{"a": 2, "b": 2})
 	for _, receiver := range s.hub.Receivers() {
 		if receiver.Name == "b" {
@@ -165,7 +166,7 @@ func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 func TestAProcessorJoinsConsumers(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	s.awaitShares(map[string]int{"a": 4})
 	x := s.startProcessor("x")
 	s.awaitShares(map[string]int{"a": 2, "x": 2})

@@ -13,8 +13,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // A handler always fails at some events, with an error or a panic. With SkipAfter, the consumer skips them after some
@@ -22,7 +22,7 @@ import (
 func TestPoisonedEventsAreSkipped(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 60})
-	p := consumer{handle: func(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+	p := program{handle: func(_ context.Context, event hubEvent) error {
 		switch event.SequenceNumber {
 		case 20:
 			return fmt.Errorf("event %d is poisoned", event.SequenceNumber)
@@ -38,7 +38,7 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	s.requireAllExcept(20, 40)
 
 	store := openStore(t, s)
-	group := s.group().Fold()
+	group := hubrules.Fold(s.group())
 	all, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
 	require.Len(t, all, 2)
@@ -46,45 +46,11 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	require.Equal(t, "event 20 is poisoned", all[0].Error)
 	require.Equal(t, "a", all[0].OwnerID)
 	require.Equal(t, int64(40), all[1].SequenceNumber)
-	require.Contains(t, all[1].Error, "panicked")
+	require.Contains(t, all[1].Error, "panic: poisoned")
 	require.NoError(t, store.ForgetSkipped(t.Context(), all[0]))
 	left, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
 	require.Equal(t, all[1:], left)
-}
-
-// A handler collects events for Flush, also the one that it then fails at. The consumer skips that event, and the sink
-// gets each of the others once.
-func TestSinksGetNoSkippedEvent(t *testing.T) {
-	t.Parallel()
-	const events, bad = 60, 20
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: events})
-	var owned eventhubs.Partition
-	var collected, written []int64
-	p := consumer{handle: func(_ context.Context, p eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
-		if owned != p {
-			owned, collected = p, nil
-		}
-		if collected = append(collected, event.SequenceNumber); event.SequenceNumber == bad {
-			return errHandler
-		}
-		return nil
-	}}
-	p.options.SkipAfter = 1
-	p.options.Flush = func(context.Context, eventhubs.Partition) error {
-		written, collected = append(written, collected...), nil
-		return nil
-	}
-	a := s.join("a", p)
-	s.awaitAll()
-	a.stop()
-	var want []int64
-	for n := range int64(events) {
-		if n != bad {
-			want = append(want, n)
-		}
-	}
-	require.Equal(t, want, written)
 }
 
 // requireAllExcept checks that all events up to the last one were handled at least once, except the missing ones.
@@ -113,20 +79,20 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, namelessEvent, jsonEvent)
-	p := consumer{}
-	p.options.SkipUndecodable = true
+	p := program{}
+	p.stream.SkipUndecodable = true
 	a := s.join("a", p)
 	s.awaitAll()
 	a.stop()
 	s.requireAllExcept(1)
-	all, err := openStore(t, s).ListSkipped(t.Context(), s.group().Fold())
+	all, err := openStore(t, s).ListSkipped(t.Context(), hubrules.Fold(s.group()))
 	require.NoError(t, err)
 	require.Len(t, all, 1)
 	require.Contains(t, all[0].Error, "cannot be decoded")
 }
 
 // failAtFour is a handler that always fails at event 4.
-func failAtFour(_ context.Context, _ eventhubs.Partition, event *azeventhubs.ReceivedEventData) error {
+func failAtFour(_ context.Context, event hubEvent) error {
 	if event.SequenceNumber == 4 {
 		return errHandler
 	}
@@ -138,11 +104,11 @@ func failAtFour(_ context.Context, _ eventhubs.Partition, event *azeventhubs.Rec
 func TestSkippedEventsAreReplayed(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
-	p := consumer{handle: failAtFour}
+	p := program{handle: failAtFour}
 	p.options.SkipAfter = 1
 	a := s.join("a", p)
 	s.awaitAll()
-	group := s.group().Fold().String()
+	group := hubrules.Fold(s.group()).String()
 	run := func(arguments ...string) string {
 		t.Helper()
 		out, err := s.command(arguments...)
@@ -178,13 +144,13 @@ func TestAnEventIsSkippedByHand(t *testing.T) {
 		t.Run(strconv.Itoa(concurrency), func(t *testing.T) {
 			t.Parallel()
 			s := newHubTest(t, standin.Options{Partitions: 1, Events: 20})
-			p := consumer{handle: failAtFour}
+			p := program{handle: failAtFour}
 			p.options.Concurrency = concurrency
-			p.options.Key = func(event *azeventhubs.ReceivedEventData) string {
+			p.stream.Key = func(event *azeventhubs.ReceivedEventData) string {
 				return strconv.FormatInt(event.SequenceNumber%4, 10)
 			}
 			a := s.join("a", p)
-			group := s.group().Fold().String()
+			group := hubrules.Fold(s.group()).String()
 			awaitCheckpoint(t, s, "0", 3)
 			_, err := s.command("event", "skip", group, "0", "3")
 			require.Error(t, err, "it is handled")

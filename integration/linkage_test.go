@@ -18,7 +18,7 @@ func TestTheLayout(t *testing.T) {
 		".":          "type Ownership struct",
 		"lease":      "func NewKeeper(",
 		"etcdstore":  "func (s *Store) Claim(",
-		"balancer":   "func Run(",
+		"balancer":   "func (m *Member) Run(",
 		"cmd/tenure": "func main()",
 	} {
 		require.True(t, sourceHas(t, folder, has), "%s has no %s", folder, has)
@@ -65,7 +65,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 	}
 
 	libraries := []string{
-		module + "/lease", module + "/etcdstore", module + "/etcdstore/eventhubs",
+		module + "/lease", module + "/etcdstore", module + "/etcdstore/checkpointstore",
 		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs",
 	}
 	found := deps(libraries...)
@@ -74,6 +74,9 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 
 	require.NotContains(t, deps(module+"/lease", module+"/etcdstore", module+"/balancer"),
 		"github.com/Azure/azure-sdk-for-go/sdk/azcore")
+	for _, dep := range deps(module + "/balancer/exactlyonce") { // with packages consumer and job
+		require.NotContains(t, dep, "github.com/Azure/", "a program for Postgres links nothing of Azure")
+	}
 	for _, dep := range deps(module + "/internal/plan") {
 		if dep != module+"/internal/plan" {
 			require.NotContains(t, dep, ".", "package plan imports only the standard library")

@@ -17,7 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -74,14 +76,14 @@ func (s *hubTest) openReader(level *int64) {
 	require.NoError(s.t, err)
 }
 
-// prints waits until the process prints an event. It may repeat earlier ones.
-func (p *consumeProcess) prints(partition string, sequenceNumber int64) {
+// prints waits until the process prints an event of partition 0. It may repeat earlier ones.
+func (p *consumeProcess) prints(sequenceNumber int64) {
 	p.t.Helper()
 	defer time.AfterFunc(awaitTimeout, func() { _ = p.cmd.Process.Kill() }).Stop()
 	for {
 		event, err := p.next()
-		require.NoError(p.t, err, "event %d of partition %s was not printed", sequenceNumber, partition)
-		if event.Partition == partition && event.SequenceNumber == sequenceNumber {
+		require.NoError(p.t, err, "event %d of partition 0 was not printed", sequenceNumber)
+		if event.Partition == "0" && event.SequenceNumber == sequenceNumber {
 			return
 		}
 	}
@@ -143,9 +145,9 @@ func TestPeekFollowsAHub(t *testing.T) {
 func TestOnlyForceTakesLinks(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
-	a := s.join("a", consumer{})
+	a := s.join("a", program{})
 	s.awaitAll()
-	store, group := openStore(t, s), s.group().Fold()
+	store, group := openStore(t, s), hubrules.Fold(s.group())
 	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
 		Group: group, PartitionID: "0", SequenceNumber: 4, Time: time.Now(),
 	}))
@@ -187,7 +189,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
 	s.startProcessor("processor")
 	s.awaitAll()
-	_, err := s.command("checkpoint", "reset", s.group().Fold().String(), "0", "--force", "--to", "sequence:3",
+	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0", "--force", "--to", "sequence:3",
 		"--source", "eventhubs")
 	require.Error(t, err)
 	require.Zero(t, s.steals())
@@ -200,18 +202,18 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
 	s.openReader(nil)
 	paused := s.startConsume()
-	paused.prints("0", 0)
+	paused.prints(0)
 	require.NoError(t, paused.cmd.Process.Signal(syscall.SIGSTOP))
 	next := s.startConsume()
 	s.hub.Append("0", 1)
-	next.prints("0", 1)
+	next.prints(1)
 	require.Zero(t, s.steals())
 	require.Len(t, s.hub.Receivers(), 3)
 
 	next.stop()
 	exclusive := s.startConsume("--exclusive")
 	s.hub.Append("0", 1)
-	exclusive.prints("0", 2)
+	exclusive.prints(2)
 	require.Len(t, s.hub.Receivers(), 1)
 	exclusive.stop()
 	paused.stop()
@@ -221,8 +223,8 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
-	store, group := openStore(t, s), s.group().Fold()
-	other := groups.New(s.store().Session())
+	store, group := openStore(t, s), hubrules.Fold(s.group())
+	other := groups.New(access.Session(s.store()))
 	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))
@@ -237,6 +239,6 @@ func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	require.NoError(t, presence.Leave(t.Context())) // as when its lease expires
 	_, err = s.command("partition", "resume", group.String(), "0")
 	require.NoError(t, err)
-	p.prints("0", 0)
+	p.prints(0)
 	p.stop()
 }

@@ -52,7 +52,7 @@ type Keeper struct {
 	current   *Term              // latest published term
 	leases    []clientv3.LeaseID // granted leases that may still exist, including the current term's
 	termErr   error              // why there is no trusted term, if known
-	closing   bool               // Close was called; Attach returns ErrClosed
+	closing   bool               // Close was called; Attach returns ErrKeeperClosed
 	closed    bool               // no further terms
 	alive     func() bool        // see SetLivenessCheck
 	changed   chan struct{}      // closed and replaced when current or closed changes
@@ -119,13 +119,13 @@ func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Dur
 // configuration error. Later it is probably being rotated.
 func retriableAtStart(err error) bool { return etcderr.Transient(err) && !etcderr.PasswordRefused(err) }
 
-// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns [ErrClosed]
-// once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there is no trusted
-// term, as returned by [Term.Err].
+// Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns
+// [ErrKeeperClosed] once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there
+// is no trusted term, as returned by [Term.Err].
 func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 	for {
 		current, changed, err := k.trusted()
-		if current != nil || errors.Is(err, ErrClosed) {
+		if current != nil || errors.Is(err, ErrKeeperClosed) {
 			return current, err
 		}
 		select {
@@ -166,7 +166,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	defer k.mu.Unlock()
 	switch {
 	case k.closed:
-		err = ErrClosed
+		err = ErrKeeperClosed
 	case k.current != nil && k.current.Err() == nil:
 		return k.current, k.changed, nil
 	case k.termErr != nil:
@@ -179,10 +179,10 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	return nil, k.changed, err
 }
 
-// Close closes the dependent, ends the term with [ErrClosed], waits for the keeper's goroutines and revokes the lease.
-// When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within its TTL,
-// Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and does
-// nothing if the keeper is already closed.
+// Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the
+// lease. When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within
+// its TTL, Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and
+// does nothing if the keeper is already closed.
 //
 // If ctx is canceled, before the call or during it, Close still tries for up to 2 s. So "defer keeper.Close(ctx)" also
 // deletes the keys after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
@@ -258,7 +258,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	activating.Wait()
 
 	ended := t.Err()
-	if errors.Is(ended, ErrClosed) {
+	if errors.Is(ended, ErrKeeperClosed) {
 		return ended
 	}
 	k.log.Warn("a lease can no longer be trusted", leaseID(t.id), zap.Error(ended))
@@ -351,7 +351,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.mu.Lock()
 	k.leases = append(k.leases, id)
 	k.mu.Unlock()
-	k.meters.granted.Inc()
+	k.meters.Granted.Inc()
 	k.log.Info("a lease was granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now)
 	t.grantDuration = took
@@ -390,7 +390,10 @@ func withReason(ctx context.Context, reason error) error {
 	if reason == nil {
 		return ctx.Err()
 	}
-	return fmt.Errorf("%w: %w", ctx.Err(), etcderr.Classify(reason))
+	if reason = etcderr.Classify(reason); errors.Is(reason, ctx.Err()) {
+		return reason
+	}
+	return fmt.Errorf("%w: %w", ctx.Err(), reason)
 }
 
 func leaseID(id clientv3.LeaseID) zap.Field {

@@ -15,7 +15,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -107,10 +106,8 @@ func (f *rewriteFlags) checkpointsFor(
 	ctx context.Context, stream consume.Stream, group tenure.Group, ids []string, to azeventhubs.StartPosition,
 ) ([]tenure.Checkpoint, error) {
 	wanted := make([]tenure.Checkpoint, len(ids))
-	set := func(i int, p balancer.Position) {
-		wanted[i] = tenure.Checkpoint{
-			Group: group, PartitionID: ids[i], OwnerID: operator(), SequenceNumber: p.SequenceNumber, Offset: p.Offset,
-		}
+	set := func(i int, at tenure.Position) {
+		wanted[i] = tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator(), Position: at}
 	}
 	var before time.Time // The zero time selects the last event.
 	switch {
@@ -120,12 +117,16 @@ func (f *rewriteFlags) checkpointsFor(
 	case to.EnqueuedTime != nil:
 		before = *to.EnqueuedTime
 	case to.Latest == nil:
-		at := balancer.Position{SequenceNumber: to.SequenceNumber, Offset: to.Offset}
-		if to.Earliest != nil {
-			at = balancer.At(-1)
-			if monitor.IsHub(group) {
-				at = at.WithOffset("-1") // as the SDKs write it
-			}
+		at := tenure.Earliest()
+		switch {
+		case f.deletes:
+			at = tenure.Position{}
+		case to.SequenceNumber != nil:
+			at = tenure.At(*to.SequenceNumber)
+		case to.Offset != nil:
+			at = tenure.AtOffset(*to.Offset)
+		case monitor.IsHub(group):
+			at = at.WithOffset("-1") // as the SDKs write it
 		}
 		for i := range ids {
 			set(i, at)
@@ -138,7 +139,7 @@ func (f *rewriteFlags) checkpointsFor(
 	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
 		found, err := stream.PositionBefore(ctx, id, before)
 		if err != nil {
-			found = balancer.Position{}
+			found = tenure.Position{}
 		}
 		set(i, found)
 		return f.tolerate(id, err)
@@ -163,7 +164,8 @@ func (a *app) completeFrom(
 		}
 	}
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		return monitor.IsHub(c.Group) && c.SequenceNumber != nil && c.Offset == nil && !f.isUnread(c.PartitionID)
+		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" &&
+			!f.isUnread(c.PartitionID)
 	})
 	if len(without) == 0 {
 		return nil
@@ -271,8 +273,8 @@ func (a *app) rewritePartitions(
 		// The stream may have been slow, and the group may have changed. So compare with a new snapshot.
 		since := s.mirror.Snapshot()
 		for i := range wanted {
-			if c := &wanted[i]; c.Stream == "" { // The position is one in the same event hub, not in a later one.
-				c.Stream = since.Checkpoints[c.PartitionID].Stream
+			if c := &wanted[i]; c.Position.Generation() == "" { // The position is one in the same event hub, not in a later one.
+				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
 			}
 		}
 		return s.rewrite(f, since, wanted)
@@ -333,7 +335,8 @@ func explainRewrite(err error, force bool) error {
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && (a.Stream == "" || a.Stream == now.Stream)
+		inspect.SamePosition(a, now) &&
+		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 
 // showRewrites prints the changes that --dry-run does not make.
@@ -359,7 +362,7 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		now, next := positionWords(since.Checkpoints[c.PartitionID]), positionWords(c)
 		if f.isUnread(c.PartitionID) {
 			unread, next = append(unread, c.PartitionID), "unknown"
-			if c.SequenceNumber != nil {
+			if c.Position.HasSequenceNumber() {
 				next = positionWords(c) + " offset:unknown"
 			}
 		}
@@ -379,14 +382,14 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 // positionWords returns a position in the form of --to.
 func positionWords(c tenure.Checkpoint) string {
 	var words []string
-	if c.SequenceNumber != nil && *c.SequenceNumber == -1 {
+	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"
 	}
-	if c.SequenceNumber != nil {
-		words = append(words, fmt.Sprintf("sequence:%d", *c.SequenceNumber))
+	if c.Position.HasSequenceNumber() {
+		words = append(words, fmt.Sprintf("sequence:%d", c.Position.SequenceNumber()))
 	}
-	if c.Offset != nil {
-		words = append(words, "offset:"+*c.Offset)
+	if c.Position.Offset() != "" {
+		words = append(words, "offset:"+c.Position.Offset())
 	}
 	if len(words) == 0 {
 		return "-"

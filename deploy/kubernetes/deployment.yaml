@@ -42,7 +42,7 @@ spec:
         app.kubernetes.io/name: orders-printer
     spec:
       # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -70,7 +70,7 @@ spec:
             - --exclusive # locks other readers out of the consumer group
             - --owner-id=$(POD_NAME)
             - --ttl=10s
-            - --drain-timeout=30s
+            - --drain-timeout=25s
             - --metrics-addr=:9090
             - --log-format=json
           env:

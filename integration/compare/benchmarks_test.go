@@ -52,7 +52,7 @@ const record = `{"sequence_number":123456,"offset":123456789,"owner_id":"consume
 	`"last_modified_time":"2026-01-01T00:00:00.000000000Z","write_id":"ABCDEFGHIJKLMNOPQRSTUVWXYZ-1a"}`
 
 func groupOf(name string) tenure.Group {
-	return tenure.Group{FullyQualifiedNamespace: "bench.example", EventHubName: name, ConsumerGroup: "bench"}
+	return tenure.Group{Namespace: "bench.example", Stream: name, Name: "bench"}
 }
 
 func claimsOf(group tenure.Group, n int) []tenure.Ownership {
@@ -314,7 +314,8 @@ const intro = "# Benchmarks\n\n" +
 	"once, in a different order each time. Measurements of writes have %d rounds of %v each. Ratios compare results of " +
 	"the same round, and are above 1 if Tenure is better. Absolute numbers depend on the machine. The run took %v.\n\n" +
 	"![Cold start until balanced](benchmarks/processor.svg)\n\n" +
-	"![Checkpoints by number of callers](benchmarks/rates.svg)\n\n![Latency of checkpoints](benchmarks/latencies.svg)\n\n" +
+	"![Checkpoints by number of callers](benchmarks/rates.svg)\n\n" +
+	"![Latency of checkpoints](benchmarks/latencies.svg)\n\n" +
 	"![Time until partitions are balanced](benchmarks/convergence.svg)\n\n"
 
 // machine describes the machine.

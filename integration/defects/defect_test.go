@@ -24,7 +24,7 @@ func edit(of, file, before, after string) build.Edit {
 
 // All returns all defects.
 func All() []Defect {
-	return slices.Concat(concurrency(), exactlyOnce(), []Defect{
+	return slices.Concat(concurrency(), exactlyOnce(), jobs(), []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{
 			edit("lease", "renew.go", `r.term.confirm(a.renewed)`, `r.term.confirm(r.k.now())`),
 		}, Finder{"lease", "TestTrustNeverOutlivesTheLease"}},
@@ -40,10 +40,8 @@ func All() []Defect {
 	read, err`),
 		}, simulation},
 		{"When trust ends, a handler's context ends only by a timer, not also when the handler checks it", []build.Edit{
-			edit("balancer", "trust.go", `	if c.trust.lapsed() {
-		c.end(ErrTrustEnded)
-	}
-	return c.Context.Err()`, `	return nil`),
+			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)
+`, ``),
 		}, simulation},
 		{"Checkpoints are not fenced", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, 0)}`,
@@ -75,7 +73,7 @@ func All() []Defect {
 			edit("etcdstore", "claim.go", ` && k.owner.lastWrites == 0`, ``),
 		}, Finder{"etcdstore", "TestNothingOvertakesTheLastCheckpoint"}},
 		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
-			edit("etcdstore/eventhubs", "processor.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
+			edit("internal/processorstore", "store.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
 		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
 		{"Nobody looks whether a claim with an unknown outcome has replaced a record", []build.Edit{
 			edit("etcdstore", "claim.go", `	if result.Repeated && (result.Err != nil || `,
@@ -93,8 +91,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
-			edit("balancer", "source.go", `	if !w.assigned.known || w.trust == nil ||`,
-				`	if !w.assigned.known || w.trust != nil ||`),
+			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
 		}, Finder{"balancer", "TestPartitionsGrow"}},
 		{"A claim does not find out that the owner has lost the partition", []build.Edit{
 			edit("etcdstore", "claim.go", `	if c.orNone {
@@ -116,20 +113,26 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer", "release.go", `	err := p.write(p.trust.termCtx, final, true)
-`, `	err := p.claimed.Release(p.trust.termCtx, nil)
-	if err == nil {
-		err = p.write(p.trust.termCtx, final, false)
-	}
-	if errors.Is(err, tenure.ErrOwnershipLost) {
-		return nil
-	}
+			edit("balancer/internal/runstate", "last.go", `			return owned.Release(linger.Off(ctx), &c)
+`, `			err := owned.Release(linger.Off(ctx), nil)
+			if err == nil {
+				_ = owned.Checkpoint(ctx, c)
+			}
+			return err
 `),
 		}, simulation},
 		{"The time limit for draining has no effect", []build.Edit{
-			edit("balancer", "release.go", `			p.end(ErrDrainTimeout)
+			edit("balancer", "run.go", `		r.Abort(ErrDrainTimeout)
 `, ``),
 		}, simulation},
+		{"A mark overtakes a later checkpoint", []build.Edit{
+			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Acquire(r.owned, 1)`,
+				`r.writing.Acquire(r.owned, 0)`),
+			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Release(1)`, `r.writing.Release(0)`),
+		}, Finder{"balancer/balancertest", "TestAMarkNeverOvertakesACheckpoint"}},
+		{"A mark follows a checkpoint with an unknown outcome", []build.Edit{
+			edit("balancer/internal/runstate", "checkpoint.go", `r.marked <= r.covered || r.sealed`, `r.marked <= r.covered`),
+		}, Finder{"balancer/balancertest", "TestNoMarkFollowsAnUnknownOutcome"}},
 		{"After a lost lease, ownerships are not reclaimed on the new one", []build.Edit{
 			edit("etcdstore", "reclaim.go", `	for claims := s.newReclaims(term); len`,
 				`	for claims := s.newReclaims(term)[:0]; len`),
@@ -164,7 +167,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
-			edit("balancer", "worker.go", `	w.audit(now)
+			edit("balancer", "worker.go", `	w.auditor.step(ctx, now, &w.slots)
 `, ``),
 		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
@@ -186,7 +189,8 @@ func All() []Defect {
 			edit("internal/loglimit", "loglimit.go", `	c.calls.Do(func() {`, `	func(write func()) { write() }(func() {`),
 		}, Finder{"internal/loglimit", "TestABlockedLogHoldsUpNobody"}},
 		{"The planner relies on its watch alone to learn of changes", []build.Edit{
-			edit("balancer", "planner.go", `	planEvery    = time.Second`, `	planEvery    = time.Hour`),
+			edit("balancer/internal/planner", "planner.go", `	planEvery    = time.Second`,
+				`	planEvery    = time.Hour`),
 		}, Finder{"integration/simulation", "TestThePlannerIsReplacedQuickly"}},
 		{"A member relies on its watch alone to learn of its assignment", []build.Edit{
 			edit("internal/groups", "assignment.go", `		if found != nil {
@@ -203,15 +207,9 @@ func All() []Defect {
 		w.superseded = nil
 `),
 			}, simulation},
-		{"An Event Hubs consumer releases a partition without flushing what the handler has collected", []build.Edit{
-			edit("balancer/eventhubs", "delivery.go", `				d.stop(d.flush(ctx))`,
-				`				d.stop(nil)`),
-		}, Finder{"balancer/eventhubs", "TestSinksAreFlushedBeforeAPartitionMoves"}},
-		{"An Event Hubs consumer does not limit the time that its handler needs for a batch", []build.Edit{
-			edit("balancer/eventhubs", "batch_sizer.go",
-				`	fitting := float64(events) * float64(s.limit) / float64(max(took, 1))`,
-				`	fitting := float64(s.most)`),
-		}, Finder{"balancer/eventhubs", "TestBatchSizesAreAtLeastHalfAsGoodAsTheBest"}},
+		{"A consumer releases a partition without flushing what the handler has collected", []build.Edit{
+			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.handled > d.durable:`, `	case false:`),
+		}, Finder{"balancer/consumer", "TestSinksAreFlushedBeforeAPartitionMoves"}},
 		{"A process with the owner id of another one does not ask whether that one is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!liveness.IsDead(stored.Lock)`, `!liveness.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
@@ -224,8 +222,8 @@ func All() []Defect {
 			all[owner] = a`),
 		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
 		{"The reason of an exclusion quotes the handler's error", []build.Edit{
-			edit("balancer", "failure.go", `times in a row", f.withoutProgress)`,
-				`times in a row: %v", f.withoutProgress, err)`),
+			edit("balancer", "failure.go", `excludeReason(f.WithoutProgress)`,
+				`excludeReason(f.WithoutProgress) + ": " + err.Error()`),
 		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
 		{"Anonymous clients get the whole history of a partition", []build.Edit{
 			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),

@@ -28,9 +28,13 @@ type Failure struct {
 	Since    time.Time `json:"since"`
 	Replaces bool      `json:"-"`
 
-	// Seconds is how long the handler of a job's part has run so far, by its owner's clock and at least. It is 0 for
-	// partitions of streams, and for parts that have not taken long. Count may then be 0.
+	// Seconds is how long a call has run so far, by its owner's clock and at least. It is 0 unless the call takes long.
+	// Otherwise Count may be 0.
 	Seconds int `json:"seconds,omitzero"`
+
+	// SequenceNumber and Offset identify the event that blocks the partition, as far as it has them.
+	SequenceNumber *int64 `json:"sequence_number,omitzero"`
+	Offset         string `json:"offset,omitzero"`
 }
 
 func decodeFailure(value []byte) (Failure, error) {
@@ -41,7 +45,7 @@ func decodeFailure(value []byte) (Failure, error) {
 // in cleared. etcd deletes the records with the store's current lease. SetFailures ignores partitions that are not on
 // that lease. It updates the Since of the given failures.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [lease.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. The call can be repeated.
 func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []Failure, cleared []string) error {
 	p := record.Validate(group)
@@ -50,6 +54,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Element("failures", i)
 		p.Name("PartitionID", f.PartitionID)
 		p.Name("OwnerID", f.OwnerID)
+		p.Text("Offset", f.Offset)
 		p.Text("Error", f.Error)
 	}
 	ctx, leave, err := s.Enter(ctx, p.Err())

@@ -21,6 +21,13 @@ func TestOwnerIDsBeginWithTheHost(t *testing.T) {
 	require.Regexp(t, `^xü{23}-`, ownerID("x"+strings.Repeat("ü", 40)), "no character is cut in two")
 }
 
+func TestOnlyDefaultOwnerIDsNameTheProcess(t *testing.T) {
+	t.Parallel()
+	require.True(t, strings.HasPrefix(DefaultOwnerID(), DefaultPrefix()))
+	require.False(t, strings.HasPrefix(NewOwnerID(), DefaultPrefix()))
+	require.Len(t, DefaultOwnerID(), len(NewOwnerID()))
+}
+
 func TestVersionIsThatOfTheModule(t *testing.T) {
 	t.Parallel()
 	own := debug.Module{Path: module, Version: "v1.2.0"}

@@ -36,6 +36,10 @@ type Session struct {
 	// Keeper is nil if the store cannot claim.
 	Keeper *lease.Keeper
 
+	// AuditsOnRequest leaves it to the store's user to call Store.Audit, except while an orphaned claim is possible.
+	// Package balancer sets it before the first claim, because it knows when an audit is likely to find something.
+	AuditsOnRequest bool
+
 	// Resyncs counts listings by [Session.Follow] after the first one.
 	Resyncs *prometheus.CounterVec
 
@@ -64,9 +68,7 @@ func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
 
 // New returns a session. End it to stop its goroutines.
 func New(client *clientv3.Client, keeper *lease.Keeper, keys record.Keys, log *zap.Logger) *Session {
-	resyncs := metrics.Counters("tenure_watch_resyncs_total",
-		"Times that a watched range was listed again: lost with the watch, periodic in case etcd lost events.",
-		"reason", resyncLost, resyncPeriodic)
+	resyncs := metrics.NewResyncs()
 	return open(&Session{
 		Client: client, Txn: txn.NewClient(client, log), Keys: keys, Log: log, Keeper: keeper, Resyncs: resyncs,
 	})

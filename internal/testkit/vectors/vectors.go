@@ -81,6 +81,7 @@ type Checkpoint struct {
 	Stream           string    `json:"stream"`
 	Finished         bool      `json:"finished"`
 	Ahead            string    `json:"ahead"`
+	Ledger           string    `json:"ledger"`
 	Arrivals         *int64    `json:"arrivals"`
 }
 
@@ -98,6 +99,7 @@ type Member struct {
 	Overdue   []string  `json:"overdue"`
 	Lock      string    `json:"lock"`
 	Replaced  string    `json:"replaced"`
+	Process   string    `json:"process"`
 
 	Host           string `json:"host"`
 	ProcessID      int    `json:"process_id"`

@@ -10,18 +10,19 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.
-func (c *Client) PositionBefore(ctx context.Context, partition string, at time.Time) (balancer.Position, error) {
+func (c *Client) PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	properties, err := c.GetPartitionProperties(bounded, partition, nil)
 	if err != nil {
-		return balancer.Position{}, c.explain(err)
+		return tenure.Position{}, c.explain(err)
 	}
-	last := balancer.At(properties.LastEnqueuedSequenceNumber)
+	last := tenure.At(properties.LastEnqueuedSequenceNumber)
 	switch {
 	case properties.IsEmpty:
 		return last, nil
@@ -33,7 +34,7 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 	if err != nil {
 		return last, err
 	}
-	return balancer.At(next.SequenceNumber - 1), nil
+	return tenure.At(next.SequenceNumber - 1), nil
 }
 
 // Complete adds the hub's identity and the event's offset to a checkpoint, if they are missing. Most SDKs' processors
@@ -46,24 +47,24 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	if err != nil {
 		return at, c.explain(err)
 	}
-	number := at.SequenceNumber
-	if at.Stream != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
+	number := record.NullableNumber(at.Position)
+	if at.Position.Generation() != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
 		return at, nil
 	}
-	at.Stream = c.Stream()
+	at.Position = at.Position.WithGeneration(c.Generation())
 	switch {
-	case at.Offset != nil:
+	case at.Position.Offset() != "":
 	case *number < properties.BeginningSequenceNumber:
-		at.Offset = new("-1") // The event has expired. The next one is the first that the hub still has.
+		at.Position = at.Position.WithOffset("-1") // The event has expired. The next one is the first that the hub still has.
 	case *number == properties.LastEnqueuedSequenceNumber:
-		at.Offset = &properties.LastEnqueuedOffset
+		at.Position = at.Position.WithOffset(properties.LastEnqueuedOffset)
 	default:
 		event, err := c.receiveOne(ctx, at.PartitionID, azeventhubs.StartPosition{SequenceNumber: number, Inclusive: true})
 		if err != nil {
 			return at, err
 		}
 		if event.SequenceNumber == *number { // In a compacted hub, the event may be missing.
-			at.Offset = &event.Offset
+			at.Position = at.Position.WithOffset(event.Offset)
 		}
 	}
 	return at, nil
@@ -117,10 +118,12 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 }
 
 // Lag implements [Stream].
-func (c *Client) Lag(ctx context.Context, partition string, after *tenure.Checkpoint) (int64, error) {
+func (c *Client) Lag(
+	ctx context.Context, partition string, after tenure.Position, processed []ahead.Run,
+) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
-	lag, err := c.Client.Lag(ctx, partition, after)
+	lag, err := c.Client.Lag(ctx, partition, after, processed)
 	if err != nil {
 		return 0, c.explain(err)
 	}

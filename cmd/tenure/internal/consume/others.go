@@ -13,8 +13,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/command"
+	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 const (
@@ -37,7 +38,7 @@ type guard struct {
 // guarded calls run, unless other programs consume in the group. If one joins later, it cancels the context of run. In
 // both cases it returns an error that names them. With ShareGroup it allows them.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
-	mirror, err := groups.New(c.Store.Session()).Watch(ctx, group, nil)
+	mirror, err := groups.New(access.Session(c.Store)).Watch(ctx, group, nil)
 	switch {
 	case ctx.Err() != nil:
 		return nil
@@ -58,7 +59,7 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 			end()
 		}
 	})
-	err = run(command.With(running, command.Settings{Name: commandName, OmitsOwnerLevel: g.omitsOwnerLevel}), g)
+	err = run(seam.WithClient(running, seam.Client{Store: c.Store, Command: commandName}), g)
 	if stop(); len(joined) > 0 {
 		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
 		return errors.Join(sharedProblem(what, joined), err)
@@ -98,9 +99,9 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 	return nil
 }
 
-// omitsOwnerLevel implements [command.Settings]. Processes of this command need no owner level among themselves: links
-// without one do not exclude each other, so the link of a paused process does not block the next owner. The links of
-// other programs have one, and do. See decision 56.
+// omitsOwnerLevel reports whether to open the next link without an owner level. Processes of this command need none
+// among themselves: links without one do not exclude each other, so the link of a paused process does not block the
+// next owner. The links of other programs have one, and do. See decision 56.
 func (g *guard) omitsOwnerLevel() bool {
 	if g.config.ShareGroup {
 		g.forbidden(g.mirror.Snapshot()) // The last check may be older than this member's claim.
@@ -139,7 +140,7 @@ func otherPrograms(s *groups.Snapshot) []string {
 			kinds[id] = "member"
 		}
 	}
-	var others []string
+	others := make([]string, 0, len(kinds))
 	for _, id := range slices.Sorted(maps.Keys(kinds)) {
 		others = append(others, id+" ("+kinds[id]+")")
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // A partition that has failed counts as failing after a move, until the next owner's handler works.
@@ -136,6 +137,30 @@ func TestAPartIsSlow(t *testing.T) {
 	require.Empty(t, New(s).Partitions[0].State)
 }
 
+// Screens name the event that blocks a partition, whatever the text of the error is.
+func TestTheBlockingEventIsNamed(t *testing.T) {
+	t.Parallel()
+	event := new(int64(41))
+	for want, failure := range map[string]groups.Failure{
+		"failing: at event 41: no such user":                   {Count: 2, Error: "no such user", SequenceNumber: event},
+		"failing: at event 41: late":                           {Count: 2, Error: "late", SequenceNumber: event, Seconds: 25},
+		`failing: at offset "c_9f": no such user`:              {Count: 2, Error: "no such user", Offset: "c_9f"},
+		"slow: its handler has run for over 4m00s at event 41": {SequenceNumber: event, Seconds: 240},
+	} {
+		failure.OwnerID = "a"
+		s := &groups.Snapshot{
+			Members:     map[string]groups.Member{"a": {OwnerID: "a"}},
+			Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
+			Failures:    map[string]groups.Failure{"7": failure},
+			Assignments: assigned("a"),
+		}
+		s.Past.Age = time.Hour
+		v := New(s)
+		require.Equal(t, failure.SequenceNumber, v.Partitions[0].Condition.Event)
+		require.Contains(t, v.Of(v.Partitions[0], time.Now())[0].What, want)
+	}
+}
+
 // A planner that does not act is named, also if all partitions have owners.
 func TestThePlannerIsBlocked(t *testing.T) {
 	t.Parallel()
@@ -172,14 +197,16 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		"reset: eve@desk set its checkpoint to 4, and a first stops the old handler": {
 			Members: member("a"), Planner: planned,
 			Assignments: map[string]groups.Assignment{"a": {Partitions: []string{"7"}, Revision: 100}},
-			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7", OwnerID: "eve@desk", SequenceNumber: new(int64(4)),
-				LastModifiedTime: time.Now()}},
+			Checkpoints: map[string]tenure.Checkpoint{"7": {
+				PartitionID: "7", OwnerID: "eve@desk", Position: tenure.At(4), LastModifiedTime: time.Now(),
+			}},
 			Written: map[string]int64{"7": 100},
 		},
 		"paused: poisoned": {Controls: groups.Controls{Paused: control("7", "poisoned")}},
 		"finished": {
-			Controls:    groups.Controls{Finished: control("7", "")},
-			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7", Offset: new("")}},
+			Controls: groups.Controls{Finished: control("7", "")},
+			Checkpoints: map[string]tenure.Checkpoint{"7": record.WithNullable(tenure.Checkpoint{PartitionID: "7"}, nil,
+				new(""))},
 		},
 		"failed: no database": {
 			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},

@@ -1,0 +1,127 @@
+package checkpointstore_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/processtest"
+	"github.com/tenure-go/tenure/internal/testkit/storetest"
+)
+
+// adapted is the adapter in the types of the conformance suite.
+type adapted struct {
+	store   azeventhubs.CheckpointStore
+	process *processtest.Process
+}
+
+var _ storetest.CheckpointStore = (*adapted)(nil)
+
+func (a *adapted) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
+	var claims []azeventhubs.Ownership
+	for _, o := range ownerships {
+		claim := azeventhubs.Ownership{
+			FullyQualifiedNamespace: o.Namespace,
+			EventHubName:            o.Stream,
+			ConsumerGroup:           o.Name,
+			PartitionID:             o.PartitionID,
+			OwnerID:                 o.OwnerID,
+			LastModifiedTime:        o.LastModifiedTime,
+		}
+		if o.ETag != "" {
+			claim.ETag = new(azcore.ETag(o.ETag))
+		}
+		claims = append(claims, claim)
+	}
+	won, err := a.store.ClaimOwnership(ctx, claims, nil)
+	return ownershipsOf(won), err
+}
+
+func (a *adapted) ListOwnership(ctx context.Context, g tenure.Group) ([]tenure.Ownership, error) {
+	listed, err := a.store.ListOwnership(ctx, g.Namespace, g.Stream, g.Name, nil)
+	return ownershipsOf(listed), err
+}
+
+func ownershipsOf(all []azeventhubs.Ownership) []tenure.Ownership {
+	var ownerships []tenure.Ownership
+	for _, o := range all {
+		ownerships = append(ownerships, tenure.Ownership{
+			Group:            groupOf(o.FullyQualifiedNamespace, o.EventHubName, o.ConsumerGroup),
+			PartitionID:      o.PartitionID,
+			OwnerID:          o.OwnerID,
+			ETag:             string(*o.ETag),
+			LastModifiedTime: o.LastModifiedTime,
+		})
+	}
+	return ownerships
+}
+
+func (a *adapted) ListCheckpoints(ctx context.Context, g tenure.Group) ([]tenure.Checkpoint, error) {
+	listed, err := a.store.ListCheckpoints(ctx, g.Namespace, g.Stream, g.Name, nil)
+	var checkpoints []tenure.Checkpoint
+	for _, c := range listed {
+		checkpoints = append(checkpoints, record.WithNullable(tenure.Checkpoint{
+			Group:       groupOf(c.FullyQualifiedNamespace, c.EventHubName, c.ConsumerGroup),
+			PartitionID: c.PartitionID,
+		}, c.SequenceNumber, c.Offset))
+	}
+	return checkpoints, err
+}
+
+func (a *adapted) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) error {
+	return a.store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
+		FullyQualifiedNamespace: c.Namespace,
+		EventHubName:            c.Stream,
+		ConsumerGroup:           c.Name,
+		PartitionID:             c.PartitionID,
+		SequenceNumber:          record.NullableNumber(c.Position),
+		Offset:                  record.NullableOffset(c),
+	}, nil)
+}
+
+func groupOf(namespace, hub, group string) tenure.Group {
+	return tenure.Group{Namespace: namespace, Stream: hub, Name: group}
+}
+
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	for name, members := range map[string]int{"one member": 1, "three members": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := etcdtest.StartCluster(t, members)
+			process := func(t *testing.T, store storetest.CheckpointStore) *processtest.Process {
+				t.Helper()
+				a, ok := store.(*adapted)
+				require.True(t, ok)
+				return a.process
+			}
+			open := func(t *testing.T) storetest.CheckpointStore {
+				t.Helper()
+				p := processtest.Start(t, cluster.Endpoints(), nil)
+				// A busy machine must not make the suite's own pauses look like a dead consumer.
+				return &adapted{checkpointstore.On(p.Store, &checkpointstore.Options{IdleLimit: time.Hour}), p}
+			}
+			storetest.Run(t, open, storetest.Capabilities{
+				Adapted:       true,
+				TimeOfListing: true,
+				Etcd:          cluster.Client(t),
+				Kill: func(t *testing.T, store storetest.CheckpointStore) {
+					t.Helper()
+					process(t, store).Kill(t)
+				},
+				Lapse: func(t *testing.T, store storetest.CheckpointStore) {
+					t.Helper()
+					process(t, store).ReplaceLease(t)
+				},
+			})
+		})
+	}
+}

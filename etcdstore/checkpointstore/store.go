@@ -1,0 +1,217 @@
+package checkpointstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// Options configures [New].
+type Options struct {
+	// IdleLimit is how long a consumer may not use the store until the store releases its partitions, even if the process
+	// is alive. Set it to at least four times the Processor's update interval. If the consumer has made longer pauses, the
+	// limit is three times the longest one. Defaults to 60 s.
+	IdleLimit time.Duration
+
+	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false: a
+	// consumer that has lost a partition cannot write its checkpoint.
+	UnfencedCheckpoints bool
+
+	// Stream identifies the event hub, to distinguish it from an earlier one of the same name. Use the method Stream of
+	// the client in [github.com/tenure-go/tenure/balancer/eventhubs], which returns the hub's creation time. The store
+	// writes it into checkpoints. It lists a checkpoint of an earlier hub as the position before the first event. Defaults
+	// to none: all checkpoints count as those of the current hub.
+	Stream func() string
+
+	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
+	Prefix string
+
+	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s.
+	LeaseTTL time.Duration
+
+	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and when a consumer has
+	// stopped using the store. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	Logger *zap.Logger
+}
+
+// CheckpointStore is an [azeventhubs.CheckpointStore] in etcd. It is safe for concurrent use.
+type CheckpointStore struct {
+	store     *etcdstore.Store
+	processor *processorstore.Store
+	watchdog  *watchdog
+}
+
+var _ azeventhubs.CheckpointStore = (*CheckpointStore)(nil)
+
+// New returns a checkpoint store for one Processor. It has a lease of its own, and waits until etcd grants it or ctx
+// ends. Close the store, but not the client, when the Processor has stopped.
+//
+// Errors: those of [etcdstore.New].
+func New(ctx context.Context, client *clientv3.Client, options *Options) (*CheckpointStore, error) {
+	if options == nil {
+		options = &Options{}
+	}
+	store, err := etcdstore.New(ctx, client,
+		&etcdstore.Options{Prefix: options.Prefix, LeaseTTL: options.LeaseTTL, Logger: options.Logger})
+	if err != nil {
+		return nil, err
+	}
+	return newStore(store, options), nil
+}
+
+// Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
+// they are released when the lease expires. If ctx is canceled or has expired, Close still tries for up to 2 s.
+func (c *CheckpointStore) Close(ctx context.Context) error { return c.store.Close(ctx) }
+
+func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
+	log := loglimit.New(options.Logger)
+	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints}
+	if options.Stream != nil {
+		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
+	}
+	processor := processorstore.New(store, of)
+	c := &CheckpointStore{store: store, processor: processor}
+	c.watchdog = newWatchdog(options.IdleLimit, func(idle time.Duration) {
+		released, err := processor.ReleaseAll(context.Background())
+		if released == 0 {
+			return
+		}
+		log.Error("the consumer no longer uses its store, so its partitions were released",
+			zap.Duration("idle", idle), zap.Int("partitions", released), zap.Error(err))
+	})
+	return c
+}
+
+// ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
+// order, with their new etags and times, and omits the others. A claim succeeds if its etag matches the record, or if
+// there is no record. An empty owner id relinquishes the partition.
+//
+// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument], before any request is sent, if a
+// name is empty or a partition is claimed twice; ctx's error, with [tenure.ErrOutcomeUnknown] if a claim may have
+// succeeded; the permanent errors of [etcdstore.Store.Claim]. Successful claims are returned even if there is
+// an error.
+func (c *CheckpointStore) ClaimOwnership(
+	ctx context.Context, partitionOwnership []azeventhubs.Ownership, _ *azeventhubs.ClaimOwnershipOptions,
+) ([]azeventhubs.Ownership, error) {
+	defer c.watchdog.call()()
+	claims := make([]tenure.Ownership, len(partitionOwnership))
+	asked := make(map[partition]azeventhubs.Ownership, len(partitionOwnership))
+	for i, o := range partitionOwnership {
+		group := groupOf(o.FullyQualifiedNamespace, o.EventHubName, o.ConsumerGroup)
+		claims[i] = tenure.Ownership{Group: group, PartitionID: o.PartitionID, OwnerID: o.OwnerID}
+		if o.ETag != nil {
+			claims[i].ETag = string(*o.ETag)
+		}
+		asked[partition{group, o.PartitionID}] = o
+	}
+	won, err := c.processor.ClaimOwnership(ctx, claims)
+	claimed := make([]azeventhubs.Ownership, len(won))
+	for i, o := range won {
+		claimed[i] = asked[partition{o.Group, o.PartitionID}]
+		claimed[i].ETag, claimed[i].LastModifiedTime = new(azcore.ETag(o.ETag)), o.LastModifiedTime
+	}
+	return claimed, err
+}
+
+// ListOwnership returns the group's ownerships. LastModifiedTime is the time of the listing, because etcd deletes the
+// records of dead owners. Corrupt records and those without a lease are listed as relinquished.
+//
+// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's error;
+// the permanent errors of [etcdstore.Store.ListOwnership].
+func (c *CheckpointStore) ListOwnership(
+	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
+	_ *azeventhubs.ListOwnershipOptions,
+) ([]azeventhubs.Ownership, error) {
+	defer c.watchdog.listing()()
+	listed, err := c.processor.ListOwnership(ctx, groupOf(fullyQualifiedNamespace, eventHubName, consumerGroup))
+	if err != nil {
+		return nil, err
+	}
+	// Take the time after the response, which may have been slow, so that the ownerships look current. Keep its monotonic
+	// reading: the SDK computes the age, which clock changes must not affect.
+	now := time.Now().UTC()
+	ownerships := make([]azeventhubs.Ownership, len(listed))
+	for i, o := range listed {
+		ownerships[i] = azeventhubs.Ownership{
+			FullyQualifiedNamespace: fullyQualifiedNamespace,
+			EventHubName:            eventHubName,
+			ConsumerGroup:           consumerGroup,
+			PartitionID:             o.PartitionID,
+			OwnerID:                 o.OwnerID,
+			LastModifiedTime:        now,
+			ETag:                    new(azcore.ETag(o.ETag)),
+		}
+	}
+	return ownerships, nil
+}
+
+// ListCheckpoints returns the group's checkpoints. It omits and logs corrupt ones, whose partitions cannot be claimed.
+//
+// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's error;
+// the permanent errors of [etcdstore.Store.ListCheckpoints].
+func (c *CheckpointStore) ListCheckpoints(
+	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
+	_ *azeventhubs.ListCheckpointsOptions,
+) ([]azeventhubs.Checkpoint, error) {
+	defer c.watchdog.call()()
+	listed, err := c.processor.ListCheckpoints(ctx, groupOf(fullyQualifiedNamespace, eventHubName, consumerGroup))
+	if err != nil {
+		return nil, err
+	}
+	checkpoints := make([]azeventhubs.Checkpoint, len(listed))
+	for i, cp := range listed {
+		checkpoints[i] = azeventhubs.Checkpoint{
+			FullyQualifiedNamespace: fullyQualifiedNamespace,
+			EventHubName:            eventHubName,
+			ConsumerGroup:           consumerGroup,
+			PartitionID:             cp.PartitionID,
+			Offset:                  record.NullableOffset(cp),
+			SequenceNumber:          record.NullableNumber(cp.Position),
+		}
+	}
+	return checkpoints, nil
+}
+
+// SetCheckpoint writes a checkpoint and returns when it is durable.
+//
+// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument], before any request is sent, if a
+// name is empty or the checkpoint has neither offset nor sequence number; [tenure.ErrOwnershipLost] if another consumer
+// owns the partition, or has owned it since this reader started; [tenure.ErrCheckpointConflict] once if another client
+// has written the checkpoint; ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written; the
+// permanent errors of [etcdstore.Claim.Checkpoint]. With [Options.UnfencedCheckpoints] there is neither a lost
+// ownership nor a conflict.
+func (c *CheckpointStore) SetCheckpoint(
+	ctx context.Context, checkpoint azeventhubs.Checkpoint, _ *azeventhubs.SetCheckpointOptions,
+) error {
+	defer c.watchdog.call()()
+	return c.processor.UpdateCheckpoint(ctx, record.WithNullable(tenure.Checkpoint{
+		Group:       groupOf(checkpoint.FullyQualifiedNamespace, checkpoint.EventHubName, checkpoint.ConsumerGroup),
+		PartitionID: checkpoint.PartitionID,
+	}, checkpoint.SequenceNumber, checkpoint.Offset))
+}
+
+// groupOf returns the group with folded names, as in keys.
+func groupOf(namespace, hub, consumerGroup string) tenure.Group {
+	return hubrules.Fold(tenure.Group{
+		Namespace: namespace,
+		Stream:    hub,
+		Name:      consumerGroup,
+	})
+}
+
+// partition identifies a partition.
+type partition struct {
+	group tenure.Group
+	id    string
+}

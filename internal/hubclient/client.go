@@ -1,0 +1,179 @@
+// Package hubclient has the connection to Azure Event Hubs that package eventhubs and the command share: credentials
+// that can be replaced, events that can always be read, and cached properties.
+package hubclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/tidy"
+)
+
+// Client wraps the SDK's consumer client with a connection that can read every event.
+//
+// With the SDK's own connection, events whose partition key is a number are dropped without an error, and reading stops
+// at an event with a .NET decimal or char. Producers in other languages send such events. This client delivers these
+// values as text.
+type Client struct {
+	group     tenure.Group
+	transport *transport
+	cache     cache
+
+	// login describes the credentials, for errors. file is the file that holds the connection string, if any.
+	login, file string
+
+	renewing sync.Mutex
+	current  atomic.Pointer[azeventhubs.ConsumerClient]
+	secret   string // the connection string of current; guarded by renewing
+}
+
+// NewClient is [azeventhubs.NewConsumerClient]: it authenticates with an Azure identity. It does not connect until the
+// client is used. Close the client after the consumer has returned. RetryOptions default to three retries within 3 s:
+// the consumer itself keeps retrying, and reports the reason.
+func NewClient(
+	fullyQualifiedNamespace, eventHub, consumerGroup string, credential azcore.TokenCredential,
+	options *azeventhubs.ConsumerClientOptions,
+) (*Client, error) {
+	fullyQualifiedNamespace = tidy.Space(fullyQualifiedNamespace)
+	eventHub, consumerGroup = tidy.Space(eventHub), tidy.Space(consumerGroup)
+	to := newTransport(options, fullyQualifiedNamespace, false, false)
+	client, err := azeventhubs.NewConsumerClient(fullyQualifiedNamespace, eventHub, consumerGroup, credential, &to.options)
+	if err != nil {
+		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
+	}
+	return newClient(client, to, eventHub, consumerGroup), nil
+}
+
+// NewClientFromConnectionString is [azeventhubs.NewConsumerClientFromConnectionString]. eventHub must be empty if the
+// connection string has an EntityPath. If the connection string has TransportType=AmqpWebSockets, the client uses
+// [DialWebSocket].
+func NewClientFromConnectionString(
+	connectionString, eventHub, consumerGroup string, options *azeventhubs.ConsumerClientOptions,
+) (*Client, error) {
+	connectionString = tidy.Space(connectionString)
+	eventHub, consumerGroup = tidy.Space(eventHub), tidy.Space(consumerGroup)
+	parsed, err := azeventhubs.ParseConnectionString(connectionString)
+	switch {
+	case tidy.HasQuotes(connectionString):
+		return nil, errors.New("the connection string is in quotation marks: leave them out")
+	case err != nil: // The SDK's error may contain the key.
+		return nil, errors.New("the connection string is not valid: it must have the parts Endpoint=sb://..., " +
+			"SharedAccessKeyName=... and SharedAccessKey=..., with semicolons between them")
+	}
+	to := newTransport(options, parsed.FullyQualifiedNamespace, parsed.Emulator, wantsWebSockets(connectionString))
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(
+		connectionString, eventHub, consumerGroup, &to.options)
+	if err != nil {
+		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
+	}
+	if parsed.EntityPath != nil {
+		eventHub = *parsed.EntityPath
+	}
+	c := newClient(client, to, eventHub, consumerGroup)
+	c.secret, c.login = connectionString, "the connection string"
+	return c, nil
+}
+
+// NewClientFromFile is [NewClientFromConnectionString] with the connection string in a file, such as a mounted
+// Kubernetes Secret. When Event Hubs rejects the key or the SAS token, the client reads the file again, and a consumer
+// resumes with the new connection string.
+func NewClientFromFile(
+	name, eventHub, consumerGroup string, options *azeventhubs.ConsumerClientOptions,
+) (*Client, error) {
+	text, err := readSecret(name)
+	if err != nil {
+		return nil, err
+	}
+	c, err := NewClientFromConnectionString(text, eventHub, consumerGroup, options)
+	if err != nil {
+		return nil, err
+	}
+	c.file, c.login = name, "the connection string in "+name
+	return c, nil
+}
+
+func readSecret(name string) (string, error) {
+	text, err := os.ReadFile(name) //nolint:gosec // The program chooses the file.
+	if err != nil {
+		if failed, ok := errors.AsType[*fs.PathError](err); ok {
+			err = failed.Err // The name may be the connection string itself, by mistake.
+		}
+		return "", fmt.Errorf("read the file with the connection string: %w", err)
+	}
+	return tidy.Space(string(text)), nil
+}
+
+func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
+	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
+	c := &Client{
+		group: hubrules.Fold(group), transport: to, cache: cache{asking: semaphore.NewWeighted(1)},
+		login: "the Azure identity",
+	}
+	c.current.Store(client)
+	return c
+}
+
+// Group returns the client's namespace, hub and consumer group, in lower case as in etcd's records.
+func (c *Client) Group() tenure.Group { return c.group }
+
+// Address returns the host and port that the client connects to. It is empty if the client uses WebSockets, possibly
+// through a proxy.
+func (c *Client) Address() string { return c.transport.address }
+
+// SDK returns the current SDK client, for use with the SDK's Processor. A client keeps the connection string that it
+// was created with.
+func (c *Client) SDK() *azeventhubs.ConsumerClient { return c.current.Load() }
+
+// InstanceID is [azeventhubs.ConsumerClient.InstanceID].
+func (c *Client) InstanceID() string { return c.SDK().InstanceID() }
+
+// NewPartitionClient is [azeventhubs.ConsumerClient.NewPartitionClient].
+func (c *Client) NewPartitionClient(
+	partition string, options *azeventhubs.PartitionClientOptions,
+) (*azeventhubs.PartitionClient, error) {
+	return c.SDK().NewPartitionClient(partition, options) //nolint:wrapcheck // It is the SDK's.
+}
+
+// GetEventHubProperties is [azeventhubs.ConsumerClient.GetEventHubProperties].
+func (c *Client) GetEventHubProperties(
+	ctx context.Context, options *azeventhubs.GetEventHubPropertiesOptions,
+) (properties azeventhubs.EventHubProperties, _ error) {
+	err := c.ask(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
+		properties, err = client.GetEventHubProperties(ctx, options)
+		return err //nolint:wrapcheck // It is the SDK's.
+	})
+	if err == nil {
+		c.cache.generation.Store(GenerationOf(properties))
+	}
+	return properties, err
+}
+
+// GetPartitionProperties is [azeventhubs.ConsumerClient.GetPartitionProperties].
+func (c *Client) GetPartitionProperties(
+	ctx context.Context, partition string, options *azeventhubs.GetPartitionPropertiesOptions,
+) (properties azeventhubs.PartitionProperties, _ error) {
+	err := c.ask(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
+		properties, err = client.GetPartitionProperties(ctx, partition, options)
+		return err //nolint:wrapcheck // It is the SDK's.
+	})
+	return properties, err
+}
+
+// Close is [azeventhubs.ConsumerClient.Close]. If ctx is canceled or has expired, it still tries for up to 2 s.
+func (c *Client) Close(ctx context.Context) error {
+	ctx, cancel := linger.Context(ctx)
+	defer cancel()
+	return c.SDK().Close(ctx) //nolint:wrapcheck // It is the SDK's.
+}

@@ -1,0 +1,106 @@
+package hubclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure/internal/refusal"
+)
+
+// LinkOpens is how long a link must be open without an event to count as accepted: Event Hubs rejects a link at once.
+const LinkOpens = 10 * time.Second
+
+// ErrUnauthorized means that Event Hubs rejects the client's key, SAS token or identity, or that the client lacks the
+// permission to read.
+var ErrUnauthorized = errors.New("event hubs rejects the client")
+
+// ErrRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
+var ErrRenewed = errors.New("the connection string has been replaced")
+
+// isRefused reports whether Event Hubs rejects the client's key, token or identity, or whether that lacks a permission.
+// For queries, the SDK does not export the type of the error.
+func isRefused(err error) bool {
+	var answer interface{ RPCCode() int }
+	hub, known := errors.AsType[*azeventhubs.Error](err)
+	return known && hub.Code == azeventhubs.ErrorCodeUnauthorizedAccess ||
+		errors.As(err, &answer) && answer.RPCCode() == http.StatusUnauthorized
+}
+
+// ask queries the hub with the SDK's client, and retries if the connection string was replaced.
+func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerClient) error) error {
+	what := "asking about event hub " + c.group.Namespace + "/" + c.group.Stream
+	for {
+		used := c.SDK()
+		err := question(used)
+		if err == nil {
+			refusal.Of(ctx).Accepted(what)
+			return nil
+		}
+		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
+			return err
+		}
+	}
+}
+
+// Renew handles the failure of a call with the client used. If Event Hubs has rejected the connection string and its
+// file has changed, it creates a new client. It returns ErrRenewed if the current client is not the one used. Otherwise
+// it returns the error, with a remedy if the client was rejected.
+func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
+	c.renewing.Lock()
+	defer c.renewing.Unlock()
+	if c.SDK() == used {
+		if !isRefused(err) {
+			return err
+		}
+		if fileErr := c.reloadClient(); fileErr != nil {
+			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.login, fileErr)
+			refusal.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
+			return fmt.Errorf("%w: %w", remedy, err)
+		}
+		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
+	}
+	refusal.Of(ctx).Accepted(what)
+	return ErrRenewed
+}
+
+// reloadClient creates a new client if the file with the connection string has changed. Otherwise it returns an error
+// that says what to do. The caller holds c.renewing.
+func (c *Client) reloadClient() error {
+	if c.file == "" {
+		return errors.New("it needs the Listen right, or, for an identity, the role Azure Event Hubs Data Receiver")
+	}
+	text, err := readSecret(c.file)
+	switch {
+	case err != nil:
+		return err
+	case text == c.secret:
+		return errors.New("write a connection string with the Listen right to the file")
+	}
+	parsed, err := azeventhubs.ParseConnectionString(text)
+	if err != nil {
+		return errors.New("the file has no valid connection string") // The SDK's error may contain a key.
+	}
+	hub := ""
+	if parsed.EntityPath == nil {
+		hub = c.group.Stream
+	}
+	if !strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.namespace) ||
+		hub == "" && !strings.EqualFold(*parsed.EntityPath, c.group.Stream) {
+		return errors.New("the file now has the connection string of another event hub: restart the process to use it")
+	}
+	options := c.transport.options
+	options.InstanceID = c.InstanceID()
+	client, err := azeventhubs.NewConsumerClientFromConnectionString(text, hub, c.group.Name, &options)
+	if err != nil {
+		return errors.New("the connection string in the file cannot be used")
+	}
+	c.secret = text
+	c.current.Store(client)
+	return nil
+}

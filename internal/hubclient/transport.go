@@ -1,0 +1,98 @@
+package hubclient
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure/internal/hubclient/legible"
+	"github.com/tenure-go/tenure/internal/identity"
+)
+
+// AMQP ports of Event Hubs: with TLS, and without TLS for the emulator.
+const (
+	portTLS   = "5671"
+	portPlain = "5672"
+)
+
+// Defaults for the SDK's three retries, after which it returns the error. Its own defaults take up to 50 s.
+const (
+	retryDelay    = 200 * time.Millisecond
+	maxRetryDelay = time.Second
+)
+
+// transport creates a client's connections.
+type transport struct {
+	namespace string
+	address   string
+	options   azeventhubs.ConsumerClientOptions // options that make the SDK use these connections
+	dialed    atomic.Pointer[time.Time]         // when the last connection was made
+}
+
+type dial func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error)
+
+// newTransport makes the SDK use connections wrapped by package legible. The SDK accepts custom connections only
+// through its option for WebSockets.
+func newTransport(
+	options *azeventhubs.ConsumerClientOptions, namespace string, emulator, overWebSockets bool,
+) *transport {
+	t := &transport{namespace: namespace}
+	t.dialed.Store(new(time.Time))
+	if options != nil {
+		t.options = *options
+	}
+	if t.options.RetryOptions == (azeventhubs.RetryOptions{}) {
+		t.options.RetryOptions = azeventhubs.RetryOptions{RetryDelay: retryDelay, MaxRetryDelay: maxRetryDelay}
+	}
+	t.options.InstanceID = cmp.Or(t.options.InstanceID, identity.NewOwnerID())
+	open, port := t.dialTLS, portTLS
+	if emulator {
+		open, port = t.dialPlain, portPlain
+	}
+	switch own := t.options.NewWebSocketConn; {
+	case own != nil:
+		open = own
+	case overWebSockets:
+		open = webSockets(t.options.TLSConfig, emulator)
+	default:
+		t.address = withPort(cmp.Or(t.options.CustomEndpoint, namespace), port)
+	}
+	t.options.NewWebSocketConn = func(ctx context.Context, to azeventhubs.WebSocketConnParams) (net.Conn, error) {
+		conn, err := open(ctx, to)
+		if err != nil {
+			return nil, err
+		}
+		t.dialed.Store(new(time.Now()))
+		return legible.Wrap(conn), nil
+	}
+	return t
+}
+
+func (t *transport) dialPlain(ctx context.Context, _ azeventhubs.WebSocketConnParams) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", t.address) //nolint:wrapcheck // The error names the address.
+}
+
+func (t *transport) dialTLS(ctx context.Context, _ azeventhubs.WebSocketConnParams) (net.Conn, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.options.TLSConfig != nil {
+		config = t.options.TLSConfig.Clone()
+	}
+	if config.ServerName == "" && !config.InsecureSkipVerify {
+		config.ServerName, _, _ = net.SplitHostPort(withPort(t.namespace, portTLS))
+	}
+	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", t.address) //nolint:wrapcheck // As above.
+}
+
+// withPort adds the port to a host without one.
+func withPort(host, port string) string {
+	if _, _, err := net.SplitHostPort(host); err == nil {
+		return host
+	}
+	return net.JoinHostPort(strings.Trim(host, "[]"), port)
+}

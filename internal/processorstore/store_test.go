@@ -1,0 +1,421 @@
+package processorstore_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/testkit/network"
+	"github.com/tenure-go/tenure/internal/testkit/processtest"
+)
+
+// processor is a process with a processor, in a group that the test's processes share.
+type processor struct {
+	*processorstore.Store
+
+	process *processtest.Process
+	group   tenure.Group
+	name    string
+}
+
+func startProcessor(
+	t *testing.T, endpoints []string, name string, options *processorstore.Options,
+) *processor {
+	t.Helper()
+	p := processtest.Start(t, endpoints, nil)
+	return &processor{processorstore.New(p.Store, options), p, harness.Group(t), name}
+}
+
+// claim claims partition 0 with the etag of a record, and demands to get it.
+func (p *processor) claim(t *testing.T, etag string) tenure.Ownership {
+	t.Helper()
+	won, err := p.ClaimOwnership(harness.Context(t), []tenure.Ownership{
+		{Group: p.group, PartitionID: "0", OwnerID: p.name, ETag: etag},
+	})
+	require.NoError(t, err)
+	require.Len(t, won, 1)
+	return won[0]
+}
+
+// write writes a checkpoint of partition 0.
+func (p *processor) write(t *testing.T, sequence int64) error {
+	t.Helper()
+	return p.UpdateCheckpoint(harness.Context(t),
+		tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.At(sequence)})
+}
+
+// requirePosition demands that partition 0 has a checkpoint at a sequence number.
+func (p *processor) requirePosition(t *testing.T, sequence int64) {
+	t.Helper()
+	listed, err := p.process.Store.ListCheckpoints(harness.Context(t), p.group)
+	require.NoError(t, err)
+	require.Len(t, listed, 1)
+	require.Equal(t, sequence, listed[0].Position.SequenceNumber())
+}
+
+// TestAListingDoesNotLetAnOldReaderIn has a partition stolen between two listings of a processor that has a reader for
+// it. The checkpoints that it lists then are not where that reader has started.
+func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
+	t.Parallel()
+	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
+	first := a.claim(t, "")
+	_, err := a.ListCheckpoints(harness.Context(t), a.group)
+	require.NoError(t, err)
+
+	stolen := b.claim(t, first.ETag)
+	require.NoError(t, b.write(t, 100))
+	_, err = a.ListCheckpoints(harness.Context(t), a.group) // for another partition that it has claimed
+	require.NoError(t, err)
+	require.NoError(t, b.Release(harness.Context(t), stolen))
+
+	require.ErrorIs(t, a.write(t, 20), tenure.ErrOwnershipLost)
+	a.requirePosition(t, 100)
+}
+
+// A checkpoint is slow on its way. Meanwhile another owner has taken the partition, got on, and given it back.
+func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
+	t.Parallel()
+	sent := network.NewTxnCounter()
+	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
+	store, err := etcdstore.NewWithKeeper(client, harness.StartKeeper(t, client, 20*time.Second), nil)
+	require.NoError(t, err)
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
+	b := startProcessor(t, etcdtest.Shared(), "b", nil)
+	first := a.claim(t, "")
+	require.NoError(t, a.write(t, 1))
+
+	sending, deliver := make(chan struct{}), make(chan struct{})
+	sent.SetHooks(func(*pb.TxnRequest) {
+		sent.SetHooks(nil, nil)
+		close(sending)
+		<-deliver
+	}, nil)
+	access.Session(store).Txn.AssumeSlow()
+	written := make(chan error, 1)
+	go func() { written <- a.write(t, 2) }()
+	<-sending
+	taken := b.claim(t, first.ETag)
+	require.NoError(t, b.write(t, 1000))
+	require.NoError(t, b.Release(harness.Context(t), taken))
+	a.claim(t, first.ETag)
+	close(deliver)
+	require.ErrorIs(t, <-written, tenure.ErrOwnershipLost)
+	require.ErrorIs(t, a.write(t, 3), tenure.ErrOwnershipLost, "the old reader still has events from before")
+	b.requirePosition(t, 1000)
+	require.NoError(t, a.write(t, 1001))
+}
+
+// A processor loses its lease, and another owner comes, gets on and goes before it has another one. Its reader is from
+// before that.
+func TestAReaderFromBeforeALostLease(t *testing.T) {
+	t.Parallel()
+	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
+	won := a.claim(t, "")
+	require.NoError(t, a.write(t, 10))
+	a.process.ReplaceLease(t)
+	require.NoError(t, a.write(t, 11), "the store has kept the partition")
+	b.claim(t, a.list(t)[0].ETag)
+	require.NoError(t, b.write(t, 50))
+	a.process.ReplaceLease(t)
+	require.ErrorIs(t, a.write(t, 12), tenure.ErrOwnershipLost)
+	require.NotEqual(t, won.ETag, a.list(t)[0].ETag)
+	b.requirePosition(t, 50)
+}
+
+// claimListed claims partition 0 with the etag that a listing returns.
+func (p *processor) claimListed(t *testing.T) {
+	t.Helper()
+	etag := ""
+	for _, o := range p.list(t) {
+		etag = o.ETag
+	}
+	p.claim(t, etag)
+}
+
+func (p *processor) list(t *testing.T) []tenure.Ownership {
+	t.Helper()
+	listed, err := p.ListOwnership(harness.Context(t), p.group)
+	require.NoError(t, err)
+	return listed
+}
+
+// TestAProcessorStopsAfterAReclaim relinquishes with the etags of before, which is all that the SDK has until its next
+// round.
+func TestAProcessorStopsAfterAReclaim(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+	won := a.claim(t, "")
+	a.process.ReplaceLease(t)
+	won.OwnerID = ""
+	relinquished, err := a.ClaimOwnership(harness.Context(t), []tenure.Ownership{won})
+	require.NoError(t, err)
+	require.Len(t, relinquished, 1)
+	require.Empty(t, a.list(t)[0].OwnerID)
+}
+
+// TestAListingFromBeforeALapse has etcd answer a listing only after the lease that it was begun under is over. The
+// processor can renew what it has listed.
+func TestAListingFromBeforeALapse(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t)
+	client := cluster.Client(t)
+	keeper := harness.StartKeeper(t, client, 3*time.Second)
+	store, err := etcdstore.NewWithKeeper(client, keeper, nil)
+	require.NoError(t, err)
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
+	a.claim(t, "")
+	old, err := keeper.Term(harness.Context(t))
+	require.NoError(t, err)
+	cluster.Member(0).Stop()
+	require.NoError(t, old.Err())
+	listed := make(chan []tenure.Ownership, 1)
+	go func() {
+		found, _ := a.ListOwnership(harness.Context(t), a.group)
+		listed <- found
+	}()
+	<-old.Done()
+	cluster.Member(0).Restart()
+	found := <-listed
+	require.Len(t, found, 1)
+	a.claim(t, found[0].ETag)
+}
+
+// An owner has handled events ahead of the checkpoint's position, and a processor of an SDK claims the partition. The
+// store removes the list before the processor starts, and writes no other checkpoint when the processor renews its
+// claim.
+func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
+	t.Parallel()
+	b := startProcessor(t, etcdtest.Shared(), "b", nil)
+	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
+	require.NoError(t, err)
+	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
+	require.NoError(t, access.Claim(owned[0]).Release(t.Context(), &last))
+
+	won := b.claim(t, "")
+	checkpoint := func() tenure.Checkpoint {
+		found, err := b.process.Store.ListCheckpoints(harness.Context(t), b.group)
+		require.NoError(t, err)
+		return found[0]
+	}
+	first := checkpoint()
+	require.EqualValues(t, 41, first.Position.SequenceNumber())
+	require.Empty(t, first.Ahead)
+	b.claim(t, won.ETag) // renews it
+	require.Equal(t, first, checkpoint())
+	require.NoError(t, b.write(t, 42))
+}
+
+// TestWhatCouldNotBeRelinquishedIsFreedLater has a processor stop while etcd takes no puts.
+func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
+	t.Parallel()
+	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
+	a := startProcessor(t, etcd.Endpoints(), "a", nil)
+	won := a.claim(t, "")
+	etcd.FillUp(t)
+	won.OwnerID = ""
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	_, err := a.ClaimOwnership(ctx, []tenure.Ownership{won})
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	etcd.FreeSpace(t)
+	require.Eventually(t, func() bool {
+		listed, err := a.ListOwnership(harness.Context(t), a.group)
+		return err == nil && (len(listed) == 0 || listed[0].OwnerID == "")
+	}, harness.Timeout, 10*time.Millisecond)
+}
+
+// An event hub is made again, and the checkpoint that another owner has left is higher than all of the new hub's.
+func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
+	t.Parallel()
+	hub := "first"
+	a := startProcessor(t, etcdtest.Shared(), "a", &processorstore.Options{
+		Stream: func(context.Context, tenure.Group) string { return hub },
+	})
+	require.NoError(t, a.Release(harness.Context(t), a.claim(t, "")))
+	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
+	require.NoError(t, err)
+	left := tenure.Checkpoint{Position: tenure.At(100).WithGeneration(hub)}
+	require.NoError(t, access.Claim(other[0]).Release(t.Context(), &left))
+
+	hub = "second"
+	a.claim(t, "")
+	listed, err := a.ListCheckpoints(harness.Context(t), a.group)
+	require.NoError(t, err)
+	require.Equal(t, int64(-1), listed[0].Position.SequenceNumber())
+	require.Equal(t, "-1", listed[0].Position.Offset())
+	require.NoError(t, a.write(t, 3))
+	listed, err = a.ListCheckpoints(harness.Context(t), a.group)
+	require.NoError(t, err)
+	require.Equal(t, int64(3), listed[0].Position.SequenceNumber())
+	require.Equal(t, "second", listed[0].Position.Generation())
+}
+
+// TestLateStartPositionsAreRejected writes the checkpoint of a partition that the store has never owned. A copy of each
+// request arrives before it, as if the answer had been lost, and another one at the end. In between, an operator
+// corrects the checkpoint.
+func TestLateStartPositionsAreRejected(t *testing.T) {
+	t.Parallel()
+	direct, sent := etcdtest.NewClient(t, etcdtest.Shared()), network.NewTxnCounter()
+	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close(context.Background())) })
+	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), ""}
+	operator := startProcessor(t, etcdtest.Shared(), "operator", nil)
+	for _, before := range []string{"no checkpoint", "a checkpoint"} {
+		var copies []*pb.TxnRequest
+		sent.SetHooks(func(request *pb.TxnRequest) {
+			if !network.Writes(request) {
+				return
+			}
+			copies = append(copies, request)
+			answer, err := pb.NewKVClient(direct.ActiveConnection()).Txn(harness.Context(t), request)
+			require.NoError(t, err)
+			if answer.Succeeded {
+				require.NoError(t, operator.process.Store.SetCheckpoint(harness.Context(t),
+					tenure.Checkpoint{Group: a.group, PartitionID: "0", Position: tenure.At(5)}))
+			}
+		}, nil)
+		require.ErrorIs(t, a.write(t, 1), tenure.ErrCheckpointConflict, before)
+		require.NotEmpty(t, copies)
+		for _, request := range copies {
+			_, err := pb.NewKVClient(direct.ActiveConnection()).Txn(harness.Context(t), request)
+			require.NoError(t, err)
+		}
+		operator.requirePosition(t, 5)
+	}
+}
+
+// simulatedProcessors returns a function that starts a processor on a simulated etcd. Call it in a synctest bubble.
+func simulatedProcessors(t *testing.T) func(name string) *processor {
+	t.Helper()
+	etcd, began := etcdsim.New(t, 1), time.Now()
+	ctx := clock.With(t.Context(), func() time.Duration { return time.Since(began) })
+	return func(name string) *processor {
+		client, _ := etcd.Client()
+		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
+		return &processor{processorstore.New(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
+	}
+}
+
+// Another owner has come, got further, and gone. The former owner's reader is still open.
+func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
+	t.Parallel()
+	writeOffset := func(t *testing.T, p *processor) error {
+		t.Helper()
+		return p.UpdateCheckpoint(t.Context(),
+			tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.AtOffset("11")})
+	}
+	list := func(t *testing.T, p *processor) {
+		t.Helper()
+		_, err := p.ListCheckpoints(t.Context(), p.group)
+		require.NoError(t, err)
+	}
+	for name, test := range map[string]func(*testing.T, *processor){
+		"concurrent checkpoints": func(t *testing.T, a *processor) {
+			var writing sync.WaitGroup
+			for n := range int64(4) {
+				writing.Go(func() { assert.Error(t, a.write(t, 11+n)) })
+			}
+			writing.Wait()
+		},
+		"only offsets": func(t *testing.T, a *processor) {
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrCheckpointConflict)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+			list(t, a) // for another partition
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+		},
+		"only offsets, after a claim": func(t *testing.T, a *processor) {
+			require.NoError(t, a.process.Store.Audit(t.Context()))
+			a.claimListed(t)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				start := simulatedProcessors(t)
+				a, b := start("a"), start("b")
+				first := a.claim(t, "")
+				require.NoError(t, a.write(t, 10))
+				taken := b.claim(t, first.ETag)
+				require.NoError(t, b.write(t, 5000))
+				require.NoError(t, b.Release(t.Context(), taken))
+				test(t, a)
+				b.requirePosition(t, 5000)
+
+				a.claimListed(t)
+				list(t, a)
+				require.NoError(t, writeOffset(t, a), "a new reader starts at the listed checkpoint")
+			})
+		})
+	}
+}
+
+// An operator resets a partition while it is unowned. Then the processor claims it again.
+func TestAResetOfAnUnownedPartitionIsReported(t *testing.T) {
+	t.Parallel()
+	for _, reader := range []string{"open", "new"} {
+		t.Run(reader, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				start := simulatedProcessors(t)
+				a, operator := start("a"), start("operator")
+				first := a.claim(t, "")
+				require.NoError(t, a.write(t, 10))
+				require.NoError(t, a.Release(t.Context(), first))
+				require.NoError(t, operator.write(t, 2))
+				a.claim(t, "")
+				if reader == "open" {
+					require.ErrorIs(t, a.write(t, 11), tenure.ErrCheckpointConflict)
+					a.requirePosition(t, 2)
+				} else {
+					_, err := a.ListCheckpoints(t.Context(), a.group)
+					require.NoError(t, err)
+				}
+				require.NoError(t, a.write(t, 3))
+			})
+		})
+	}
+}
+
+// A processor relinquishes its partitions with the context that has stopped it, or with one that expires meanwhile.
+func TestRelinquishingKeepsTheRuleForReleases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := simulatedProcessors(t)("a")
+		won := a.claim(t, "")
+		won.OwnerID = ""
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, _ = a.ClaimOwnership(ctx, []tenure.Ownership{won})
+		require.Empty(t, a.list(t))
+
+		won = a.claim(t, "")
+		won.OwnerID = ""
+		ctx, cancel = context.WithTimeout(t.Context(), time.Microsecond)
+		defer cancel()
+		began := time.Now()
+		_, err := a.ClaimOwnership(ctx, []tenure.Ownership{won})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, time.Microsecond, time.Since(began))
+	})
+}
