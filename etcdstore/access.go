@@ -39,7 +39,7 @@ func (o fullClaim) WrittenSince(earlier access.FullClaim) access.Writer {
 	switch {
 	case o.startIsOwn || o.Expected() == earlier.Expected():
 		return access.WrittenByReader
-	case o.replaced == revision: // so nobody has owned the partition in between
+	case o.replaced == revision: // so the partition had no owner in between
 		return access.WrittenByTool
 	default:
 		return access.WrittenByOwner

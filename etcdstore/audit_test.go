@@ -169,7 +169,7 @@ func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 	require.NoError(t, won[0].Err())
 }
 
-// An owner gives up its partition while an earlier checkpoint is on its way, and its context ends before the last one
+// An owner releases its partition while an earlier checkpoint is in flight, and its context ends before the last one
 // is sent. The store releases the partition all the same.
 func TestAReleaseOutlivesItsContext(t *testing.T) {
 	t.Parallel()

@@ -40,7 +40,7 @@ var errTest = errors.New("out of paper")
 
 // holding is a call of WithLock whose function waits until the test lets it return.
 type holding struct {
-	held     chan *lease.Lock // receives once this call has the key
+	held     chan *lease.Lock // receives once this call holds the lock
 	ended    <-chan struct{}  // closed when the function's context has ended; valid after held
 	release  chan error       // what the function returns
 	returned chan error       // what WithLock returns

@@ -70,7 +70,7 @@ type Writer int
 
 // The possible writers, as seen by a reader.
 const (
-	WrittenByReader Writer = iota // or by nobody
+	WrittenByReader Writer = iota // or never written
 	WrittenByTool                 // without owning the partition
 	WrittenByOwner                // by another owner
 )

@@ -194,7 +194,7 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 			return errors.Join(err, claiming)
 		}
 		if !goesOn {
-			// The processor has given up the partition, or somebody has deleted the record, while its program still handles
+			// The processor has released the partition, or the record was deleted, while its program still handles
 			// events. Its checkpoints count until there is another owner, so that this one does not repeat them.
 			return p.writeUnowned(ctx, r, at)
 		}
