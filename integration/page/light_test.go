@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
@@ -19,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A monitor of 200 idle groups uses less than 100 MiB and 2 % of a processor, with one open page. It has one watch in
+// A monitor of 200 idle groups uses less than 100 MiB and 2 % of a CPU, with one open page. It has one watch in
 // etcd.
 func TestTheMonitorIsLight(t *testing.T) {
 	const groups, partitions = 200, 32
@@ -52,7 +54,7 @@ func TestTheMonitorIsLight(t *testing.T) {
 		filling.Go(func() error { return fill(g) })
 	}
 	require.NoError(t, filling.Wait())
-	url, _ := monitor(t, etcd.Endpoints())
+	url, process := monitor(t, etcd.Endpoints())
 	etag := ""
 	poll := func() string { // as the page does
 		t.Helper()
@@ -70,12 +72,13 @@ func TestTheMonitorIsLight(t *testing.T) {
 	require.Eventually(t, func() bool { return strings.Count(poll(), `"group":`) == groups }, time.Minute,
 		time.Second)
 
-	cpu, _ := usage(t, url)
+	scrape(t, url+"/metrics") // The memory limit includes what a scrape needs.
+	cpu, _ := usage(t, process)
 	began := time.Now()
 	for interval := time.NewTicker(200 * time.Millisecond); time.Since(began) < 15*time.Second; <-interval.C {
 		require.Empty(t, poll(), "nothing has changed")
 	}
-	after, memory := usage(t, url)
+	after, memory := usage(t, process)
 	share := (after - cpu) / time.Since(began).Seconds()
 	t.Logf("%.1f%% of a core and %.0f MiB", 100*share, memory/(1<<20))
 	require.Less(t, share, 0.02)
@@ -85,11 +88,15 @@ func TestTheMonitorIsLight(t *testing.T) {
 
 var metric = regexp.MustCompile(`(?m)^(\w+) (\S+)$`)
 
-// usage returns the monitor's processor time in seconds and its memory in bytes.
-func usage(t *testing.T, url string) (cpu, memory float64) {
+// usage returns the monitor's CPU time in seconds and its memory in bytes. It asks the kernel, because a scrape of all
+// partitions would be part of the CPU time that it reports.
+func usage(t *testing.T, process *os.Process) (cpu, memory float64) {
 	t.Helper()
-	all := scrape(t, url+"/metrics")
-	return all["process_cpu_seconds_total"], all["process_resident_memory_bytes"]
+	proc, err := procfs.NewProc(process.Pid)
+	require.NoError(t, err)
+	stat, err := proc.Stat()
+	require.NoError(t, err)
+	return stat.CPUTime(), float64(stat.ResidentMemory())
 }
 
 func scrape(t *testing.T, url string) map[string]float64 {
