@@ -84,10 +84,11 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 }
 
 // Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
-// drain.
+// drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
 func TestAMemberLeavesAThousandPartitions(t *testing.T) {
 	const (
 		partitions = 1024
+		maxWrites  = partitions / 16
 		limit      = 250 * time.Millisecond
 	)
 	timetest.Within(t, limit, func(t *testing.T) time.Duration {
@@ -100,10 +101,15 @@ func TestAMemberLeavesAThousandPartitions(t *testing.T) {
 		held := c.held("a")
 		require.Len(t, held, partitions)
 		c.etcd.Stop()
+		before := c.etcd.Revision()
 		c.leave("a")
 		took := c.handoverTime("a", held)
+		after, err := c.client.Get(t.Context(), c.prefix)
+		require.NoError(t, err)
 		c.leave("b")
-		t.Logf("handled again %v after the last drain", took.Round(time.Millisecond))
+		writes := after.Header.Revision - before
+		t.Logf("handled again %v after the last drain, in %d transactions", took.Round(time.Millisecond), writes)
+		require.LessOrEqual(t, writes, int64(maxWrites))
 		return took
 	})
 }

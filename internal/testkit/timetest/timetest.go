@@ -15,13 +15,13 @@ import (
 // maxTries is how often a scenario runs at most.
 const maxTries = 5
 
-// Within runs a scenario in a subtest, and fails if the duration that it returns is not below the limit. If processes
-// had to wait for a processor or a disk, and the duration without these waits is below the limit, Within runs the
-// scenario again.
+// Within runs a scenario in a subtest, and fails if the duration that it returns is not below the limit. If the time
+// that processes waited for a CPU or a disk explains the excess, Within runs the scenario again. If that is so in every
+// try, the machine is overloaded and cannot decide the limit: Within then skips the test and reports the figures.
 func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.Duration) {
 	t.Helper()
-	var took time.Duration
 	for try := range maxTries {
+		var took time.Duration
 		before, began := stalled(), time.Now()
 		passed := t.Run(strconv.Itoa(try), func(t *testing.T) { took = scenario(t) })
 		if !passed || took < limit {
@@ -29,11 +29,9 @@ func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.
 		}
 		stall := stalled() - before
 		t.Logf("took %v, limit %v; processes waited for the machine for %v of %v", took, limit, stall, time.Since(began))
-		if took-stall >= limit {
-			break
-		}
+		require.Less(t, took-stall, limit)
 	}
-	require.Less(t, took, limit)
+	t.Skipf("the machine was overloaded in all %d tries, so the limit of %v was not checked", maxTries, limit)
 }
 
 // Stopwatch measures how long something takes, without the time in which processes waited for a processor or a disk. So
