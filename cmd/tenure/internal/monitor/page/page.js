@@ -177,7 +177,7 @@ const members = new Table($("#members"), [
     const key = `${m.state}/${can}`;
     if (cell.dataset.key === key) return;
     cell.dataset.key = key;
-    cell.replaceChildren(m.state);
+    cell.replaceChildren(m.state === "standby" ? `${m.state} (${m.standby})` : m.state);
     if (can) cell.append(" ", actButton(drained ? "uncordon" : "drain", m.owner_id));
   } },
   { title: "Host", wide: true, text: (m) => m.host ?? "" },
