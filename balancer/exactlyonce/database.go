@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // Schema is the SQL statement that creates the tables of the record, unless they exist. [Pgx] and [SQL] execute it. If
@@ -21,17 +19,11 @@ var Schema string
 // Database is a Postgres database that records which events and steps it has applied. Tx is the driver's transaction
 // type.
 //
-// Create one for each connection pool, with [Pgx] or [SQL], and share it among all consumers and jobs that use the
-// pool. It keeps one connection free, which two of them on the same pool cannot do.
+// Create it with [Pgx] or [SQL]. Consumers and jobs can share one, or each create their own from the same pool.
 type Database[Tx any] struct {
 	driver driver[Tx]
 
 	stream, events, part string // the full names of the tables
-
-	// calls are as many as the pool has connections, less one, which is left for runs that begin, and for functions that
-	// also query the pool itself. Without it, all connections could have transactions that wait for another connection.
-	// nil for no limit.
-	calls *semaphore.Weighted
 }
 
 // driver is what the package needs of a Postgres driver.
@@ -45,6 +37,9 @@ type driver[Tx any] interface {
 	// is none.
 	row(ctx context.Context, s statement, into ...any) error
 	exec(ctx context.Context, sql string) error
+
+	// key returns the pointer to the pool, for the table of budgets.
+	key() any
 
 	// connections returns the maximum number of connections of the pool, or 0 if it has no limit.
 	connections() int
@@ -74,6 +69,10 @@ type transaction[Tx any] interface {
 	// the pool must not use the connection again.
 	rollback(ctx context.Context, isStale bool) error
 
+	// disconnect closes the connection, and frees its place in the pool. It is the only method that may be called while
+	// the function runs, whose further statements then fail.
+	disconnect()
+
 	// failures returns the error of BEGIN or the guard, and that of the first statement that failed, if the driver knows
 	// it.
 	failures() (guard, first error)
@@ -99,15 +98,16 @@ var (
 // open checks what would otherwise fail later, or never: the pool, the server and the tables.
 func open[Tx any](ctx context.Context, d driver[Tx]) (*Database[Tx], error) {
 	db := &Database[Tx]{driver: d}
-	switch connections := d.connections(); connections {
-	case 0:
-	case 1:
+	if d.connections() == 1 {
 		return nil, errors.New("exactlyonce: the pool may have only 1 connection: allow 2 or more, because a transaction " +
 			"must not wait for a connection that it has itself")
-	default:
-		db.calls = semaphore.NewWeighted(int64(connections) - 1)
 	}
-	err := db.findTables(ctx)
+	release, err := db.reserve(ctx) // checkPooler holds one connection while it waits for another.
+	if err != nil {
+		return nil, fmt.Errorf("exactlyonce: wait for a connection of the pool: %w", err)
+	}
+	defer release()
+	err = db.findTables(ctx)
 	if err == nil {
 		err = d.checkPooler(ctx)
 	}

@@ -26,6 +26,9 @@
 // COMMITTED. To continue after a statement that Postgres rejects, execute that statement in a savepoint
 // ([pgx.BeginFunc]).
 //
+// Pass the function's context to every statement and query. A function that is still running a second after that
+// context was canceled loses its connection, so it blocks neither the next owner nor the Close of the pool.
+//
 // # Errors
 //
 // Return the errors of statements as they are, or wrapped with %w. Whether an error counts as an attempt of its event

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,8 +15,9 @@ import (
 
 // Pgx returns the database of a pgx pool. It creates the tables of the record if there are none, see [Schema].
 //
-// The pool needs at least 2 connections (pgxpool.Config.MaxConns). All but one can have a transaction of a handler at
-// the same time, so a function may also use the pool itself, for one query at a time.
+// The pool needs at least 2 connections (pgxpool.Config.MaxConns). The transactions of all handlers together leave one
+// of them free, however often Pgx is called with the same pool. So a function may also use the pool itself, for one
+// query at a time. A connection that the program keeps, as for LISTEN, can be that last one: open it outside the pool.
 //
 // It returns an error if the server is unreachable, older than Postgres 14 or a standby, if the user lacks a privilege,
 // or if a pooler such as PgBouncer loses prepared statements.
@@ -25,7 +27,8 @@ func Pgx(ctx context.Context, pool *pgxpool.Pool) (*Database[pgx.Tx], error) {
 
 type pgxDriver struct{ pool *pgxpool.Pool }
 
-func (d pgxDriver) connections() int { return int(d.pool.Config().MaxConns) }
+func (d pgxDriver) key() any         { return d.pool }
+func (d pgxDriver) connections() int { return int(d.pool.Stat().MaxConns()) }
 
 func (d pgxDriver) exec(ctx context.Context, sql string) error {
 	_, err := d.pool.Exec(ctx, sql)
@@ -63,6 +66,48 @@ type pgxTx struct {
 
 	guardFailed error // the error of BEGIN or the guard
 	failed      error // the first error of any statement
+
+	mu           sync.Mutex    // for disconnect
+	conn         *pgxpool.Conn // nil unless the transaction has a place in the pool
+	disconnected bool
+}
+
+var errDisconnected = errors.New("the function has not returned after its context was canceled")
+
+// acquire returns a connection of the pool, which the transaction keeps until release or disconnect.
+func (t *pgxTx) acquire(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := t.pool.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.disconnected {
+		conn.Release()
+		return nil, errDisconnected
+	}
+	t.conn = conn
+	return conn.Conn(), nil
+}
+
+// release returns the connection to the pool.
+func (t *pgxTx) release() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn != nil {
+		t.conn.Release()
+		t.conn = nil
+	}
+}
+
+// disconnect closes the socket, because the methods of a pgx connection are not safe for concurrent use.
+func (t *pgxTx) disconnect() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn != nil {
+		_ = t.conn.Hijack().PgConn().Conn().Close()
+	}
+	t.conn, t.disconnected = nil, true
 }
 
 func (t *pgxTx) tx() pgx.Tx                     { return t }
@@ -74,6 +119,9 @@ func (t *pgxTx) row(ctx context.Context, s statement, into ...any) error {
 
 func (t *pgxTx) commit(ctx context.Context) error {
 	err := t.Tx.Commit(ctx)
+	if err == nil { // Otherwise rollback follows.
+		t.release()
+	}
 	if errors.Is(err, pgx.ErrTxCommitRollback) || errors.Is(err, pgx.ErrTxClosed) { // Closed: it has never begun.
 		return errAborted
 	}
@@ -88,6 +136,7 @@ func (t *pgxTx) rollback(ctx context.Context, _ bool) error {
 	if t.Tx == nil {
 		return nil
 	}
+	defer t.release()
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer stop()
 	if t.rows != nil { // Otherwise a function that fails while it reads rows would seem to have lost its connection.
@@ -128,9 +177,15 @@ func (t *pgxTx) send(ctx context.Context, first ...*pgx.QueuedQuery) (pgx.BatchR
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	b.Queue(t.guard.sql, t.guard.args...)
 	b.QueuedQueries = append(b.QueuedQueries, first...)
-	results := t.pool.SendBatch(ctx, b)
+	var results pgx.BatchResults
+	conn, err := t.acquire(ctx)
+	if err != nil {
+		results = pgx.FailedBatchResults(b, err)
+	} else {
+		results = conn.SendBatch(ctx, b)
+	}
 	t.Tx = results.Tx()
-	_, err := results.Exec()
+	_, err = results.Exec()
 	if err == nil {
 		var guarded pgconn.CommandTag
 		// Postgres executes the rest of the batch in any case. It is rolled back.

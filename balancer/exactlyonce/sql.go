@@ -14,8 +14,8 @@ import (
 // record if there are none, see [Schema].
 //
 // Set the pool's size before: [sql.DB.SetMaxOpenConns] with 2 or more, and [sql.DB.SetMaxIdleConns] with the same
-// number, or the pool opens a connection for most transactions. All but one can have a transaction of a handler at the
-// same time, so a function may also use the pool itself, for one query at a time.
+// number, or the pool opens a connection for most transactions. As with [Pgx], transactions leave one connection free,
+// however often SQL is called with the same pool.
 //
 // Its errors are those of [Pgx], which is faster, because it sends the first statements of a transaction together.
 func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
@@ -24,6 +24,7 @@ func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
 
 type sqlDriver struct{ pool *sql.DB }
 
+func (d sqlDriver) key() any         { return d.pool }
 func (d sqlDriver) connections() int { return d.pool.Stats().MaxOpenConnections }
 
 // reset implements driver. A pool of database/sql cannot be reset.
@@ -109,6 +110,9 @@ func (t *sqlTx) rollback(_ context.Context, isStale bool) error {
 	_ = t.conn.Close()
 	return err
 }
+
+// disconnect waits for a statement that runs with another context, which database/sql cannot interrupt.
+func (t *sqlTx) disconnect() { _ = t.rollback(context.Background(), true) }
 
 // checkPooler implements driver.
 func (d sqlDriver) checkPooler(ctx context.Context) error {
