@@ -91,7 +91,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		}
 		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		first := awaitEvent(7)
-		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7), Running: time.Minute})
+		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		<-time.After(time.Second)
 		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
 
@@ -103,12 +103,13 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		r.Report(seam.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
 		require.Equal(t, 1, awaitEvent(9).Count)
 
-		r.Report(seam.Trouble{Running: time.Minute, Event: tenure.At(10)})
+		r.Report(seam.Trouble{})
+		end := r.Time(seam.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
 		long := awaitEvent(10)
 		require.Equal(t, groups.Failure{
-			PartitionID: "0", OwnerID: "a", Since: long.Since, Seconds: 60, SequenceNumber: new(int64(10)),
+			PartitionID: "0", OwnerID: "a", Since: long.Since, Seconds: 3200, SequenceNumber: new(int64(10)),
 		}, long)
-		r.Report(seam.Trouble{})
+		end()
 		awaitNone()
 
 		// The next run succeeds at its first attempt, so it reports nothing.

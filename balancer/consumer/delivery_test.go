@@ -101,7 +101,7 @@ func TestACallThatRisksTheDrainIsLogged(t *testing.T) {
 		require.Len(t, w.logged("half of the drain timeout"), 1, "while the call still runs")
 		w.awaitHandled(3)
 		warnings := w.logged("half of the drain timeout")
-		require.Len(t, warnings, 1)
+		require.Len(t, warnings, 3, "after 12, 25 and 50 s")
 		require.EqualValues(t, 1, warnings[0].ContextMap()["sequence_number"])
 		require.Contains(t, warnings[0].ContextMap()["remedy"], "Options.DrainTimeout")
 	})

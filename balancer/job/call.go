@@ -7,17 +7,12 @@ import (
 	"runtime/debug"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
-
-// longCall is the time after which a call is first reported. Each further report follows after twice the time.
-const longCall = time.Minute
 
 // call calls the handler once. A call whose context was canceled returns the cause, whatever the handler has returned.
 func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
@@ -51,21 +46,18 @@ func goCall(f func() error) <-chan error {
 	return result
 }
 
-// watch waits for the result of a call. It reports a call that takes long, and ends the run at the stall limit.
+// watch waits for the result of a call. It has the member time the call, and ends the run at the stall limit. Both
+// start over when the call stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
-	took, long := longCall, time.After(longCall)
-	stall := r.stallTimer()
+	end, stall := r.run.Time(seam.Timed{Began: time.Now()}), r.stallTimer()
 	for {
 		select {
 		case err := <-result:
-			r.report(func(t *seam.Trouble) { t.Running = 0 })
+			end()
 			return err
-		case <-long:
-			r.log.Warn("part takes long", zap.Int("seconds", int(took.Seconds())))
-			r.report(func(t *seam.Trouble) { t.Running = took })
-			took, long = 2*took, time.After(took)
 		case <-r.progressed:
-			stall = r.stallTimer()
+			end()
+			end, stall = r.run.Time(seam.Timed{Began: time.Now()}), r.stallTimer()
 		case <-stall:
 			r.countStall()
 			r.run.Abort(balancer.ErrStalled)
@@ -80,17 +72,15 @@ func (r *partRun) stallTimer() <-chan time.Time {
 	return time.After(r.job.options.StallLimit)
 }
 
-// report changes what the member knows about the part's trouble.
-func (r *partRun) report(change func(*seam.Trouble)) {
+// report replaces what the member knows about the part's failures.
+func (r *partRun) report(trouble seam.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	wasWell := r.isWell()
-	if change(&r.trouble); !wasWell || !r.isWell() {
-		r.run.Report(r.trouble)
+	if r.troubled || trouble.Failures > 0 {
+		r.run.Report(trouble)
 	}
+	r.troubled = trouble.Failures > 0
 }
-
-func (r *partRun) isWell() bool { return r.trouble.Failures == 0 && r.trouble.Running == 0 }
 
 // Draining implements [seam.Call].
 func (r *partRun) Draining() <-chan struct{} { return r.draining }

@@ -165,7 +165,11 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	defer j.endings.awaitAll(ctx)
 	found, err := j.read(ctx, records)
 	if err == nil && len(found.open) == 0 {
-		err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) })
+		select {
+		case err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) }):
+		case <-ctx.Done(): // The source or a ledger may ignore it.
+			err = ctx.Err()
+		}
 	}
 	if ended, result := j.outcome(); ended {
 		return result

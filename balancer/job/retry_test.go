@@ -259,7 +259,7 @@ func TestAPartThatHangsIsPublished(t *testing.T) {
 			}
 			return nil
 		}))
-		for _, seconds := range []int{60, 240} {
+		for _, seconds := range []int{12, 50} {
 			hangs := f.await("the part takes long", func(s *groups.Snapshot) bool {
 				return s.Failures["0"].Seconds == seconds
 			}).Failures["0"]

@@ -47,7 +47,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	f.define(command)
 	command.Flags().DurationVar(&ttl, "ttl", 10*time.Second, "TTL of the fleet's leases")
 	command.Flags().DurationVar(&stale, "stale", groups.QuietAfter,
-		"report handlers that write no checkpoint for so long, while others do, and parts of jobs that take longer")
+		"report handlers that write no checkpoint for so long, while others do")
 	return command
 }
 

@@ -32,6 +32,9 @@ type Failure struct {
 	// Otherwise Count may be 0.
 	Seconds int `json:"seconds,omitzero"`
 
+	// Call says what that call is for, such as "flush the sink". It is empty for the handler's own function.
+	Call string `json:"call,omitzero"`
+
 	// SequenceNumber and Offset identify the event that blocks the partition, as far as it has them.
 	SequenceNumber *int64 `json:"sequence_number,omitzero"`
 	Offset         string `json:"offset,omitzero"`
@@ -54,6 +57,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Element("failures", i)
 		p.Name("PartitionID", f.PartitionID)
 		p.Name("OwnerID", f.OwnerID)
+		p.Text("Call", f.Call)
 		p.Text("Offset", f.Offset)
 		p.Text("Error", f.Error)
 	}

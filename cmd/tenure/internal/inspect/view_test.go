@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -134,7 +135,19 @@ func TestAPartIsSlow(t *testing.T) {
 	require.Equal(t, "partition 7 is slow: its handler has run for over 4m00s, on try 3", found.What)
 	require.Contains(t, found.Do, "--stall-limit")
 	s.Past.Age = time.Hour
-	require.Empty(t, New(s).Partitions[0].State)
+	require.Equal(t, "slow", New(s).Partitions[0].State, "only the owner knows how long its calls may take")
+}
+
+// A handler that outlasts its ownership has no record of the partition, so the finding is about its member.
+func TestOverdueHandlersAreReported(t *testing.T) {
+	t.Parallel()
+	v := New(&groups.Snapshot{
+		Members:     map[string]groups.Member{"a": {OwnerID: "a", Overdue: []string{"7"}}},
+		Assignments: assigned("a"),
+	})
+	require.True(t, slices.ContainsFunc(v.Findings(v, time.Now()), func(f Finding) bool {
+		return f.IsTrouble() && strings.HasSuffix(f.What, "no longer owns: 7") && strings.Contains(f.Do, "restart a")
+	}))
 }
 
 // Screens name the event that blocks a partition, whatever the text of the error is.
@@ -146,6 +159,7 @@ func TestTheBlockingEventIsNamed(t *testing.T) {
 		"failing: at event 41: late":                           {Count: 2, Error: "late", SequenceNumber: event, Seconds: 25},
 		`failing: at offset "c_9f": no such user`:              {Count: 2, Error: "no such user", Offset: "c_9f"},
 		"slow: its handler has run for over 4m00s at event 41": {SequenceNumber: event, Seconds: 240},
+		"slow: its handler has taken over 12s to flush":        {Call: "flush", Seconds: 12},
 	} {
 		failure.OwnerID = "a"
 		s := &groups.Snapshot{

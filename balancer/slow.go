@@ -1,0 +1,141 @@
+package balancer
+
+import (
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+// The member times the program's calls in one way, whatever the kind of handler. It logs those that are slow, and
+// publishes the oldest one of each partition with its failures. It never interrupts them: the stall limit does that.
+
+// timeCall logs a call when it has become slow, and each time that its duration has doubled, until stop is called. It
+// then passes that duration to slow. stop waits for slow, and reports whether it was called.
+func (e *env) timeCall(call seam.Timed, partition string, slow func(took time.Duration)) (stop func() (wasSlow bool)) {
+	var mu sync.Mutex
+	var timer *time.Timer
+	var stopped, isSlow bool
+	took := seam.SlowAfter(e.options.DrainTimeout)
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(took-time.Since(call.Began), func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if stopped || e.lifetime.Err() != nil {
+			return
+		}
+		for took <= time.Since(call.Began)/2 {
+			took *= 2
+		}
+		e.logSlowCall(call, partition, took)
+		slow(took)
+		isSlow, took = true, 2*took
+		timer.Reset(took - time.Since(call.Began))
+	})
+	return func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		stopped = true
+		timer.Stop()
+		return isSlow
+	}
+}
+
+func (e *env) logSlowCall(call seam.Timed, partition string, took time.Duration) {
+	fields := positionFields(call.Event)
+	if partition != "" {
+		fields = append(fields, zap.String("partition", partition))
+	}
+	if call.Purpose != "" {
+		fields = append(fields, zap.String("call", call.Purpose))
+	}
+	e.log.Warn("call takes more than half of the drain timeout", append(fields,
+		zap.Int("seconds", int(took.Seconds())), zap.Duration("timeout", e.options.DrainTimeout),
+		zap.String("remedy", "if it hangs, look for a lock or an exhausted connection pool; otherwise do less in each "+
+			"call, or raise Options.DrainTimeout (--drain-timeout)"))...)
+}
+
+// slowCalls are the slow calls of one run. There can be several, such as a flush during a skip.
+type slowCalls struct {
+	mu   sync.Mutex
+	took map[*seam.Timed]time.Duration
+}
+
+// set records how long a call has taken, or with 0 that it has returned.
+func (all *slowCalls) set(call *seam.Timed, took time.Duration) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if took == 0 {
+		delete(all.took, call)
+		return
+	}
+	if all.took == nil {
+		all.took = make(map[*seam.Timed]time.Duration)
+	}
+	all.took[call] = took
+}
+
+// oldest returns zero values if no call is slow.
+func (all *slowCalls) oldest() (oldest seam.Timed, took time.Duration) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for call, duration := range all.took {
+		if took == 0 || call.Began.Before(oldest.Began) {
+			oldest, took = *call, duration
+		}
+	}
+	return oldest, took
+}
+
+// Time implements [seam.Run]. The loop must not call end, which posts to it.
+func (r *handlerRun) Time(call seam.Timed) (end func()) {
+	set := func(took time.Duration) {
+		r.slow.set(&call, took)
+		r.env.post(r.slowChanged)
+	}
+	stop := r.env.timeCall(call, r.ID(), set)
+	return func() {
+		if stop() {
+			set(0)
+		}
+	}
+}
+
+// timeOverdue times a handler that ignores its canceled context, until it returns. Meanwhile no other one can start.
+func (r *handlerRun) timeOverdue() {
+	defer r.Time(seam.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
+	select {
+	case <-r.returned:
+	case <-r.env.lifetime.Done():
+	}
+}
+
+// observeBacklog is called with each lag of a plain handler. The member does not see its calls, and cannot tell a
+// handler that hangs from one that has nothing to do. So it times the events that wait while there is no progress.
+func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
+	since := r.backlogSince
+	if r.backlogSince = asked; lag == 0 || r.HasLast() { // The lag includes events whose mark is not stored yet.
+		r.backlogSince = time.Time{}
+		return
+	}
+	waits := func() bool {
+		progressed, _ := r.Progress()
+		return progressed.Before(since) && r.lag.Load() != 0
+	}
+	if !waits() || r.timesBacklog.Swap(true) {
+		return
+	}
+	r.env.goroutines.Go(func() {
+		defer r.timesBacklog.Store(false)
+		defer r.Time(seam.Timed{Purpose: "make progress while events are waiting", Began: since})()
+		for waits() {
+			if backoff.Sleep(r.Owned(), time.Second) != nil {
+				return
+			}
+		}
+	})
+}
