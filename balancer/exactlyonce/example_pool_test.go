@@ -1,0 +1,59 @@
+package exactlyonce_test
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/balancer/exactlyonce"
+)
+
+type order struct{ Customer, Pieces int }
+
+func regionOf(ctx context.Context, pool *pgxpool.Pool, customer int) (region string, err error) {
+	err = pool.QueryRow(ctx, `select region from customers where id = $1`, customer).Scan(&region)
+	return region, err
+}
+
+// A consumer shares its pool with others, which call Pgx too. Its function also queries the pool, and adds to rows that
+// all partitions change. It sorts these changes, because concurrent transactions would otherwise deadlock.
+//
+//nolint:testableexamples // It needs an etcd, a stream and a database.
+func ExamplePgx() {
+	run := func(ctx context.Context, etcd *clientv3.Client, pool *pgxpool.Pool, stream consumer.Stream[order]) error {
+		addToTotals := func(ctx context.Context, tx pgx.Tx, orders []consumer.Event[order]) error {
+			pieces := make(map[int]int) // by customer
+			for _, o := range orders {
+				pieces[o.Value.Customer] += o.Value.Pieces
+			}
+			for _, customer := range slices.Sorted(maps.Keys(pieces)) {
+				region, err := regionOf(ctx, pool, customer)
+				if err != nil {
+					return err
+				}
+				_, err = tx.Exec(ctx, `insert into totals as t (customer, region, pieces) values ($1, $2, $3)
+					on conflict (customer) do update set pieces = t.pieces + excluded.pieces`, customer, region, pieces[customer])
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		}
+		db, err := exactlyonce.Pgx(ctx, pool)
+		if err != nil {
+			return err
+		}
+		c, err := consumer.New(etcd, stream, exactlyonce.Events(db, "totals", 100, 5*time.Millisecond, addToTotals), nil)
+		if err != nil {
+			return err
+		}
+		return c.Run(ctx)
+	}
+	_ = run // with a client of etcd, the program's pool, and a stream such as that of consumer.Poll
+}
