@@ -14,7 +14,8 @@ import (
 // it, every connection could have a transaction that waits for another connection.
 type budget struct {
 	units *semaphore.Weighted
-	users int // calls that have a unit or wait for one; guarded by the mutex of budgets
+	turn  *semaphore.Weighted // comes first, for the calls of databases that take turns
+	users int                 // calls that have a unit or wait for one; guarded by the mutex of budgets
 }
 
 // budgets has an entry for a pool only while a call uses it, so it keeps no pool alive.
@@ -36,27 +37,35 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 		if connections := db.driver.connections(); connections > 0 {
 			units = max(int64(connections)-1, 1)
 		}
-		b = &budget{units: semaphore.NewWeighted(units)}
+		b = &budget{units: semaphore.NewWeighted(units), turn: semaphore.NewWeighted(1)}
 		budgets.byPool[pool] = b
 	}
 	b.users++
 	budgets.Unlock()
 
-	leave := func() {
+	var held []*semaphore.Weighted
+	release = sync.OnceFunc(func() {
+		for _, s := range held {
+			s.Release(1)
+		}
 		budgets.Lock()
 		defer budgets.Unlock()
 		if b.users--; b.users == 0 {
 			delete(budgets.byPool, pool)
 		}
+	})
+	needed := []*semaphore.Weighted{b.turn, b.units}
+	if !db.takesTurns() {
+		needed = needed[1:]
 	}
-	if b.units.Acquire(ctx, 1) != nil {
-		leave()
-		return nil, context.Cause(ctx)
+	for i, s := range needed {
+		if s.Acquire(ctx, 1) != nil {
+			release()
+			return nil, context.Cause(ctx)
+		}
+		held = needed[:i+1]
 	}
-	return sync.OnceFunc(func() {
-		b.units.Release(1)
-		leave()
-	}), nil
+	return release, nil
 }
 
 // disconnectAfter is how long a function keeps its connection after its context was canceled.

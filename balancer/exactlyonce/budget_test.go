@@ -149,3 +149,38 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 		}
 	})
 }
+
+// Databases whose calls keep deadlocking take turns with each other. One deadlock changes nothing.
+func TestCallsThatKeepDeadlockingTakeTurns(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		pool := w.sharedPool(4)
+		startAfter := func(partition string, deadlocks int) *process {
+			db, err := pool.open(t.Context())
+			require.NoError(t, err)
+			p := &process{world: w, name: partition, db: db}
+			p.use(partition, func(ctx context.Context, do execute, _ []event) error {
+				if deadlocks--; deadlocks < 0 {
+					return nil
+				}
+				return do(ctx, `do $$ begin raise deadlock_detected; end $$`)
+			})
+			require.NoError(t, p.handle(9, 9))
+			p.use(partition, p.apply)
+			return p
+		}
+		first, second, unlucky := startAfter("0", 2), startAfter("1", 2), startAfter("2", 1)
+		finish, returned := first.hold(), make(chan error, 1)
+		go func() { returned <- second.handle(1, 1) }()
+		require.Eventually(t, func() bool {
+			users, _ := pool.users()
+			return users == 2 || second.calls.Load() > 0
+		}, time.Minute, 10*time.Millisecond)
+		require.NoError(t, unlucky.handle(2, 2))
+		require.Zero(t, second.calls.Load())
+
+		require.NoError(t, finish())
+		require.NoError(t, <-returned)
+		w.requireEffects(3)
+	})
+}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
+	"time"
 )
 
 // Schema is the SQL statement that creates the tables of the record, unless they exist. [Pgx] and [SQL] execute it. If
@@ -21,7 +23,8 @@ var Schema string
 //
 // Create it with [Pgx] or [SQL]. Consumers and jobs can share one, or each create their own from the same pool.
 type Database[Tx any] struct {
-	driver driver[Tx]
+	driver     driver[Tx]
+	turnsUntil atomic.Pointer[time.Time] // see takesTurns
 
 	stream, events, part string // the full names of the tables
 }
