@@ -3,6 +3,9 @@
 
     create table lines (partition text, number bigint, line text);  -- and the tables of balancer/exactlyonce/schema.sql
     DATABASE_URL=… EVENTS=/var/events tenure run --dev --group orders/billing --partition-ids a,b,c -- exactly_once.py
+
+The database decides where the worker continues, not the checkpoint. So after a restore from a backup it inserts the
+missing lines. docs/exactly-once.md has the limits.
 """
 
 import json
@@ -24,21 +27,33 @@ run = random.getrandbits(63)
 id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, run, position)
     values ('lines', %s, %s, %s, '0') on conflict (handler, consumer_group, part) do update set run = excluded.run
     returning id, position""", (group, partition, run)).fetchone()
+reported = int(os.environ.get("TENURE_WORKER_SEQUENCE_NUMBER", -1)) + 1
+if reported > handled:
+    print(f"the checkpoint covers {reported} lines, but the database only {handled}: continuing there", file=sys.stderr)
+
+# The record must be exactly what this worker last read or wrote. Otherwise it exits, and the next one reads it again.
+UNCHANGED = "id = %s and run = %s and position::text::bigint = %s"
+CHANGED = "the record has changed: the database was restored, or another worker has replaced this one"
 
 with open(os.path.join(os.environ["EVENTS"], partition)) as events:
-    number, line = 0, ""
+    number, line, verified = 0, "", time.monotonic()
     while True:
         line += events.readline()
         if not line.endswith("\n"):  # the line is not complete yet
+            if time.monotonic() - verified > 5:  # A restore must be noticed even if no line follows.
+                if not db.execute(f"select 1 from tenure_part where {UNCHANGED}", (id, run, handled)).fetchone():
+                    sys.exit(CHANGED)
+                verified = time.monotonic()
             time.sleep(0.1)
             continue
         if number >= handled:
             with db.transaction():
                 # If this worker is cut off, Postgres ends the transaction after 10 s. The next worker waits for that.
-                if db.execute("""update tenure_part set position = %s::text::json where id = %s and run = %s
+                if db.execute(f"""update tenure_part set position = %s::text::json where {UNCHANGED}
                         and set_config('idle_in_transaction_session_timeout', '10s', true) <> ''""",
-                        (number + 1, id, run)).rowcount == 0:
-                    sys.exit("another worker has replaced this one")
+                        (number + 1, id, run, handled)).rowcount == 0:
+                    sys.exit(CHANGED)
                 db.execute("insert into lines values (%s, %s, %s)", (partition, number, line.rstrip("\n")))
+            handled = number + 1
             print(json.dumps({"sequence_number": number}), file=reports)
         number, line = number + 1, ""
