@@ -52,7 +52,8 @@ type Claim struct {
 func (o *Claim) Record() tenure.Ownership { return o.record }
 
 // FencingToken returns a number that is higher for each later claim of the partition, even by the same owner. Send it
-// with writes to other systems, so that they can reject those of former owners.
+// with writes to other systems, so that they can reject those of former owners. The tokens of another etcd cluster may
+// be lower.
 func (o *Claim) FencingToken() int64 { return o.revision }
 
 // Start returns the position to resume after, which is zero if there is no checkpoint. The claim has read it in its

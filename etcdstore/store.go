@@ -31,7 +31,8 @@ type Options struct {
 	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
 	Prefix string
 
-	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s.
+	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s,
+	// or longer if etcd has a long election timeout, see [lease.Options].TTL.
 	LeaseTTL time.Duration
 
 	// Logger logs what happens to the lease and to each partition, and why. Defaults to warnings and errors on

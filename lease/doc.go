@@ -51,14 +51,16 @@ This configuration is for all programs that use Tenure:
 		// With a password, New waits until etcd has logged in all processes that have started together.
 		DialTimeout: 2 * time.Minute,
 
-		// One login for everything that waits for it, and a new connection within a second when etcd is back.
+		// One login for everything that waits for it, no streams that delay a restart of etcd, and a new connection
+		// within a second when etcd is back.
 		DialOptions: lease.DialOptions(),
 
 		// By default, the client logs each attempt at each request.
 		Logger: zap.NewNop(),
 	})
 
-Other clients work, too. Without [DialOptions], a client with a password logs in two or three times instead of once.
+Other clients work, too. Without [DialOptions], a client with a password logs in two or three times instead of once,
+and a restart of an etcd with one member can take longer than a lease is trusted.
 
 # Keepers
 
@@ -119,8 +121,9 @@ Failures in each state:
     reports it, and the term ends immediately with [tenure.ErrLeaseGone]. Until then the term is still trusted. Only
     fences protect against that.
   - Leader change: etcd extends every lease to its full TTL. The keeper discards the first renewal afterwards, since the
-    old leader may have answered it, and renews again within a tenth of the TTL. If trust expires first, the keys may
-    still exist on the old lease when the next term begins. The dependent reclaims them before that lease is revoked.
+    old leader may have answered it, and renews again immediately. The default TTL outlasts an election without a
+    split vote. If trust expires first, the keys may still exist on the old lease when the next term begins. The
+    dependent reclaims them before that lease is revoked.
 
 # The trust window
 

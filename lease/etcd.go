@@ -20,6 +20,9 @@ import (
 type etcd interface {
 	grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error)
 
+	// shortestTTL returns the shortest TTL that etcd grants.
+	shortestTTL(ctx context.Context) (time.Duration, error)
+
 	// keepAlive sends one renewal and waits for the response. A TTL of zero or less means that the lease does not exist.
 	// If viaProxy is true, the response may come from a proxy and refer to an earlier renewal.
 	keepAlive(ctx context.Context, id clientv3.LeaseID) (answer *pb.LeaseKeepAliveResponse, viaProxy bool, err error)

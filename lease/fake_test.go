@@ -107,6 +107,8 @@ func (f *fakeEtcd) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrant
 	return granted, err
 }
 
+func (*fakeEtcd) shortestTTL(context.Context) (time.Duration, error) { return 2 * time.Second, nil }
+
 func (f *fakeEtcd) keepAlive(ctx context.Context, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, bool, error) {
 	f.mu.Lock()
 	viaProxy := f.relayed

@@ -36,7 +36,7 @@ const (
 // methods are safe for concurrent use.
 type Keeper struct {
 	etcd    etcd
-	ttl     time.Duration // requested; etcd may grant more
+	ttl     time.Duration // requested; etcd may grant more. Constant after the first grant
 	readKey string        // see Options
 	log     *zap.Logger
 	now     func() time.Duration
@@ -75,7 +75,7 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 	if err != nil {
 		return nil, err
 	}
-	err = cmp.Or(checkVersion(ctx, client), requests.checkRenewable(ctx, filled.TTL), k.checkReadable(ctx))
+	err = cmp.Or(checkVersion(ctx, client), requests.checkRenewable(ctx, k.ttl), k.checkReadable(ctx))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lease: %w", err), k.Close(ctx))
 	}
@@ -337,6 +337,9 @@ func retry(
 }
 
 func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
+	if err := k.chooseTTL(ctx); err != nil {
+		return nil, err
+	}
 	before, _ := k.cluster.latest()
 	sent := k.now()
 	granted, err := k.etcd.grant(ctx, k.ttl)

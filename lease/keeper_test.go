@@ -25,7 +25,7 @@ func TestOptionsAreCheckedTogether(t *testing.T) {
 
 	filled, err := (*Options)(nil).withDefaults(&clientv3.Client{})
 	require.NoError(t, err)
-	require.Equal(t, 10*time.Second, filled.TTL)
+	require.Equal(t, defaultReadKey, filled.ReadKey)
 }
 
 func TestFirstGrantRetriesUntilItsContextEnds(t *testing.T) {

@@ -26,7 +26,7 @@ type LockOptions struct {
 
 	// LeaseTTL is how long a crashed process keeps the lock, in whole seconds. See [Options].TTL.
 	//
-	// Defaults to 10 s.
+	// Defaults to 10 s, or longer if etcd has a long election timeout.
 	LeaseTTL time.Duration
 
 	// MaxWait limits the wait for the lock, and not the time for which it is held. If it is negative, WithLock does not

@@ -23,6 +23,9 @@ const (
 // in the repository says how long all logins of a fleet take. Clients without a password never log in.
 //
 // All clients try to reconnect every second. gRPC's own delay grows to two minutes, and by then the lease has expired.
+//
+// All clients close their watch and keepalive streams when their last endpoint starts to shut down, and resume them
+// afterwards. Otherwise etcd waits 7 s for them by default, during which no renewal can be confirmed.
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay
@@ -30,6 +33,6 @@ func DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
 		grpc.WithChainUnaryInterceptor(logins.InterceptRequest),
-		grpc.WithChainStreamInterceptor(logins.InterceptStream),
+		grpc.WithChainStreamInterceptor(logins.InterceptStream, closeOnShutdown),
 	}
 }

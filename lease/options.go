@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	defaultTTL = 10 * time.Second
-	minTTL     = time.Second
+	minTTL = time.Second
 
 	defaultReadKey = "/tenure/v1/"
 )
@@ -25,7 +24,9 @@ type Options struct {
 	// It must be a whole number of seconds, at least 1 s. etcd may grant a longer TTL, which then applies. Its minimum is
 	// 2 s with default settings.
 	//
-	// Defaults to 10 s.
+	// Defaults to 10 s, or to five times etcd's minimum if that is longer, so that the lease stays trusted while etcd
+	// elects a leader: 35 to 40 s with an election timeout of 5 s. The first keeper of a client finds the minimum by
+	// granting and revoking a lease. The TTL is logged, and [Keeper.TTL] returns it.
 	TTL time.Duration
 
 	// ReadKey is read to confirm renewals. It need not exist, but the client's user must be allowed to read it. It is not
@@ -39,19 +40,20 @@ type Options struct {
 	Logger *zap.Logger
 }
 
-// withDefaults returns the options with defaults applied, or an error that lists every invalid option.
+// withDefaults returns the options with defaults applied, or an error that lists every invalid option. The default
+// TTL depends on etcd, see [Keeper.chooseTTL].
 func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	var filled Options
 	if o != nil {
 		filled = *o
 	}
-	filled.TTL, filled.ReadKey = cmp.Or(filled.TTL, defaultTTL), cmp.Or(filled.ReadKey, defaultReadKey)
+	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)
 	var problems []error
 	if client == nil {
 		problems = append(problems, errors.New("client is nil: want an etcd client"))
 	}
-	if !isValidTTL(filled.TTL) {
+	if filled.TTL != 0 && !isValidTTL(filled.TTL) {
 		problems = append(problems, fmt.Errorf("Options.TTL is %v: want whole seconds, at least %v", filled.TTL, minTTL))
 	}
 	if len(problems) > 0 {

@@ -65,14 +65,16 @@ type renewer struct {
 	failed    time.Duration // when the latest retry was scheduled
 	due       time.Duration // when the next renewal is due
 	next      time.Duration // when it is sent: at due, or earlier after a failure
+	raftTerm  uint64        // the raft term that was known when the latest renewal was sent
 	retry     *backoff.Backoff
 }
 
 // attempt is one attempt to renew the lease.
 type attempt struct {
-	sent    time.Duration
-	renewed time.Duration // earliest time at which a confirmed attempt can have renewed the lease
-	err     error
+	sent     time.Duration
+	raftTerm uint64        // the raft term that was known when it was sent
+	renewed  time.Duration // earliest time at which a confirmed attempt can have renewed the lease
+	err      error
 }
 
 // renew renews the term's lease until the term ends. It ends the term when ctx ends. expectedDuration is the expected
@@ -162,12 +164,13 @@ func (r *renewer) sleep(now time.Duration) time.Duration {
 // send starts a renewal. The renewal times out when its confirmation could no longer extend trust.
 func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Duration) {
 	_, raftTerm := r.k.cluster.latest()
+	r.raftTerm = raftTerm
 	r.attempts++
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
 		defer cancel()
 		renewed, err := r.k.renewOnce(ctx, r.term, now, raftTerm)
-		r.results <- attempt{now, renewed, err}
+		r.results <- attempt{now, raftTerm, renewed, err}
 	})
 }
 
@@ -245,12 +248,15 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 // handleResult processes the result of an attempt.
 func (r *renewer) handleResult(a attempt) {
 	r.attempts--
+	_, raftTerm := r.k.cluster.latest()
 	switch {
 	case a.err == nil:
 		r.handleConfirmed(a)
 	case errors.Is(a.err, tenure.ErrLeaseGone), errors.Is(a.err, ErrClusterChanged):
 		r.term.end(a.err)
 	case a.sent < r.confirmed: // A later attempt was confirmed first.
+	case errors.Is(a.err, errLeaderMoved) && a.raftTerm < raftTerm:
+		r.handleNewLeader(raftTerm)
 	default:
 		r.handleFailure(a)
 	}
@@ -263,6 +269,18 @@ func (r *renewer) handleConfirmed(a attempt) {
 	r.activate(0)
 	r.next, r.confirmed = r.due, max(r.confirmed, a.sent)
 	r.retry.Reset()
+}
+
+// handleNewLeader repeats a renewal immediately that was discarded because it revealed a new raft term. That is not a
+// failure: etcd works again, and after an election or a restart little trust may be left.
+func (r *renewer) handleNewLeader(raftTerm uint64) {
+	if r.raftTerm >= raftTerm {
+		return // A renewal has been sent in this raft term.
+	}
+	r.k.log.Info("etcd has elected a leader; renewing the lease again", leaseID(r.term.id),
+		zap.Duration("trusted_for", r.term.Remaining()))
+	r.retry.Reset()
+	r.next = r.k.now()
 }
 
 // handleFailure records the failure and schedules a retry. Renewals often wait together, for example until etcd has a

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/leasettl"
 )
 
 // bubble runs a test in a synctest bubble with a fake etcd and a clock.
@@ -268,7 +269,7 @@ func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
 			synctest.Wait()
 		}
 		require.Equal(t, 2, f.count("keepAlive"))
-		require.Less(t, time.Until(granted), 9*time.Second*2/3, "with the first renewal")
+		require.LessOrEqual(t, time.Until(granted), 9*time.Second*2/3, "with the first renewal")
 		require.Greater(t, time.Until(term.TrustedUntil()), 9*time.Second-2*time.Millisecond, "and at once")
 		pause(t.Context(), time.Minute)
 		require.InDelta(t, 1+60*3/10, f.count("keepAlive"), 4)
@@ -291,6 +292,81 @@ func TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce(t *testing.T) {
 		pause(t.Context(), time.Until(back)+f.ttl/minRenewDivisor/2)
 		require.Greater(t, f.overlap(), 3)
 		require.Greater(t, term.Remaining(), f.ttl*4/5)
+	})
+}
+
+// After a restart, etcd is in a new raft term, and the backoff has grown. The first renewal that gets through does not
+// count, so the next one must not wait.
+func TestTheRenewalAfterARestartDoesNotWaitForTheBackoff(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
+		t.Helper()
+		term := currentTerm(t, fakeKeeper(t, f, clock.now))
+		back := term.TrustedUntil().Add(-time.Second - time.Millisecond) // leaves time for one retry
+		var renewals []time.Time
+		f.set(func() {
+			f.header.RaftTerm++
+			f.answer = func(request string, _ *pb.ResponseHeader) error {
+				if time.Now().Before(back) {
+					return tenure.ErrUnreachable
+				}
+				if request == "keepAlive" {
+					renewals = append(renewals, time.Now())
+				}
+				return nil
+			}
+		})
+		pause(t.Context(), time.Minute)
+		require.NoError(t, term.Err())
+		f.set(func() { require.Equal(t, renewals[0], renewals[1]) })
+	})
+}
+
+// A discarded renewal shows that etcd has a leader again. It is not the reason for the outage before it.
+func TestANewLeaderIsNotTheReasonOfALapse(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
+		t.Helper()
+		term := currentTerm(t, fakeKeeper(t, f, clock.now))
+		back := term.TrustedUntil().Add(-2 * time.Second)
+		f.set(func() {
+			f.header.RaftTerm++
+			f.answer = func(request string, _ *pb.ResponseHeader) error {
+				if time.Now().Before(back) {
+					return errBoo
+				}
+				if request == "read" {
+					f.hang = "keepAlive"
+				}
+				return nil
+			}
+		})
+		waitEnd(t, term)
+		require.ErrorIs(t, term.Err(), errBoo)
+	})
+}
+
+// Handlers stop a tenth of the TTL before trust expires. With the TTL for an election, they never do, whenever the
+// election begins.
+func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
+	const electionTimeout, shortest = 5 * time.Second, 7 * time.Second // the least that etcd derives from it
+	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
+		t.Helper()
+		f.ttl, f.delay = leasettl.Default(shortest), func() time.Duration { return 20 * time.Millisecond }
+		term := currentTerm(t, fakeKeeper(t, f, clock.now))
+		for range 300 {
+			pause(t.Context(), f.ttl+rand.N(f.ttl))
+			elected, until := time.Now().Add(2*electionTimeout), term.TrustedUntil()
+			f.set(func() {
+				f.header.RaftTerm++
+				f.answer = func(string, *pb.ResponseHeader) error {
+					if time.Now().Before(elected) {
+						return rpctypes.ErrNoLeader
+					}
+					return nil
+				}
+			})
+			pause(t.Context(), time.Until(until)-f.ttl/10)
+			require.True(t, term.TrustedUntil().After(until))
+		}
 	})
 }
 

@@ -4,9 +4,11 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/internal/login"
@@ -24,6 +26,8 @@ type shared struct {
 
 	// viaProxy is set once an endpoint has turned out to be etcd's gRPC proxy.
 	viaProxy atomic.Bool
+
+	probing *semaphore.Weighted // held while a keeper asks etcd for its shortest TTL
 
 	mu   sync.Mutex
 	idle []*stream
@@ -43,8 +47,9 @@ type stream struct {
 var clients = struct {
 	sync.Mutex
 
-	shared map[*clientv3.Client]*shared
-}{shared: make(map[*clientv3.Client]*shared)}
+	shared       map[*clientv3.Client]*shared
+	shortestTTLs map[*clientv3.Client]time.Duration // until the client is closed
+}{shared: make(map[*clientv3.Client]*shared), shortestTTLs: make(map[*clientv3.Client]time.Duration)}
 
 // share returns the client's shared state. The caller must release it.
 func share(client *clientv3.Client) *shared {
@@ -52,7 +57,7 @@ func share(client *clientv3.Client) *shared {
 	defer clients.Unlock()
 	s := clients.shared[client]
 	if s == nil {
-		s = &shared{client: client, conn: login.ConnectionOf(client)}
+		s = &shared{client: client, conn: login.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
 		clients.shared[client] = s
 	}
 	s.users++

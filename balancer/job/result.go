@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/leasettl"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
@@ -140,9 +141,6 @@ func (j *Job) outcome() (ended bool, result error) {
 // lastLookTimeout is how long a process that has been stopped tries to find out which parts are left.
 const lastLookTimeout = 2 * time.Second
 
-// defaultTTL is the default of Options.LeaseTTL.
-const defaultTTL = 10 * time.Second
-
 // afterStop returns the result of a process that has left before it knew of the job's end. The calls that it has waited
 // for may have been the job's last ones.
 func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
@@ -159,7 +157,8 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	}
 	defer records.Close()
 	// Operators allow a shutdown the drain timeout and the TTL, which the member may have used up while etcd was away.
-	allowed := cmp.Or(j.options.DrainTimeout, seam.DefaultDrainTimeout) + cmp.Or(j.options.LeaseTTL, defaultTTL)
+	allowed := cmp.Or(j.options.DrainTimeout, seam.DefaultDrainTimeout) +
+		cmp.Or(j.options.LeaseTTL, leasettl.MinDefault)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(lastLookTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
 	defer j.endings.awaitAll(ctx)

@@ -137,9 +137,12 @@ func (p *problems) wantf(ok bool, format string, values ...any) {
 	}
 }
 
-// ttl checks --ttl. The TTL of a lease is in whole seconds.
+// ttlDefault ends the usage of --ttl.
+const ttlDefault = " (default: 10s, or longer if etcd has a long election timeout)"
+
+// ttl checks --ttl. The TTL of a lease is in whole seconds, and 0 is the default.
 func (p *problems) ttl(ttl time.Duration) {
-	p.wantf(ttl >= time.Second && ttl%time.Second == 0, "--ttl must be whole seconds, such as 2s, not %v", ttl)
+	p.wantf(ttl >= 0 && ttl%time.Second == 0, "--ttl must be whole seconds, such as 2s, not %v", ttl)
 }
 
 // only adds a problem for each of the flags that was given, since it has no effect.

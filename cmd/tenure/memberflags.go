@@ -27,8 +27,8 @@ func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeou
 	flags.StringVar(&f.OwnerID, "owner-id", "",
 		"unique `name` of this process in the group; a restart in place under the same name need not wait for --ttl "+
 			"(default: the host name and a random part)")
-	flags.DurationVar(&f.LeaseTTL, "ttl", 10*time.Second,
-		"time until others claim the partitions of a process that has died, in whole seconds")
+	flags.DurationVar(&f.LeaseTTL, "ttl", 0,
+		"time until others claim the partitions of a process that has died, in whole seconds"+ttlDefault)
 	f.statusFlags.define(flags, "",
 		"serve a status page, /metrics, /healthz and /readyz on this `address`, such as :9090")
 	flags.IntVar(&f.Weight, "weight", 1, "share of the partitions, relative to the other processes")

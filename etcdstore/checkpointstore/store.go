@@ -37,7 +37,8 @@ type Options struct {
 	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
 	Prefix string
 
-	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s.
+	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s,
+	// or longer if etcd has a long election timeout, see [etcdstore.Options].LeaseTTL.
 	LeaseTTL time.Duration
 
 	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and when a consumer has

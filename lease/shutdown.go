@@ -1,0 +1,69 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/status"
+)
+
+// errNoEndpoint ends a stream. Its code makes etcd's client reopen the stream and resume its watches, as after a lost
+// connection.
+var errNoEndpoint = status.Error(codes.Unavailable, "no endpoint of etcd accepts requests")
+
+// closeOnShutdown closes watch and keepalive streams when no endpoint accepts new requests. An etcd that is shutting
+// down rejects those, but waits several seconds for open streams, and leases cannot be confirmed in that time
+// (docs/decisions/0068-close-streams-when-etcd-shuts-down.md).
+//
+//nolint:ireturn // gRPC demands it.
+func closeOnShutdown(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
+		return open(ctx, desc, conn, method, options...) // It ends by itself, and cannot be resumed.
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	finished := grpc.OnFinish(func(error) { cancel(nil) })
+	opened, err := open(ctx, desc, conn, method, append(slices.Clip(options), finished)...)
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	go func() { // It ends with the stream, like the goroutine that gRPC has for each.
+		if awaitReady(ctx, conn) && conn.WaitForStateChange(ctx, connectivity.Ready) {
+			cancel(errNoEndpoint)
+		}
+	}()
+	return &closableStream{opened, func() error { return context.Cause(ctx) }}, nil
+}
+
+// awaitReady returns false if ctx is canceled first. gRPC opens streams just before it reports the state Ready.
+func awaitReady(ctx context.Context, conn *grpc.ClientConn) bool {
+	for state := conn.GetState(); state != connectivity.Ready; state = conn.GetState() {
+		if !conn.WaitForStateChange(ctx, state) {
+			return false
+		}
+	}
+	return true
+}
+
+// closableStream reports errNoEndpoint instead of a cancellation, which etcd's client would take as final.
+type closableStream struct {
+	grpc.ClientStream
+
+	cause func() error
+}
+
+func (s *closableStream) RecvMsg(message any) error {
+	err := s.ClientStream.RecvMsg(message)
+	if status.Code(err) == codes.Canceled && errors.Is(s.cause(), errNoEndpoint) {
+		return errNoEndpoint
+	}
+	return err //nolint:wrapcheck // etcd's client expects gRPC's errors.
+}

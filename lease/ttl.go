@@ -1,0 +1,59 @@
+package lease
+
+import (
+	"context"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/leasettl"
+)
+
+// chooseTTL sets the default TTL, unless the keeper has a TTL. So only the first grant changes it.
+func (k *Keeper) chooseTTL(ctx context.Context) error {
+	if k.ttl != 0 {
+		return nil
+	}
+	shortest, err := k.etcd.shortestTTL(ctx)
+	if err != nil {
+		return err
+	}
+	k.ttl = leasettl.Default(shortest)
+	k.log.Info("using the default lease TTL", zap.Duration("ttl", k.ttl), zap.Duration("shortest_ttl", shortest))
+	return nil
+}
+
+// shortestTTL grants and revokes a lease to find out. That costs two Raft entries, so the result is cached until the
+// client is closed: each call of [WithLock] has a keeper of its own.
+func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
+	if err := r.probing.Acquire(ctx, 1); err != nil {
+		return 0, r.failure(ctx, err)
+	}
+	defer r.probing.Release(1)
+	clients.Lock()
+	shortest, known := clients.shortestTTLs[r.client]
+	clients.Unlock()
+	if known {
+		return shortest, nil
+	}
+	granted, err := r.grant(ctx, minTTL)
+	if err != nil {
+		return 0, err
+	}
+	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID())) // Otherwise it expires. It has no keys.
+	shortest = time.Duration(granted.GetTTL()) * time.Second
+	rememberShortestTTL(r.client, shortest)
+	return shortest, nil
+}
+
+func rememberShortestTTL(client *clientv3.Client, shortest time.Duration) {
+	clients.Lock()
+	defer clients.Unlock()
+	clients.shortestTTLs[client] = shortest
+	context.AfterFunc(client.Ctx(), func() {
+		clients.Lock()
+		defer clients.Unlock()
+		delete(clients.shortestTTLs, client)
+	})
+}
