@@ -18,8 +18,10 @@ import (
 const doctorHelp = `Examine etcd and all groups in it, and say what to do about each finding.
 
 The command examines in etcd: the version, space and alarms of each member, the latency of reads and
-commits, the shortest lease and its renewal, the limits of transactions, authentication, and the
-permissions of this user.
+commits, which TTL outlasts an election or a restart, the renewal of leases, the limits of
+transactions, authentication, the permissions of this user, and keys of other programs under the
+prefix. It checks that etcd compacts its history, and counts checkpoints for 5 seconds to estimate
+when etcd would reach its quota.
 
 It reports in each group: a planner that is missing or does not act, unowned partitions and the
 reason, handlers that fail or seem to hang, partitions that do not move, wrong clocks, corrupt
@@ -33,7 +35,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	var ttl, stale time.Duration
 	command := &cobra.Command{
 		Use: "doctor", Short: "Examine etcd and the groups in it, and say what to do", Long: doctorHelp,
-		Example: "  tenure doctor --endpoints localhost:2379 --ttl 10s",
+		Example: "  tenure doctor --endpoints localhost:2379",
 		RunE: func(command *cobra.Command, _ []string) error {
 			p := &problems{given: command.Flags().Changed}
 			p.ttl(ttl)
@@ -45,7 +47,7 @@ func (a *app) doctorCommand() *cobra.Command {
 		},
 	}
 	f.define(command)
-	command.Flags().DurationVar(&ttl, "ttl", 10*time.Second, "TTL of the fleet's leases")
+	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+ttlDefault)
 	command.Flags().DurationVar(&stale, "stale", groups.QuietAfter,
 		"report handlers that write no checkpoint for so long, while others do")
 	return command

@@ -20,7 +20,7 @@ const monitorHelp = `Show all groups under the prefix. The monitor is not a memb
 
   /          a live page for browsers: members, owners, lag and moves
   /metrics   for Prometheus: partitions, owners, members, lag and the age of checkpoints of each
-             group. Alerts also work when a group has no members left
+             group, and when etcd reaches its quota. Alerts also work when a group has no members
   /replicas  for KEDA and other autoscalers: how many replicas a group needs for its lag
 
 One monitor is enough for an etcd. Its user needs to read the prefix. It opens one watch.
@@ -144,9 +144,13 @@ func (a *app) monitorGroups(
 		Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup,
 		Logins: logins, AllowChanges: f.allowChanges, PublicErrors: f.publicErrors,
 	}
+	quota, stopQuota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}, func() {}
+	defer func() { stopQuota() }()
 	return groups.Follow(ctx, store, func() {
+		stopQuota = background.Start(ctx, quota.Follow)
 		served.SetSource(status.Source{
-			Metrics: &monitor.Metrics{Groups: groups, Pulse: pulse, Hubs: hubs}, Ready: pulse.Err, Page: page.Handler(),
+			Metrics: &monitor.Metrics{Groups: groups, Pulse: pulse, Hubs: hubs, Quota: quota},
+			Ready:   pulse.Err, Page: page.Handler(),
 		})
 		a.log.Info("serving page", zap.String("url", served.URL()))
 	})

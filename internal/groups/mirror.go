@@ -196,7 +196,9 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 	m.reset(resp.Kvs, resp.Header.Revision)
 	all := make([]*Snapshot, 0, len(m.all))
 	for _, r := range m.all {
-		all = append(all, r.snapshot())
+		if s := r.snapshot(); !s.Foreign {
+			all = append(all, s)
+		}
 	}
 	slices.SortFunc(all, func(a, b *Snapshot) int { return strings.Compare(a.Group.String(), b.Group.String()) })
 	return all, nil
@@ -211,7 +213,8 @@ const (
 
 // WatchGroups calls changed with snapshots of all groups under the store's prefix, even if there are none. Then it
 // calls changed with the groups that have changed, at most ten times a second. A deleted group is reported once more,
-// without records. The snapshots have checkpoints. WatchGroups returns when ctx ends or the store is closed.
+// without records. The snapshots have checkpoints, and may be [Snapshot].Foreign. WatchGroups returns when ctx ends or
+// the store is closed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) error {

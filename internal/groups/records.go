@@ -52,7 +52,7 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 func (r *records) snapshot() *Snapshot {
 	if r.view == nil {
 		r.view = newSnapshot(r.group, r.revision)
-		r.view.Past, r.view.Gone = r.past.Past, maps.Clone(r.gone)
+		r.view.Past, r.view.Gone, r.view.Foreign = r.past.Past, maps.Clone(r.gone), r.areForeign()
 		for _, kv := range r.all {
 			r.view.set(r.keys, kv)
 		}

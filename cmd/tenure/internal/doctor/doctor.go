@@ -18,7 +18,7 @@ type Config struct {
 	User   string // of etcd; "" without a password
 	Own    bool   // only this user can connect to the etcd
 
-	// TTL is the TTL of the fleet's leases.
+	// TTL is the TTL of the fleet's leases, or 0 for the default.
 	TTL time.Duration
 
 	// Stale is how long a handler may write no checkpoint, while others do.
@@ -46,6 +46,7 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 	e.renewals(ctx)
 	e.transactions(ctx)
 	if !e.Own {
+		e.compaction(ctx)
 		e.authentication(ctx)
 	}
 	e.permissions()

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/leasettl"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -91,6 +93,7 @@ func (e *examination) latency(ctx context.Context) {
 		}
 		cancel()
 	}
+	e.TTL = cmp.Or(e.TTL, leasettl.Default(shortest))
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
 	if len(commits) == 0 && e.Etcd.Blocked != nil {
 		return // That says why there were none.
@@ -98,12 +101,8 @@ func (e *examination) latency(ctx context.Context) {
 	e.judgeLatency("a commit", commits, 100*time.Millisecond,
 		"etcd's disks are slow to sync, or the network between its members is slow. See "+
 			"etcd_disk_wal_fsync_duration_seconds and etcd_network_peer_round_trip_time_seconds.")
-	text := fmt.Sprintf("the shortest lease is %v", shortest)
-	if shortest > e.TTL {
-		e.found(inspect.Warning, "leases", fmt.Sprintf("%s, longer than --ttl %v", text, e.TTL),
-			"The partitions of a process that dies stay owned for that long. etcd's --election-timeout sets it.")
-	} else if shortest > 0 {
-		e.found(inspect.OK, "leases", text, "")
+	if shortest > 0 {
+		e.ttl(ctx, shortest)
 	}
 }
 

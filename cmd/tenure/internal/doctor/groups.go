@@ -7,6 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -26,6 +29,7 @@ func (e *examination) groups(ctx context.Context) {
 		e.found(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
 	}
+	e.foreignKeys(ctx, all)
 	e.similarNames(all)
 	before := lists.KeyBy(lists.Map(all, inspect.New), func(v *inspect.View) tenure.Group { return v.Snapshot.Group })
 	for _, v := range before {
@@ -59,6 +63,35 @@ func (e *examination) groups(ctx context.Context) {
 			e.found(inspect.OK, sum.Group, text, "")
 		}
 	}
+}
+
+// foreignKeys reports the keys under the prefix that belong to none of the groups.
+func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
+	revision, known := int64(0), make(map[tenure.Group]bool, len(all))
+	for _, s := range all {
+		revision, known[s.Group] = s.Revision, true
+	}
+	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	listed, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(),
+		clientv3.WithRev(revision))
+	if err != nil {
+		return // They do no harm.
+	}
+	foreign := lists.Filter(listed.Kvs, func(kv *mvccpb.KeyValue) bool {
+		group, _ := e.Store.Keys.GroupOf(string(kv.Key))
+		return !known[group] && !strings.HasPrefix(string(kv.Key), e.Prefix+"/doctor/")
+	})
+	if len(foreign) == 0 {
+		return
+	}
+	what := fmt.Sprintf("%s keys under %s/ belong to no group, such as %.200q", screen.Number(len(foreign)), e.Prefix,
+		foreign[0].Key)
+	if len(foreign) == 1 {
+		what = fmt.Sprintf("the key %.200q belongs to no group", foreign[0].Key)
+	}
+	e.found(inspect.Note, "prefix", what, "Tenure ignores such keys. If another program writes them, give each its own "+
+		"prefix. For a fleet with a longer prefix, run this command with its --prefix.")
 }
 
 // similarNames reports groups that people may confuse.

@@ -21,6 +21,7 @@ type History struct {
 	latest  func() *View // without lags and rates, computed at the first call
 	last    *groups.Snapshot
 	rates   rates
+	written writeTimes
 	changes []Change // oldest first
 
 	// These views are some seconds old. A finding is shown if the group already had it then.
@@ -39,6 +40,7 @@ type Live struct {
 // Add adds the group's next snapshot, which must not change any more.
 func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.rates.add(s, now)
+	h.written = h.written.next(s, now)
 	if h.last != nil && !hasSameMembers(h.last, s) {
 		all := slices.Concat(h.changes, MemberChanges(h.last, s, now), PartitionChanges(h.last, s, now))
 		h.changes = slices.Clone(all[max(0, len(all)-changesKept):])
@@ -48,6 +50,9 @@ func (h *History) Add(s *groups.Snapshot, now time.Time) {
 
 // Latest returns the view of the latest snapshot, without lags and rates.
 func (h *History) Latest() *View { return h.latest() }
+
+// Snapshot returns the latest snapshot.
+func (h *History) Snapshot() *groups.Snapshot { return h.last }
 
 // Live returns the group as it was at a time. lags may be nil.
 func (h *History) Live(lags map[string]*int64, at time.Time) Live {

@@ -119,10 +119,32 @@ func (g *Groups) All() (all []*inspect.View) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range g.all {
-		all = append(all, h.Latest())
+		if !h.Snapshot().Foreign {
+			all = append(all, h.Latest())
+		}
 	}
 	slices.SortFunc(all, func(a, b *inspect.View) int { return strings.Compare(a.Summary.Group, b.Summary.Group) })
 	return all
+}
+
+// snapshots returns the latest snapshots of all groups.
+func (g *Groups) snapshots() (all []*groups.Snapshot) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, h := range g.all {
+		all = append(all, h.Snapshot())
+	}
+	return all
+}
+
+// checkpointAges is [inspect.History.CheckpointAges] for a group.
+func (g *Groups) checkpointAges(group tenure.Group, now time.Time) map[string]time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if h := g.all[group]; h != nil {
+		return h.CheckpointAges(now)
+	}
+	return nil
 }
 
 // live is [inspect.History.Live] for a group. Without a group, it has an empty view.

@@ -13,6 +13,7 @@ type Metrics struct {
 	Groups *Groups
 	Pulse  *Pulse
 	Hubs   *Hubs
+	Quota  *Quota
 }
 
 // Describe implements [prometheus.Collector]. It sends nothing, because the metrics depend on the groups.
@@ -22,6 +23,7 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	gauge(to, "etcd_answers", "1 if etcd has answered within the last 15 s. Otherwise the other metrics are old.",
 		flag(m.Pulse.Err() == nil), nil)
+	m.Quota.collect(to)
 	now := time.Now()
 	for _, v := range m.Groups.All() {
 		s, sum := v.Snapshot, v.Summary
@@ -43,15 +45,16 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 				flag(!sum.Unplanned), of)
 		}
 		gauge(to, "group_corrupt_records", "Records of the group that cannot be decoded.", float64(sum.Corrupt), of)
+		ages := m.Groups.checkpointAges(s.Group, now)
 		for _, p := range v.Partitions {
 			if p.Condition.HasEnded() {
 				continue
 			}
 			partition := prometheus.Labels{"group": sum.Group, "partition": p.ID}
-			if c := p.Checkpoint; c != nil && !c.WrittenAt.IsZero() {
+			if age, known := ages[p.ID]; known {
 				gauge(to, "partition_checkpoint_age_seconds",
 					"Time since the partition's checkpoint was written. Finished partitions have none.",
-					max(0, now.Sub(c.WrittenAt).Seconds()), partition)
+					age.Seconds(), partition)
 			}
 			if p.Load != nil {
 				gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to those of the mean member.",

@@ -1,12 +1,15 @@
 package monitor
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -26,7 +29,7 @@ func TestMetricsOfAGroupWithoutMembers(t *testing.T) {
 	w.put("control/finished/3", `{}`)
 	w.put("control/pause/2", `{"reason":"poisoned"}`)
 	w.put("checkpoint/0", `{"sequence_number":140,"last_modified_time":"2026-01-01T00:00:00Z"}`)
-	metrics := &Metrics{w.page.Groups, w.page.Pulse, w.page.Hubs}
+	metrics := &Metrics{w.page.Groups, w.page.Pulse, w.page.Hubs, &Quota{}}
 	require.Eventually(t, func() bool {
 		s := w.page.Groups.Of(hubGroup)
 		return s != nil && len(s.Snapshot.Checkpoints) == 1
@@ -57,7 +60,7 @@ tenure_monitor_partition_lag_events{GROUP,partition="2"} 0
 // While a group has members, a metric says whether it has a planner.
 func TestMetricsOfThePlanner(t *testing.T) {
 	all := NewGroups()
-	metrics := &Metrics{all, NewPulse(nil), &Hubs{}}
+	metrics := &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}}
 	read := func(s groups.Snapshot) map[string]int {
 		s.Group, s.Ownerships = hubGroup, map[string]tenure.Ownership{"0": {PartitionID: "0", OwnerID: "sdk"}}
 		all.Update(&s, time.Now())
@@ -87,13 +90,90 @@ func TestMetricsOfTheLoad(t *testing.T) {
 		},
 	}
 	all.Update(s, time.Now())
-	read := metricstest.Read(t, &Metrics{all, NewPulse(nil), &Hubs{}})
+	read := metricstest.Read(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
 	const group = `{group="ns.servicebus.windows.net/orders/billing",`
 	require.Equal(t, 3, read["tenure_monitor_partition_load_ratio"+group+`partition="0"}`])
 	require.Equal(t, 3, read["tenure_monitor_member_load_ratio"+group+`member="a"}`])
 	require.Equal(t, 1, read["tenure_monitor_member_load_ratio"+group+`member="b"}`])
 	require.Zero(t, read["tenure_monitor_member_load_ratio"+group+`member="c"}`])
 	require.NotContains(t, read, "tenure_monitor_partition_load_ratio"+group+`partition="2"}`)
+}
+
+// The monitor relies on a writer's clock only for checkpoints that it has not seen change.
+func TestCheckpointAgesByTheMonitorsClock(t *testing.T) {
+	all, start := NewGroups(), time.Now().Add(-10*time.Minute)
+	clocks := map[string]time.Duration{"behind": -time.Hour, "ahead": time.Hour}
+	requireAges := func(revision int64, at time.Duration, behind, ahead time.Duration) {
+		t.Helper()
+		s := &groups.Snapshot{Group: hubGroup, Checkpoints: map[string]tenure.Checkpoint{}, Written: map[string]int64{}}
+		for id, offset := range clocks {
+			s.Checkpoints[id] = tenure.Checkpoint{PartitionID: id, LastModifiedTime: start.Add(offset)}
+			s.Written[id] = revision
+		}
+		all.Update(s, start.Add(at))
+		require.Equal(t, map[string]time.Duration{"behind": behind, "ahead": ahead},
+			all.checkpointAges(hubGroup, start.Add(at+time.Second)))
+	}
+	requireAges(5, 0, time.Hour+time.Second, time.Second)
+	requireAges(6, time.Minute, time.Second, time.Second)
+	requireAges(6, 2*time.Minute, time.Minute+time.Second, time.Minute+time.Second)
+	exported := metricstest.Read(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
+	const name = `tenure_monitor_partition_checkpoint_age_seconds{group="ns.servicebus.windows.net/orders/billing",`
+	require.InDelta(t, 9*60+150, exported[name+`partition="behind"}`], 150)
+	requireAges(4, 3*time.Minute, time.Hour+3*time.Minute+time.Second, time.Second) // etcd was restored
+}
+
+// Keys are shown as a group only while there is a valid record among them.
+func TestForeignKeysAreNotShownAsAGroup(t *testing.T) {
+	w := watch(t, &fakeHub{})
+	await := func(corrupt, shown int) {
+		t.Helper()
+		require.Eventually(t, func() bool {
+			v := w.page.Groups.Of(hubGroup)
+			return v != nil && len(v.Snapshot.Corrupt) == corrupt && len(w.page.Groups.All()) == shown
+		}, time.Minute, time.Millisecond)
+	}
+	w.put("member/1", `{"role":"primary"}`)
+	await(1, 0)
+	w.put("checkpoint/0", `{"sequence_number":1}`)
+	await(1, 1)
+	w.put("checkpoint/0", "41")
+	await(2, 0)
+}
+
+func TestMetricsOfCompaction(t *testing.T) {
+	client := etcdtest.Start(t).Client(t)
+	store, err := groups.Open(client, "/tenure/v1", zap.NewNop())
+	require.NoError(t, err)
+	defer store.Close()
+	q := &Quota{Store: store, Groups: NewGroups()}
+	read := func() (compacts, secondsLeft float64) {
+		t.Helper()
+		all, err := store.ListGroups(t.Context())
+		require.NoError(t, err)
+		for _, s := range all {
+			q.Groups.Update(s, time.Now())
+		}
+		require.NoError(t, q.sample(t.Context()))
+		metrics := make(chan prometheus.Metric, 2)
+		q.collect(metrics)
+		return testutil.ToFloat64((<-metrics).(prometheus.Gauge)), testutil.ToFloat64((<-metrics).(prometheus.Gauge))
+	}
+	compacts, left := read()
+	require.Zero(t, compacts)
+	require.True(t, math.IsInf(left, 1), "nothing is written")
+
+	put, err := client.Put(t.Context(), "/tenure/v1/local/orders/billing/checkpoint/0", `{"sequence_number":1}`)
+	require.NoError(t, err)
+	compacts, left = read()
+	require.Zero(t, compacts)
+	require.False(t, math.IsInf(left, 1))
+	require.Positive(t, left)
+
+	_, err = client.Compact(t.Context(), put.Header.Revision)
+	require.NoError(t, err)
+	compacts, _ = read()
+	require.EqualValues(t, 1, compacts)
 }
 
 // Groups remembers the latest moves. Renewals and checkpoints are not changes.

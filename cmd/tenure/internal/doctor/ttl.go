@@ -1,0 +1,45 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/leasettl"
+)
+
+// ttl examines which outages of etcd the fleet's TTL outlasts. shortest is the shortest TTL that etcd grants.
+func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
+	text := fmt.Sprintf("the shortest lease is %v", shortest)
+	if shortest > e.TTL {
+		e.found(inspect.Warning, "leases", fmt.Sprintf("%s, longer than --ttl %v", text, e.TTL),
+			"The partitions of a process that dies stay owned for that long. etcd's --election-timeout sets it.")
+	} else {
+		e.found(inspect.OK, "leases", fmt.Sprintf("%s, and the default TTL is %v", text, leasettl.Default(shortest)), "")
+	}
+
+	granted, needed := max(e.TTL, shortest), leasettl.ForElection(shortest)
+	if granted < needed {
+		e.found(inspect.Warning, "elections",
+			fmt.Sprintf("with --ttl %v, handlers may stop when etcd loses its leader", e.TTL),
+			fmt.Sprintf("Omit --ttl for the default, give at least %v, or shorten etcd's --election-timeout.", needed))
+	} else {
+		e.found(inspect.OK, "elections",
+			fmt.Sprintf("with a TTL of %v or more, handlers keep running when etcd loses its leader", needed), "")
+	}
+
+	if needed := leasettl.ForRestart(shortest); granted < needed && !e.Own && e.hasOneMember(ctx) {
+		e.found(inspect.Note, "restarts",
+			"etcd has one member, so handlers may stop when it restarts while other programs watch it",
+			fmt.Sprintf("etcd waits for their streams before it exits. Run three members, or give --ttl %v.", needed))
+	}
+}
+
+// hasOneMember returns false behind a gRPC proxy, which lists itself with the ID 0 instead of etcd's members.
+func (e *examination) hasOneMember(ctx context.Context) bool {
+	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	listed, err := e.Client.MemberList(bounded)
+	return err == nil && len(listed.Members) == 1 && listed.Members[0].GetID() != 0
+}

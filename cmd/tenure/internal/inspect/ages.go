@@ -1,0 +1,45 @@
+package inspect
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// writeTimes has the times at which the checkpoints of a group were written, by partition. It uses this machine's clock
+// where it can, because the writer's may be wrong. It is nil before the first snapshot.
+type writeTimes map[string]writeTime
+
+type writeTime struct {
+	revision int64
+	at       time.Time // zero if it is unknown
+}
+
+// next returns the times after the group's next snapshot.
+func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
+	next := make(writeTimes, len(s.Written))
+	for id, revision := range s.Written {
+		was, at := w[id], now
+		switch stated := s.Checkpoints[id].LastModifiedTime; {
+		case revision == was.revision:
+			at = was.at
+		case w != nil && revision > was.revision: // It has changed since the previous snapshot.
+		case stated.Before(now): // It is older than the first snapshot, or etcd was restored.
+			at = stated
+		}
+		next[id] = writeTime{revision, at}
+	}
+	return next
+}
+
+// CheckpointAges returns the time since each checkpoint was written, by partition. For a checkpoint that the history
+// has not seen change, it relies on the writer's clock.
+func (h *History) CheckpointAges(now time.Time) map[string]time.Duration {
+	ages := make(map[string]time.Duration, len(h.written))
+	for id, written := range h.written {
+		if !written.at.IsZero() {
+			ages[id] = max(0, now.Sub(written.at))
+		}
+	}
+	return ages
+}

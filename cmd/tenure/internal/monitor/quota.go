@@ -1,0 +1,77 @@
+package monitor
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/quota"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A forecast covers the latest samples, which span ten minutes.
+const (
+	sampleInterval = 30 * time.Second
+	samplesKept    = 21
+)
+
+// Quota follows whether etcd compacts its history, and when it reaches its quota.
+type Quota struct {
+	Store  *groups.Store
+	Groups *Groups
+	Log    *zap.Logger
+
+	mu      sync.Mutex
+	samples []quota.Sample // oldest first
+}
+
+// Follow takes samples until ctx is canceled. The groups must have been read, because otherwise all their checkpoints
+// would count as new.
+func (q *Quota) Follow(ctx context.Context) {
+	for pause := time.Duration(0); background.Pause(ctx, pause); pause = sampleInterval {
+		if err := q.sample(ctx); err != nil && ctx.Err() == nil {
+			q.Log.Debug("etcd's history not examined", zap.Error(err)) // The pulse reports an outage.
+		}
+	}
+}
+
+func (q *Quota) sample(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, sampleInterval)
+	defer cancel()
+	previous, _ := q.forecast()
+	s, err := quota.Take(ctx, q.Store.Client, q.Store.Keys.Prefix+"/", q.Groups.snapshots(), previous.Sample)
+	if err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.samples = append(q.samples, s)
+	q.samples = slices.Delete(q.samples, 0, max(0, len(q.samples)-samplesKept))
+	return nil
+}
+
+func (q *Quota) forecast() (f quota.Forecast, known bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.samples) == 0 {
+		return f, false
+	}
+	return quota.Between(q.samples[0], q.samples[len(q.samples)-1]), true
+}
+
+func (q *Quota) collect(to chan<- prometheus.Metric) {
+	f, known := q.forecast()
+	if !known {
+		return
+	}
+	gauge(to, "etcd_compacts", "1 if etcd has compacted its history, and has room for as much again as it keeps.",
+		flag(f.Compacts()), nil)
+	gauge(to, "etcd_quota_remaining_seconds",
+		"Time until etcd reaches its quota without another compaction, at the write rate of the last ten minutes.",
+		f.SecondsLeft, nil)
+}
