@@ -52,8 +52,10 @@ fleet:
   # The image, such as registry.example.com/billing-worker:1.0.0, and the path of tenure in it. Defaults to the image above.
   image: ""
   command: [/usr/local/bin/tenure]
-  # How long the partitions of a pod that crashed stay unhandled, and how long handlers may take to finish when a pod stops.
-  ttlSeconds: 10
+  # How long the partitions of a pod that crashed stay unhandled. Defaults to 10, or longer if etcd has a long election
+  # timeout: tenure doctor shows the value.
+  ttlSeconds: null
+  # How long handlers may take to finish when a pod stops.
   drainTimeoutSeconds: 25
   # A Secret with the connection string of the event hub in the key connection-string. If it is empty, the pod uses its
   # Azure identity, and args must contain --group=NAME.servicebus.windows.net/HUB/GROUP.

@@ -41,7 +41,7 @@ spec:
       labels:
         app.kubernetes.io/name: orders-printer
     spec:
-      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
+      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
@@ -69,7 +69,6 @@ spec:
             - --group=orders/printer
             - --exclusive # locks other readers out of the consumer group
             - --owner-id=$(POD_NAME)
-            - --ttl=10s
             - --drain-timeout=25s
             - --metrics-addr=:9090
             - --log-format=json

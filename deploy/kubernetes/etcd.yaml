@@ -49,6 +49,8 @@ spec:
       labels:
         app.kubernetes.io/name: etcd
     spec:
+      # A member waits for open streams for 5 s and two election timeouts (7 s), and a leader may need as long again to
+      # hand over. Killed before that, it causes an election. If you raise --election-timeout, add four times as much.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext:

@@ -37,7 +37,7 @@ spec:
         app.kubernetes.io/name: invoices
     spec:
       restartPolicy: Never
-      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
+      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
@@ -59,7 +59,6 @@ spec:
             # Parts that a pod does at a time. The next one starts when one is done.
             - --capacity=2
             - --owner-id=$(POD_NAME)
-            - --ttl=10s
             # A pod that is stopped waits this long for its workers. If parts take longer, raise it, or use --interruptible.
             - --drain-timeout=25s
             - --log-format=json

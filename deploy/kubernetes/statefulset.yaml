@@ -39,7 +39,7 @@ spec:
       labels:
         app.kubernetes.io/name: billing
     spec:
-      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl, within which the lease is revoked.
+      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
@@ -67,7 +67,6 @@ spec:
             - --group=orders/billing
             - --partitions=64
             - --owner-id=$(POD_NAME)
-            - --ttl=10s
             # Before "replicas" is lowered, drain the pods that go (docs/operations.md): their partitions wait for them this long.
             - --grace=60s
             - --drain-timeout=25s

@@ -59,6 +59,13 @@ func helm(t *testing.T, args ...string) string {
 	return string(out)
 }
 
+// The default TTL depends on etcd, so the chart must not replace it with one of its own.
+func TestTheChartPassesATTLOnlyIfItIsGiven(t *testing.T) {
+	const name = "--ttl"
+	require.NotContains(t, helm(t, "template", "../../deploy/chart"), name)
+	require.Contains(t, helm(t, "template", "../../deploy/chart", "--set=fleet.ttlSeconds=15"), name)
+}
+
 func TestTheChartIsWellFormed(t *testing.T) {
 	t.Log(helm(t, "lint", "--strict", "../../deploy/chart"))
 }

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -196,6 +197,16 @@ func TestTheEtcdOfTheManifestRuns(t *testing.T) {
 			m.awaitReady(0)
 		})
 	}
+}
+
+// A member that is killed while it waits for streams or hands over causes an election (docs/operations.md).
+func TestEtcdHasTimeToShutDown(t *testing.T) {
+	all := manifests(t)
+	at := slices.IndexFunc(all, func(o object) bool { return o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" })
+	pod := decode[apps.StatefulSet](t, all[at]).Spec.Template.Spec
+	election, err := time.ParseDuration(cmp.Or(flagsOf(pod.Containers[0].Args)["election-timeout"], "1000") + "ms")
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, time.Duration(*pod.TerminationGracePeriodSeconds)*time.Second, 15*time.Second+4*election)
 }
 
 // Earlier copies of the manifest let every client certificate into the port for peers. A rolling update closes it, as

@@ -27,7 +27,7 @@ func TestTheJobIsDoneByItsPods(t *testing.T) {
 	pod := job.Template.Spec
 	require.Equal(t, core.RestartPolicyNever, pod.RestartPolicy, "required by the failure policy")
 	flags := flagsOf(pod.Containers[0].Args)
-	ttl := flags.duration(t, "ttl")
+	ttl := flags.ttl(t)
 	require.Greater(t, time.Duration(*pod.TerminationGracePeriodSeconds)*time.Second,
 		flags.duration(t, "drain-timeout")+ttl+ttl/10)
 

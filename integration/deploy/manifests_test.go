@@ -25,6 +25,8 @@ import (
 	policy "k8s.io/api/policy/v1"
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
+
+	"github.com/tenure-go/tenure/internal/leasettl"
 )
 
 // schemas is the module with Kubernetes' OpenAPI documents, and schemasRelease the release of Kubernetes.
@@ -351,7 +353,7 @@ func TestManifestsFitTogether(t *testing.T) {
 
 		c := spec.Containers[0]
 		flags := flagsOf(c.Args)
-		drain, ttl := flags.duration(t, "drain-timeout"), flags.duration(t, "ttl")
+		drain, ttl := flags.duration(t, "drain-timeout"), flags.ttl(t)
 		ending := drain + max(ttl/10, 200*time.Millisecond) + ttl
 		require.Greater(t, time.Duration(*spec.TerminationGracePeriodSeconds)*time.Second, ending,
 			"%s: the drain, the stop grace and the revoking of the lease", w)
@@ -392,6 +394,15 @@ func (f flags) duration(t *testing.T, name string) time.Duration {
 	d, err := time.ParseDuration(f[name])
 	require.NoError(t, err, name)
 	return d
+}
+
+// ttl returns the TTL of leases on an etcd with the default election timeout.
+func (f flags) ttl(t *testing.T) time.Duration {
+	t.Helper()
+	if _, given := f["ttl"]; !given {
+		return leasettl.MinDefault
+	}
+	return f.duration(t, "ttl")
 }
 
 // The command accepts the arguments and the environment of the manifests. The only error is that there is no etcd.

@@ -56,6 +56,7 @@ func serve(t *testing.T) metricLabels {
 	}
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_partition_lag_events", program, "monitor",
 		"--endpoints", endpoints, "--connection-string-dir", secrets)))
+	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_etcd_compacts", program, "monitor", "--endpoints", endpoints)))
 
 	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds metrics of its own.
 	maps.Copy(found, labelsOf(scrape(t, "tenure_events_missed_total", program, "consume", "--group", "orders/$Default",
@@ -261,7 +262,7 @@ func TestMetricsAreKnownByTheirNames(t *testing.T) {
 		for label := range strings.FieldsFuncSeq(line[3], func(r rune) bool { return r == ',' || r == ' ' || r == '`' }) {
 			labels = append(labels, label)
 		}
-		if line[1] != "tenure_monitor_etcd_answers" { // the only metric without a group
+		if !strings.HasPrefix(line[1], "tenure_monitor_etcd_") { // the only metrics without a group
 			labels = append(labels, "group")
 		}
 		require.ElementsMatch(t, labels, s[line[1]], line[1])

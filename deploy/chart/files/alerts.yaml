@@ -116,6 +116,31 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} cannot reach etcd"
           description: The other alerts of the monitor are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
+      - alert: TenureEtcdNotCompacted
+        expr: >-
+          max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 30 * 86400
+          and max without (instance, pod) (tenure_monitor_etcd_compacts) == 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
+          summary: "etcd does not compact its history, and reaches its quota in {{ $value | humanizeDuration }}"
+          description: >-
+            Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert ends with its first
+            compaction. Run tenure doctor.
+      - alert: TenureEtcdFillsUp
+        # With a retention of an hour, etcd keeps up to two hours of history.
+        expr: >-
+          max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 2 * 3600
+          and max without (instance, pod) (tenure_monitor_etcd_compacts) == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
+          summary: "etcd reaches its quota in {{ $value | humanizeDuration }}"
+          description: It then rejects the writes of all programs. Compact it now, and run tenure doctor.
       - alert: TenureGroupWithoutPlanner
         expr: max without (instance, pod) (tenure_monitor_group_planner) == 0
         for: 2m

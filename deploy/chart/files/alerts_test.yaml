@@ -54,6 +54,12 @@ tests:
       - { series: 'tenure_member_ready{group="well",instance="b"}', values: "1x60" }
       - { series: 'tenure_monitor_etcd_answers{group="sick"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_answers{group="well"}', values: "1x44 0 1x15" }
+      - { series: 'tenure_monitor_etcd_compacts{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
+      - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="sick",instance="m-0",pod="m-0"}', values: "7000-60x60" }
+      - { series: 'tenure_monitor_etcd_compacts{group="well",instance="m-0",pod="m-0"}', values: "1x60" }
+      - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="well",instance="m-0",pod="m-0"}', values: "3000x60" }
+      - { series: 'tenure_monitor_etcd_compacts{group="asleep",instance="m-0",pod="m-0"}', values: "0x60" }
+      - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="asleep",instance="m-0",pod="m-0"}', values: "9000000x60" }
       - { series: 'tenure_monitor_group_planner{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_group_planner{group="sick",instance="m-1",pod="m-1"}', values: "0x60" }
       - { series: 'tenure_monitor_group_planner{group="well",instance="m-0",pod="m-0"}', values: "0 1x60" }
@@ -113,6 +119,8 @@ tests:
           - { labels: '{alertname="TenureCheckpointsSlow",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureMembersComeAndGo",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureMonitorBlind",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureEtcdNotCompacted",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureEtcdFillsUp",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureGroupWithoutMembers",group="sick"}', value: 1 }
           - { labels: '{alertname="TenurePartitionsFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenurePartitionLeftAlone",group="sick"}', value: 1 }

@@ -51,7 +51,8 @@ spec:
       {{- include "tenure.podMetadata" $of | nindent 6 }}
     spec:
       # Longer than the drain timeout, the TTL and a tenth of the TTL together, so that the pod can revoke its lease.
-      terminationGracePeriodSeconds: {{ add $f.drainTimeoutSeconds $f.ttlSeconds (div $f.ttlSeconds 10) 10 }}
+      {{- $ttl := $f.ttlSeconds | default 10 }}
+      terminationGracePeriodSeconds: {{ add $f.drainTimeoutSeconds $ttl (div $ttl 10) 10 }}
       {{- include "tenure.podSpec" $of | nindent 6 }}
       containers:
         - name: consumer
@@ -62,7 +63,9 @@ spec:
           args:
             {{- toYaml $f.args | nindent 12 }}
             - --owner-id=$(POD_NAME)
-            - --ttl={{ $f.ttlSeconds }}s
+            {{- with $f.ttlSeconds }}
+            - --ttl={{ . }}s
+            {{- end }}
             - --drain-timeout={{ $f.drainTimeoutSeconds }}s
             - --metrics-addr=:9090
             - --log-format=json
