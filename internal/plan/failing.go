@@ -1,0 +1,69 @@
+package plan
+
+import "slices"
+
+// assignWithFailing plans the healthy partitions first, and then finds a place for the failing ones. So a failing
+// partition never displaces a healthy one.
+func assignWithFailing(in Input) []int32 {
+	healthy := assignHealthy(in)
+	a := newAssignment(in)
+	for p, to := range a.to {
+		switch {
+		case to != open && to != restricted:
+		case !in.fails(p):
+			a.bind(p, healthy[p])
+		case to == open: // It must not be shared out.
+			a.count(p, -1)
+			a.to[p], a.excluded[p] = restricted, nil
+		}
+	}
+	a.bindPins()
+	a.leave(func(p int) bool { return a.to[p] == restricted && !slices.Contains(a.excluded[p], a.from[p]) })
+	a.bindRestricted()
+	a.leave(func(p int) bool { return a.to[p] == open }) // All members with capacity are excluded from these.
+	a.share()
+	a.fill()
+	return a.to
+}
+
+// leave binds partitions to their owners, as far as these have capacity.
+func (a *assignment) leave(stays func(p int) bool) {
+	for p, from := range a.from {
+		if from != None && a.seats[from].bound < a.seats[from].capacity && stays(p) {
+			a.bind(p, from)
+		}
+	}
+}
+
+// assignHealthy returns a plan whose entries for failing partitions have no meaning.
+//
+// A partition that begins to fail leaves a gap on its owner. Healthy partitions must not move to close it. So they stay
+// where they are if the failing ones could fill all gaps. Otherwise they are balanced without the failing ones.
+func assignHealthy(in Input) []int32 {
+	without := in
+	without.Owner, without.Paused = make([]int32, len(in.Partitions)), make([]bool, len(in.Partitions))
+	copy(without.Paused, in.Paused)
+	for p := range in.Partitions {
+		if without.Owner[p] = in.indexOf(in.Owner, p); in.fails(p) {
+			without.Owner[p] = None
+		}
+	}
+	without.Excluded = slices.DeleteFunc(slices.Clone(in.Excluded), func(pair [2]int32) bool {
+		return in.fails(int(pair[0]))
+	})
+	filled := assignAll(without)
+	changes := slices.ContainsFunc(in.Members, func(m Member) bool { return m.New && m.takes() })
+	for p, to := range filled {
+		if in.fails(p) {
+			without.Paused[p] = true
+		} else if to != without.Owner[p] {
+			changes = true
+		}
+	}
+	if !changes {
+		return filled
+	}
+	return assignAll(without)
+}
+
+func (in *Input) fails(p int) bool { return p >= 0 && p < len(in.Failing) && in.Failing[p] }
