@@ -40,7 +40,8 @@
 //     [github.com/tenure-go/tenure/lease.DialOptions]. Otherwise it may try to reconnect only every two minutes.
 //   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
 //     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
-//     whose handlers work. The error is logged and passed to [Options].OnEvent.
+//     whose handlers work. Once it has failed on three members, it stays. The error is logged and passed to
+//     [Options].OnEvent.
 //   - A handler does not drain in time ([Options].DrainTimeout), or makes no progress for too long
 //     ([Options].StallLimit): [Partition.Owned] is canceled with [ErrDrainTimeout] or [ErrStalled]. Raise the limit, or
 //     take smaller steps.

@@ -25,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/plan"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -256,6 +257,9 @@ func (r *simulation) finish() result {
 		r.deleteFailures()
 		r.sleep(rests)
 		some = r.deleteFailures()
+	}
+	if r.etcd.Value(memberPrefix+"turnover/current") != nil { // A newcomer may still be a standby.
+		r.sleep(plan.StandbyFor + rests)
 	}
 	before := r.recorder.Revision()
 	r.sleep(ttl)

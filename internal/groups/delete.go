@@ -17,9 +17,11 @@ import (
 // member that is away, or the group has changed since the snapshot.
 var ErrGroupInUse = errors.New("group is in use")
 
-// DeleteGroup deletes all records of a group in one transaction: checkpoints, the list of partitions, controls and
-// skipped events. It requires that the group has no members or owners, and has not changed since the snapshot. Deleting
-// a group that does not exist does nothing. The keys that [Store.ListForeign] returns stay.
+// DeleteGroup deletes all records of a group in one transaction: checkpoints, the list of partitions, controls,
+// skipped events and its tally. It requires that the group has no members or owners, and has not changed since the
+// snapshot. Deleting a group that does not exist does nothing.
+//
+// The keys that [Store.ListForeign] returns stay.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrGroupInUse], and then nothing was deleted;
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the group may have been deleted or may still
@@ -38,10 +40,18 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 	if err != nil {
 		return err
 	}
+	deletions := s.deletionsOfRecords(found.Kvs)
+	switch tally, err := s.Txn.Record(ctx, s.Keys.Tally(since.Group)); {
+	case errors.Is(err, tenure.ErrPermissionDenied): // The group's planners could probably not write one either.
+	case err != nil:
+		return err
+	case isTally(tally):
+		deletions = append(deletions, clientv3.OpDelete(string(tally.Key)))
+	}
 	// The compare fails if a key was put into one of the ranges after the read.
 	answer, err := s.Txn.Commit(ctx,
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(prefix), "<", since.Revision+1).WithPrefix()},
-		s.Txn.Limits.Nest(s.deletionsOfRecords(found.Kvs)),
+		s.Txn.Limits.Nest(deletions),
 		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())})
 	if err != nil || answer.Succeeded {
 		return err

@@ -11,7 +11,8 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Failure describes a partition whose handler keeps failing. It is informational.
+// Failure describes a partition whose handler keeps failing. While it exists, members that have failed the partition
+// before stay excluded from it.
 type Failure struct {
 	PartitionID string `json:"-"`
 
@@ -90,6 +91,35 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 	}
 	_, err = s.CommitEach(ctx, "failures", conds)
 	return err
+}
+
+// FailingElsewhere returns those of the partitions that keep failing on another owner than ownerID.
+//
+// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (s *Store) FailingElsewhere(
+	ctx context.Context, group tenure.Group, ownerID string, partitions []string,
+) (map[string]bool, error) {
+	ctx, leave, err := s.Enter(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	reads := make([]txn.Cond, len(partitions))
+	for i, id := range partitions {
+		reads[i].Then = []clientv3.Op{clientv3.OpGet(s.Keys.Key(group, record.KindCondition, id))}
+	}
+	found, err := s.CommitEach(ctx, "failures", reads)
+	if err != nil {
+		return nil, err
+	}
+	failing := make(map[string]bool)
+	for i, id := range partitions {
+		kv := found[i].Record(0)
+		if f, err := decodeFailure(kv.GetValue()); err == nil && kv.Lease != 0 && f.Count > 0 && f.OwnerID != ownerID {
+			failing[id] = true
+		}
+	}
+	return failing, nil
 }
 
 // takeSince sets the Since of failures to that of the former owners' records.

@@ -55,7 +55,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	require.NoError(t, err)
 	_, err = planner.Assignments(ctx)
 	require.NoError(t, err)
-	require.NoError(t, planner.Assign(ctx, map[string]*Assignment{"a": {Partitions: []string{"0", "1"}}}))
+	require.NoError(t, planner.Assign(ctx, planOf(byOwner{"a": {Partitions: []string{"0", "1"}}})))
 	byOperator := Control{OwnerID: "b", SetBy: "ann"}
 	require.NoError(t, s.SetControl(ctx, group, Exclude, byOperator, "3"))
 	require.NoError(t, s.SetControl(ctx, group, Pause, Control{SetBy: "ann"}, "3"))

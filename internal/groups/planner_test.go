@@ -30,6 +30,10 @@ func becomePlanner(t *testing.T, s *stores, group tenure.Group, who string) *Pla
 	return p
 }
 
+type byOwner = map[string]*Assignment
+
+func planOf(assignments byOwner) Plan { return Plan{Assignments: assignments} }
+
 func assignTo(ids ...string) *Assignment { return &Assignment{Partitions: ids} }
 
 // TestOnlyThePlannerAssigns has an operator delete the planner's record, so that the group has another one while the
@@ -42,7 +46,7 @@ func TestOnlyThePlannerAssigns(t *testing.T) {
 	first := becomePlanner(t, s, group, "a")
 	_, err := first.Assignments(harness.Context(t))
 	require.NoError(t, err)
-	require.NoError(t, first.Assign(harness.Context(t), map[string]*Assignment{"a": assignTo("0", "1")}))
+	require.NoError(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})))
 
 	_, err = client.Delete(harness.Context(t), first.key)
 	require.NoError(t, err)
@@ -50,9 +54,9 @@ func TestOnlyThePlannerAssigns(t *testing.T) {
 	told, err := second.Assignments(harness.Context(t))
 	require.NoError(t, err)
 	require.Equal(t, []string{"0", "1"}, told["a"].Partitions, "the plan before")
-	require.NoError(t, second.Assign(harness.Context(t), map[string]*Assignment{"a": assignTo("0"), "b": assignTo("1")}))
+	require.NoError(t, second.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
 
-	require.ErrorIs(t, first.Assign(harness.Context(t), map[string]*Assignment{"a": assignTo("0", "1")}), ErrNotPlanner)
+	require.ErrorIs(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})), ErrNotPlanner)
 	_, err = first.Assignments(harness.Context(t))
 	require.ErrorIs(t, err, ErrNotPlanner)
 	told, err = second.Assignments(harness.Context(t))
@@ -77,13 +81,13 @@ func TestAPlannerThatHangsIsReplaced(t *testing.T) {
 			<-time.After(maxPlannerPause - time.Second)
 			hangs.Active()
 		}
-		require.NoError(t, hangs.Assign(t.Context(), map[string]*Assignment{"a": assignTo("0")}))
+		require.NoError(t, hangs.Assign(t.Context(), planOf(byOwner{"a": assignTo("0")})))
 
 		began := time.Now()
 		second := becomePlanner(t, s, group, "b")
 		require.Less(t, time.Since(began), maxPlannerPause+maxPlannerTTL)
 		<-hangs.Done()
-		require.ErrorIs(t, hangs.Assign(t.Context(), map[string]*Assignment{"a": assignTo("1")}), ErrNotPlanner)
+		require.ErrorIs(t, hangs.Assign(t.Context(), planOf(byOwner{"a": assignTo("1")})), ErrNotPlanner)
 		hangs.Resign(t.Context())
 		second.Resign(t.Context())
 	})
@@ -192,7 +196,7 @@ func TestPlansCostWaitingMembersNothing(t *testing.T) {
 			defer planner.Resign(t.Context())
 			_, err := planner.Assignments(t.Context())
 			for n := 0; n < 5 && err == nil; n++ {
-				err = planner.Assign(t.Context(), map[string]*Assignment{"a": assignTo(strconv.Itoa(n))})
+				err = planner.Assign(t.Context(), planOf(byOwner{"a": assignTo(strconv.Itoa(n))}))
 			}
 			assert.NoError(t, err)
 		})
@@ -211,9 +215,9 @@ func TestALateAssignmentIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	var first *pb.TxnRequest
 	d.sent.SetHooks(func(request *pb.TxnRequest) { first = proto.CloneOf(request) }, nil)
-	require.NoError(t, p.Assign(harness.Context(t), map[string]*Assignment{"a": assignTo("0", "1"), "b": nil}))
+	require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1"), "b": nil})))
 	d.sent.SetHooks(nil, nil)
-	require.NoError(t, p.Assign(harness.Context(t), map[string]*Assignment{"a": assignTo("0"), "b": assignTo("1")}))
+	require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
 
 	answer, err := pb.NewKVClient(d.direct.ActiveConnection()).Txn(harness.Context(t), first)
 	require.NoError(t, err)
@@ -240,7 +244,7 @@ func TestAssignmentsOfManyPartitionsAreSpread(t *testing.T) {
 	}
 	var sent atomic.Int32
 	d.sent.SetHooks(func(*pb.TxnRequest) { sent.Add(1) }, nil)
-	require.NoError(t, p.Assign(harness.Context(t), assignments))
+	require.NoError(t, p.Assign(harness.Context(t), planOf(assignments)))
 	require.EqualValues(t, members/2, sent.Load())
 	told, err := p.Assignments(harness.Context(t))
 	require.NoError(t, err)

@@ -15,10 +15,15 @@ import (
 )
 
 // Store stores the records of consumer groups in etcd. It is safe for concurrent use.
-type Store struct{ *session.Session }
+type Store struct {
+	*session.Session
+
+	// Timeline dates the revisions since the store's member became a candidate for planner.
+	Timeline Timeline
+}
 
 // New returns the records that share a session with a store of ownerships. They end with that store.
-func New(shared *session.Session) *Store { return &Store{shared} }
+func New(shared *session.Session) *Store { return &Store{Session: shared} }
 
 // Open returns a store without a lease, for operators: they read groups and set controls, but are no members. It sends
 // nothing. Close it to stop its goroutines.

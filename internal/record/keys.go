@@ -29,6 +29,7 @@ const (
 	KindMember     Kind = "member"
 	KindOwnership  Kind = "ownership"
 	KindPlanner    Kind = "planner"
+	KindTurnover   Kind = "turnover"
 )
 
 // ControlFinished is the kind of control that marks finished partitions.
@@ -86,6 +87,20 @@ func (k Keys) Partition(g tenure.Group, id string) (ownership, checkpoint string
 	group, name := g.String(), url.PathEscape(id)
 	return k.Prefix + "/" + group + "/" + string(KindOwnership) + "/" + name,
 		k.Prefix + "/" + group + "/" + string(KindCheckpoint) + "/" + name
+}
+
+// AcrossStreams returns the prefix of the records that several groups share. It belongs to no group, because a
+// namespace or a stream that is called "*" is escaped.
+func (k Keys) AcrossStreams() string { return k.Prefix + "/*/*/" }
+
+// Tallies returns the prefix of the tallies of all groups with the same name as g.
+func (k Keys) Tallies(g tenure.Group) string {
+	return k.AcrossStreams() + url.PathEscape(g.Name) + "/tally/"
+}
+
+// Tally returns the key of a group's tally.
+func (k Keys) Tally(g tenure.Group) string {
+	return k.Tallies(g) + url.PathEscape(g.Namespace) + "/" + url.PathEscape(g.Stream)
 }
 
 // Control returns the key of a control, or the prefix of all controls of a kind if there are no names.
@@ -151,7 +166,8 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 				break
 			}
 		}
-	case KindAssignment, KindCheckpoint, KindCondition, KindGrace, KindMember, KindOwnership, KindPlanner:
+	case KindAssignment, KindCheckpoint, KindCondition, KindGrace, KindMember, KindOwnership, KindPlanner,
+		KindTurnover:
 		name, err = UnescapeSegment(segments[4])
 	default:
 		err = &tenure.RecordError{Field: "key segment", Value: segments[3], Err: ErrUnknownKind}

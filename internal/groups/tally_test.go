@@ -1,0 +1,77 @@
+package groups
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+)
+
+// A turn fails if another planner has written its tally since, and then shows that tally even without a watch. Other
+// plans do not depend on tallies.
+func TestPlannersTakeTurns(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), nil)
+	p := becomePlanner(t, s, group, "a")
+	_, err := p.Assignments(ctx)
+	require.NoError(t, err)
+	watching, stop := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	watch.Go(func() { _ = p.WatchTallies(watching, stop) }) // It ends after the first listing.
+	watch.Wait()
+
+	granted, err := client.Grant(ctx, 600)
+	require.NoError(t, err)
+	put := func(stream, value string, lease clientv3.LeaseID) string {
+		sibling := group
+		sibling.Stream = stream
+		_, err := client.Put(ctx, s.Keys.Tally(sibling), value, clientv3.WithLease(lease))
+		require.NoError(t, err)
+		return s.Keys.Tally(sibling)
+	}
+	key := put("live", `{"pods":{"a":2},"failing":1}`, granted.ID)
+	put("copied", `{"pods":{"a":3}}`, clientv3.NoLease)
+	put("corrupt", `{"pods":{"a":-1}}`, granted.ID)
+	own := Tally{Pods: map[string]int{"a": 1}}
+	plan := Plan{Assignments: byOwner{"a": assignTo("0")}, Tally: &own, Turn: p.Tallies().Revision}
+	require.ErrorIs(t, p.Assign(ctx, plan), ErrOutOfTurn)
+	require.Equal(t, map[string]Tally{key: {Pods: map[string]int{"a": 2}, Failing: 1}}, p.Tallies().Others)
+	require.Zero(t, p.Tallies().Own)
+
+	plan.Turn = p.Tallies().Revision
+	require.NoError(t, p.Assign(ctx, plan))
+	require.Equal(t, own, p.Tallies().Own)
+	put("live", `{"pods":{"a":0}}`, granted.ID)
+	require.NoError(t, p.Assign(ctx, Plan{Assignments: byOwner{"a": assignTo()}, Tally: &own}))
+}
+
+// A copy from another etcd has the tally without its lease. It goes with the group, and so does the turnover.
+func TestDeletingAGroupDeletesItsTally(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	s := startStore(t, client, nil, nil)
+	sibling := group
+	sibling.Stream += "-2"
+	for key, value := range map[string]string{
+		s.Keys.Tally(group): `{"pods":{"a":1}}`, s.Keys.Tally(sibling): `{"pods":{"a":1}}`,
+		s.Keys.Group(group) + "turnover/current": `{"established":1,"replaced":0}`,
+	} {
+		_, err := client.Put(ctx, key, value)
+		require.NoError(t, err)
+	}
+	all, err := s.ListGroups(ctx)
+	require.NoError(t, err)
+	require.Len(t, all, 1, "tallies belong to no group")
+	require.NoError(t, s.DeleteGroup(ctx, all[0]))
+	left, err := client.Get(ctx, s.Keys.Prefix, clientv3.WithPrefix())
+	require.NoError(t, err)
+	require.Len(t, left.Kvs, 1)
+	require.Equal(t, s.Keys.Tally(sibling), string(left.Kvs[0].Key))
+}
