@@ -243,6 +243,11 @@ simulate: ## Run simulated groups for DURATION (10m), or the one with SEED
 	TENURE_SIMULATE=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
 		go test -count 1 -timeout 12h -v -run '^TestSimulatedGroups$$' ./integration/simulation | grep -v '^ *\(---\|===\) '
 
+.PHONY: simulate-fleets
+simulate-fleets: ## Run simulated fleets with several streams and rollouts for DURATION (10m), or the one with SEED
+	TENURE_SIMULATE=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
+		go test -count 1 -timeout 12h -v -run '^TestSimulatedFleets$$' ./integration/simulation
+
 .PHONY: defects
 defects: ## Put each of the seeded defects into the code and see that it is found (5 min); needs Postgres and PgBouncer
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects

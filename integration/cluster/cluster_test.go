@@ -194,8 +194,7 @@ func TestCluster(t *testing.T) {
 		requirePageFrom(c, "monitoring")
 	})
 	step("rollout", func(c *cluster) {
-		c.sh("kubectl rollout restart " + fleet + " && kubectl rollout status " + fleet)
-		c.awaitProgress()
+		requireFewMoves(c, fleet)
 		require.Zero(c, c.repeated())
 	})
 	step("a container is killed", func(c *cluster) {

@@ -18,7 +18,7 @@ trap 'git worktree remove --force "$folder/before"; rm -rf "$folder"' EXIT
 git worktree add --quiet --detach "$folder/before" "$commit"
 older=testdata/$(git rev-parse --short=8 "$commit") files=(before_test.go at_rest_test.go paths_test.go)
 [ ! -d "$older" ] || files=("$older"/*)
-cp consumers_test.go "${files[@]}" "$folder/before/integration/compare/"
+cp consumers_test.go shares_test.go "${files[@]}" "$folder/before/integration/compare/"
 build() { # name, folder of the repository
 	(cd "$2" && go build -o "$folder/$1.tenure" ./cmd/tenure)
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
@@ -75,6 +75,10 @@ names=("time, ms")
 rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestPoisonEvents # Timers decide, not the machine.
 names=("etcd's CPU time, %" "Raft entries a second")
 measure "500 plain handlers with a position every 5 s" TestPositionsOfPlainHandlers
+names=("fullest minus emptiest pod, if they start together" "if they start one by one")
+measure "4 pods with 3 streams of 2 partitions" TestSharesOfSeveralStreams
+names=("moves")
+rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestMovesOfARollout # It takes two minutes.
 names=("time, s" "times as long as fork and exec")
 rounds=${ROUNDS:-5} measure "start of 1,000 workers, by tenure run" TestStartOfWorkers
 
@@ -130,6 +134,9 @@ target "a checkpoint, one caller" 1 5 "processor time, µs"
 target "a checkpoint, one caller" 2 1.053 "times as long as the transaction (0.95 of its rate)"
 target "a checkpoint through tenure serve, 64 callers" 1 25 "processor time, µs"
 target "a checkpoint through tenure serve, 64 callers" 3 1.25 "times as long as the Go store (0.8 of its rate)"
+target "4 pods with 3 streams of 2 partitions" 1 1 "fullest minus emptiest pod, together"
+target "4 pods with 3 streams of 2 partitions" 2 1 "fullest minus emptiest pod, one by one"
+target "a rollout of 8 pods with 32 partitions" 1 36 "moves"
 target "100,000 partitions, 1,000 members" 1 9 "cold start, s"
 
 if [ ${#slower[@]} -gt 0 ]; then

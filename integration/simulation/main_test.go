@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 		debug.SetMemoryLimit(1 << 30) // There is no garbage collection below this limit.
 		os.Exit(m.Run())
 	}
-	testenv.RunOnly("TestSimulatedGroups")
+	testenv.RunOnly("TestSimulatedGroups|TestSimulatedFleets")
 	os.Exit(func() int {
 		folder, err := os.MkdirTemp("", "tenure-simulation-")
 		if err != nil {
