@@ -78,7 +78,8 @@ func TestAFinishedJobIsQuiet(t *testing.T) {
 			for _, label := range metric.GetLabel() {
 				names = append(names, fmt.Sprintf("%s=%q", label.GetName(), label.GetValue()))
 			}
-			fmt.Fprintf(&series, "  %s{%s} %gx60\n", name, strings.Join(names, ","), metric.GetGauge().GetValue())
+			values := strings.Repeat(fmt.Sprintf(" %g", metric.GetGauge().GetValue()), 61) // "+Infx60" does not parse.
+			fmt.Fprintf(&series, "  %s{%s}%s\n", name, strings.Join(names, ","), values)
 		}
 	}
 	require.Contains(t, series.String(), "tenure_monitor_group_members{")
