@@ -44,6 +44,7 @@ linters:
           list-mode: strict
           files:
             - "**/etcdstore/*.go"
+            - "**/etcdstore/etcdenv/*.go"
             - "**/balancer/*.go"
             - "**/balancer/balancertest/*.go"
             - "**/balancer/job/*.go"

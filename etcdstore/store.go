@@ -26,7 +26,8 @@ import (
 // but not claim partitions.
 var ErrNoKeeper = session.ErrNoKeeper
 
-// Options configures [New].
+// Options configures [New]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], Prefix and
+// LeaseTTL default to their TENURE_* environment variables, if those are set.
 type Options struct {
 	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
 	Prefix string
@@ -62,7 +63,7 @@ type Store struct {
 
 // New returns a store with a lease of its own, which is how etcd finds out that the process has died. New waits until
 // etcd grants the lease or ctx ends, which does not affect the store afterwards. Close the store before the client,
-// which stays yours. Package lease describes how to configure the client.
+// which stays yours. Package etcdenv creates the recommended client.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrPermissionDenied]; [tenure.ErrUnsupported]; ctx's error, with the
 // reason why there is no lease.

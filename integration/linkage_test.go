@@ -65,7 +65,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 	}
 
 	libraries := []string{
-		module + "/lease", module + "/etcdstore", module + "/etcdstore/checkpointstore",
+		module + "/lease", module + "/etcdstore", module + "/etcdstore/checkpointstore", module + "/etcdstore/etcdenv",
 		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs",
 	}
 	found := deps(libraries...)

@@ -35,7 +35,8 @@ could do harm, protect each write with [Lock.Fence] in etcd, or with [Lock.Fenci
 
 # The client
 
-This configuration is for all programs that use Tenure:
+[github.com/tenure-go/tenure/etcdstore/etcdenv] creates the recommended client from environment variables, in one
+call. To create your own, start with this configuration:
 
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{"https://etcd-0:2379", "https://etcd-1:2379", "https://etcd-2:2379"},

@@ -13,7 +13,8 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// LockOptions configures [WithLock] and [Lead].
+// LockOptions configures [WithLock] and [Lead]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv],
+// Holder defaults to TENURE_OWNER_ID and LeaseTTL to TENURE_TTL, if those are set.
 type LockOptions struct {
 	// Holder names this process for [Holder] and in the errors of others.
 	//

@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/login"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/preset"
 )
 
 const (
@@ -82,6 +83,7 @@ func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *cand
 	if options != nil {
 		c.options = *options
 	}
+	c.options.Holder = cmp.Or(c.options.Holder, preset.Of(etcd).OwnerID)
 	c.keys, c.log = login.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/preset"
 )
 
 const (
@@ -18,7 +19,8 @@ const (
 	defaultReadKey = "/tenure/v1/"
 )
 
-// Options configures a [Keeper].
+// Options configures a [Keeper]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], TTL defaults
+// to TENURE_TTL and ReadKey to TENURE_PREFIX with a slash, if those are set.
 type Options struct {
 	// TTL is how long the lease lives after its last renewal, and therefore how long the keys of a crashed process remain.
 	// It must be a whole number of seconds, at least 1 s. etcd may grant a longer TTL, which then applies. Its minimum is
@@ -46,6 +48,11 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	var filled Options
 	if o != nil {
 		filled = *o
+	}
+	presets := preset.Of(client)
+	filled.TTL = cmp.Or(filled.TTL, presets.LeaseTTL)
+	if filled.ReadKey == "" && presets.Prefix != "" {
+		filled.ReadKey = presets.Prefix + "/"
 	}
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)

@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -57,7 +58,7 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 	var findings []inspect.Finding
 	err := a.withCluster(ctx, func(connected *cluster.Cluster, store *groups.Store) error {
 		findings = doctor.Examine(ctx, doctor.Config{
-			Client: connected.Client, Store: store, Prefix: a.etcd.Prefix, User: cluster.RedactUser(a.etcd.User),
+			Client: connected.Client, Store: store, Prefix: a.etcd.Prefix, User: connect.RedactUser(a.etcd.User),
 			Own: a.etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.etcd.Check(ctx, connected.Client),
 		})
 		return ctx.Err()

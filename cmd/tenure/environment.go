@@ -7,39 +7,17 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 
 // lookupEnv is [os.LookupEnv].
 type lookupEnv func(name string) (string, bool)
 
-// variables returns the environment variables that can set a flag. The first one that is set wins.
-func variables(flag string) []string {
-	suffix := strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-	switch flag { // etcdctl has these flags, too
-	case "endpoints", "cacert", "cert", "key", "user", "password", "insecure-skip-tls-verify", "dial-timeout":
-		return []string{"TENURE_" + suffix, "ETCDCTL_" + suffix}
-	}
-	return []string{"TENURE_" + suffix}
-}
+func (lookup lookupEnv) get(name string) string { return connect.Environment(lookup).Get(name) }
 
-// get returns a variable without the white space around it, which remains if a file or a Secret ends with a line break.
-func (lookup lookupEnv) get(name string) string {
-	value, _ := lookup(name)
-	if slices.Contains(slices.Concat(variables("password"), variables("user")), name) {
-		return strings.Trim(value, "\r\n") // A password may begin or end with a space.
-	}
-	return tidy.Space(value)
-}
-
-// find returns the first variable for the flag that is set and not empty.
 func (lookup lookupEnv) find(flag string) (name, value string) {
-	for _, name := range variables(flag) {
-		if value := lookup.get(name); value != "" {
-			return name, value
-		}
-	}
-	return "", ""
+	return connect.Environment(lookup).Find(flag)
 }
 
 // withoutPasswords removes the variables that contain etcd's password. Workers do not need it, and might write their
@@ -47,8 +25,8 @@ func (lookup lookupEnv) find(flag string) (name, value string) {
 func withoutPasswords(environment []string) []string {
 	return slices.DeleteFunc(environment, func(variable string) bool {
 		name, value, _ := strings.Cut(variable, "=")
-		return slices.Contains(variables("password"), name) ||
-			slices.Contains(variables("user"), name) && strings.Contains(value, ":")
+		return slices.Contains(connect.Variables("password"), name) ||
+			slices.Contains(connect.Variables("user"), name) && strings.Contains(value, ":")
 	})
 }
 
@@ -71,9 +49,7 @@ func (l *listValue) Set(text string) error {
 	if !l.given {
 		*l.all, l.given = nil, true
 	}
-	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
-		*l.all = append(*l.all, tidy.Space(value))
-	}
+	*l.all = append(*l.all, connect.SplitList(text)...)
 	return nil
 }
 

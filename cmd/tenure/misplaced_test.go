@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/connect"
 )
 
 // No command shows a secret that was given in the place of a file or an address, by any flag or variable. The error
@@ -70,7 +72,7 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 				if of.Root().PersistentFlags().Lookup(flag.Name) == nil {
 					continue
 				}
-				for _, variable := range variables(flag.Name) {
+				for _, variable := range connect.Variables(flag.Name) {
 					environment := maps.Clone(hub)
 					environment[variable] = secret
 					try(of, variable, environment, requires[flag.Name]...)

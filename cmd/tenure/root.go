@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/connect"
 )
 
 const longHelp = `Tenure shares the partitions of an event stream among the processes of a fleet. It stores the owner
@@ -243,7 +244,9 @@ func (a *app) prepare(command *cobra.Command) error {
 		}
 		return nil
 	}
-	a.preparePassword()
+	if a.etcd.FindPassword(connect.Environment(a.lookup)) && a.variables["user"] == "" {
+		a.log.Warn("other users of this machine can see the password in --user; use TENURE_PASSWORD or --password-file")
+	}
 	return nil
 }
 
@@ -263,18 +266,4 @@ func (a *app) prepareDev() error {
 	a.etcd.DevDir = dir
 	a.etcd.DevCommand = []string{thisProgram(), devEtcdName, dir, "--dev-linger", a.devLinger.String()}
 	return nil
-}
-
-// preparePassword reads the password from the environment or, if there is none, from --user. --password-file overrides
-// both. As in etcdctl, --user is only a name, which may contain colons, if the password is given separately.
-func (a *app) preparePassword() {
-	if a.etcd.PasswordFile != "" || a.etcd.User == "" {
-		return
-	}
-	if _, a.etcd.Password = a.lookup.find("password"); a.etcd.Password == "" {
-		a.etcd.User, a.etcd.Password, _ = strings.Cut(a.etcd.User, ":")
-		if a.etcd.Password != "" && a.variables["user"] == "" {
-			a.log.Warn("other users of this machine can see the password in --user; use TENURE_PASSWORD or --password-file")
-		}
-	}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Options configures [New].
+// Options configures [New]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], Prefix and
+// LeaseTTL default to their TENURE_* environment variables, if those are set.
 type Options struct {
 	// IdleLimit is how long a consumer may not use the store until the store releases its partitions, even if the process
 	// is alive. Set it to at least four times the Processor's update interval. If the consumer has made longer pauses, the

@@ -6,27 +6,23 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
 	"slices"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/lease"
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
 // customers are example data. The lock lets one process after the other create them.
@@ -47,15 +43,9 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	etcd, err := clientv3.New(clientv3.Config{
-		Endpoints:            strings.Split(cmp.Or(os.Getenv("TENURE_ENDPOINTS"), "localhost:2379"), ","),
-		DialKeepAliveTime:    10 * time.Second, // detects dead connections
-		DialKeepAliveTimeout: 10 * time.Second,
-		DialOptions:          lease.DialOptions(),
-		Logger:               zap.NewNop(), // Tenure logs the errors.
-	})
+	etcd, err := etcdenv.Connect(ctx, nil)
 	if err != nil {
-		return fmt.Errorf("make the etcd client: %w", err)
+		return err
 	}
 	defer func() { _ = etcd.Close() }()
 

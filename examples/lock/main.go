@@ -5,19 +5,15 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -31,15 +27,9 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	etcd, err := clientv3.New(clientv3.Config{
-		Endpoints:            strings.Split(cmp.Or(os.Getenv("TENURE_ENDPOINTS"), "localhost:2379"), ","),
-		DialKeepAliveTime:    10 * time.Second, // detects dead connections
-		DialKeepAliveTimeout: 10 * time.Second,
-		DialOptions:          lease.DialOptions(),
-		Logger:               zap.NewNop(), // Tenure logs the errors.
-	})
+	etcd, err := etcdenv.Connect(ctx, nil)
 	if err != nil {
-		return fmt.Errorf("make the etcd client: %w", err)
+		return err
 	}
 	defer func() { _ = etcd.Close() }()
 

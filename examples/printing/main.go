@@ -11,42 +11,34 @@ import (
 	"log"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/lease"
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, os.Getenv("EVENTHUB_CONNECTION_STRING"), strings.Split(os.Getenv("TENURE_ENDPOINTS"), ","))
+	err := run(ctx, os.Getenv("EVENTHUB_CONNECTION_STRING"))
 	stop()
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, connectionString string, etcdEndpoints []string) error {
+func run(ctx context.Context, connectionString string) error {
 	stream, err := eventhubs.FromConnectionString(connectionString, "", azeventhubs.DefaultConsumerGroup, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stream.Close() }()
 
-	etcd, err := clientv3.New(clientv3.Config{
-		Endpoints:            etcdEndpoints,
-		DialKeepAliveTime:    10 * time.Second, // detects dead connections
-		DialKeepAliveTimeout: 10 * time.Second,
-		DialOptions:          lease.DialOptions(),
-	})
+	etcd, err := etcdenv.Connect(ctx, nil)
 	if err != nil {
-		return fmt.Errorf("make the etcd client: %w", err)
+		return err
 	}
 	defer func() { _ = etcd.Close() }()
 

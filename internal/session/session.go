@@ -3,6 +3,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/metrics"
+	"github.com/tenure-go/tenure/internal/preset"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
@@ -59,7 +61,7 @@ type Session struct {
 
 // KeysFor validates the arguments of a store, and returns the keys under its prefix.
 func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
-	keys, err := record.NewKeys(prefix)
+	keys, err := record.NewKeys(cmp.Or(prefix, preset.Of(client).Prefix))
 	if client == nil {
 		err = errors.Join(err, &tenure.ArgumentError{Field: "client", Value: "nil", Want: "an etcd client"})
 	}

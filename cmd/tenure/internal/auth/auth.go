@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/reread"
+	"github.com/tenure-go/tenure/internal/reread"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 

@@ -15,6 +15,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
+// statusTimeout limits each request for the status of a member.
+const statusTimeout = 2 * time.Second
+
 // slowCommit is how long a commit may take. Members that wait longer for their checkpoints fall behind.
 const slowCommit = 2 * time.Second
 
@@ -24,7 +27,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	_, err := client.Get(ctx, key, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	if err != nil {
 		found.Silent = err
-		if known, ok := errors.AsType[*problem.Error](s.rejection(err)); ok {
+		if known, ok := errors.AsType[*problem.Error](asProblem(s.Rejection(err))); ok {
 			found.Blocked = known
 		}
 		return found
@@ -40,7 +43,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	switch {
 	case err == nil:
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
-		found.ReadOnly, _ = errors.AsType[*problem.Error](s.rejection(err))
+		found.ReadOnly, _ = errors.AsType[*problem.Error](asProblem(s.Rejection(err)))
 	case bounded.Err() != nil:
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd answers, but needs more than %v to store a write", slowCommit),
 			"Its disks or the network between its members are too slow. See etcd_disk_wal_fsync_duration_seconds.")
@@ -54,7 +57,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 // alarm returns the problem if etcd has raised an alarm. It asks one member, because all know of it.
 func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 	for _, endpoint := range client.Endpoints() {
-		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
+		bounded, cancel := context.WithTimeout(ctx, statusTimeout)
 		status, err := client.Status(bounded, endpoint)
 		cancel()
 		if err == nil {

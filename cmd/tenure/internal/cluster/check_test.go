@@ -2,16 +2,28 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
+
+func TestMain(m *testing.M) {
+	etcdtest.Main(m)
+}
+
+const prefix = "/tenure/v1"
 
 // slowWrites answers reads, but no transaction in time, as etcd does with slow disks.
 type slowWrites struct{ clientv3.KV }
@@ -24,7 +36,7 @@ func (s slowWrites) Txn(ctx context.Context) clientv3.Txn { //nolint:ireturn // 
 // An etcd that answers readers may accept no writes. Check finds out why, and changes nothing.
 func TestWhyNothingIsStored(t *testing.T) {
 	t.Parallel()
-	settings := cluster.Settings{Prefix: prefix}
+	settings := cluster.Settings{Settings: connect.Settings{Prefix: prefix}}
 	full := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	client := full.Client(t)
 	before, err := client.Put(t.Context(), prefix+"/key", "value")
@@ -64,4 +76,31 @@ func TestWhyNothingIsStored(t *testing.T) {
 	require.Nil(t, found.Blocked)
 	require.Contains(t, found.ReadOnly.What, `denies user "member" permission`)
 	require.Contains(t, found.ReadOnly.Do, "etcdctl role grant-permission")
+}
+
+func TestOutOfSpace(t *testing.T) {
+	t.Parallel()
+	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 1 << 20 })
+	filler := etcd.Client(t)
+	var full error
+	for value := strings.Repeat("x", 100<<10); full == nil; {
+		_, full = filler.Put(t.Context(), "/fill", value)
+	}
+	require.ErrorContains(t, full, "space")
+	settings := cluster.Settings{
+		Settings: connect.Settings{Endpoints: etcd.Endpoints(), Prefix: prefix, DialTimeout: 20 * time.Second},
+	}
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		connected, err := cluster.Connect(t.Context(), settings, zaptest.NewLogger(t))
+		require.NoError(c, err, "an etcd without space still reads")
+		defer connected.Close() //nolint:errcheck // It has only read.
+		blocked := settings.Check(t.Context(), connected.Client).Blocked
+		require.NotNil(c, blocked)
+		require.ErrorContains(c, blocked, "out of space")
+		require.ErrorContains(c, blocked, "alarm disarm")
+	}, 20*time.Second, 50*time.Millisecond)
+	var connected cluster.Cluster
+	require.ErrorContains(t, connected.Explain(full), "out of space")
+	other := errors.New("something else")
+	require.Equal(t, other, connected.Explain(other))
 }

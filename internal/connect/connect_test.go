@@ -1,4 +1,4 @@
-package cluster_test
+package connect_test
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"net"
 	"net/url"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,8 +23,8 @@ import (
 	"go.uber.org/zap/zaptest"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -38,59 +36,59 @@ func TestMain(m *testing.M) {
 
 const prefix = "/tenure/v1"
 
-func connect(t *testing.T, settings cluster.Settings) (*cluster.Cluster, error) {
+func open(t *testing.T, settings connect.Settings) (*connect.Connection, error) {
 	t.Helper()
 	if settings.DialTimeout == 0 {
 		settings.DialTimeout = 20 * time.Second
 	}
 	settings.Prefix = prefix
-	connected, err := cluster.Connect(t.Context(), settings, zaptest.NewLogger(t))
+	connected, err := connect.Open(t.Context(), settings, zaptest.NewLogger(t))
 	if err == nil {
-		t.Cleanup(func() { require.NoError(t, connected.Close()) })
+		t.Cleanup(func() { require.NoError(t, connected.Client.Close()) })
 	}
 	return connected, err
 }
 
-// requireProblem requires a [problem.Error] of that kind whose text contains all the words.
-func requireProblem(t *testing.T, err error, kind problem.Kind, words ...string) {
+// requireProblem requires a [connect.Error] of that class whose text contains all the words.
+func requireProblem(t *testing.T, err, class error, words ...string) {
 	t.Helper()
 	require.Error(t, err)
-	var found *problem.Error
+	var found *connect.Error
 	require.ErrorAs(t, err, &found)
-	require.Equal(t, kind, found.Kind, "%v", err)
+	require.ErrorIs(t, err, class)
 	require.NotEmpty(t, found.Do, "%v", err)
 	for _, word := range words {
 		require.ErrorContains(t, err, word)
 	}
 }
 
-// requireDiagnosis requires that connecting fails with an error that has all the words. Connect keeps trying until
+// requireDiagnosis requires that connecting fails with an error that has all the words. Open keeps trying until
 // its timeout, so that starts short. On a busy machine, etcd may not have answered by then.
-func requireDiagnosis(t *testing.T, settings cluster.Settings, words ...string) {
+func requireDiagnosis(t *testing.T, settings connect.Settings, words ...string) {
 	t.Helper()
 	var err error
 	for settings.DialTimeout = time.Second; settings.DialTimeout < time.Minute; settings.DialTimeout *= 2 {
-		_, err = connect(t, settings)
+		_, err = open(t, settings)
 		require.Error(t, err)
 		if strings.Contains(err.Error(), words[0]) {
 			break
 		}
 	}
-	requireProblem(t, err, problem.Etcd, words...)
+	requireProblem(t, err, tenure.ErrPermissionDenied, words...)
 }
 
 func TestInvalidSettings(t *testing.T) {
 	t.Parallel()
-	_, err := connect(t, cluster.Settings{})
-	requireProblem(t, err, problem.Usage, "--endpoints", "TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS", "--dev")
+	_, err := open(t, connect.Settings{})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "--endpoints", "TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS", "--dev")
 	one := []string{"localhost:1"}
-	_, err = connect(t, cluster.Settings{Endpoints: one, Cert: "cert.pem"})
-	requireProblem(t, err, problem.Usage, "--cert and --key go together")
-	_, err = connect(t, cluster.Settings{Endpoints: one, User: "me"})
-	requireProblem(t, err, problem.Usage, "no password for --user me", "TENURE_PASSWORD", "--password-file")
+	_, err = open(t, connect.Settings{Endpoints: one, Cert: "cert.pem"})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "--cert and --key go together")
+	_, err = open(t, connect.Settings{Endpoints: one, User: "me"})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "no password for --user me", "TENURE_PASSWORD", "--password-file")
 	require.NotContains(t, err.Error(), ":password", "other users of the machine see the arguments of commands")
-	_, err = connect(t, cluster.Settings{Endpoints: one, Password: "secret"})
-	requireProblem(t, err, problem.Usage, "no user")
+	_, err = open(t, connect.Settings{Endpoints: one, Password: "secret"})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "no user")
 	require.NotContains(t, err.Error(), "secret")
 	for endpoint, words := range map[string]string{
 		"localhost": `--endpoints: "localhost" has no port; etcd's is usually 2379`, "http://localhost/": "has no port",
@@ -99,17 +97,17 @@ func TestInvalidSettings(t *testing.T) {
 		"etcd://a:1": "neither http:// nor https://",
 		"unix:":      "names no file", "unix:@etcd": "names no file", "unixs://@etcd": "names no file",
 	} {
-		_, err = connect(t, cluster.Settings{Endpoints: []string{"[::1]:1", endpoint}})
-		requireProblem(t, err, problem.Usage, words)
+		_, err = open(t, connect.Settings{Endpoints: []string{"[::1]:1", endpoint}})
+		requireProblem(t, err, tenure.ErrInvalidArgument, words)
 	}
-	_, err = connect(t, cluster.Settings{Endpoints: []string{"http://a:1", "https://b:1"}})
-	requireProblem(t, err, problem.Usage, "mix")
-	_, err = connect(t, cluster.Settings{Endpoints: one, CACert: filepath.Join(t.TempDir(), "absent.pem")})
-	require.Equal(t, problem.Usage, problem.KindOf(err))
+	_, err = open(t, connect.Settings{Endpoints: []string{"http://a:1", "https://b:1"}})
+	requireProblem(t, err, tenure.ErrInvalidArgument, "mix")
+	_, err = open(t, connect.Settings{Endpoints: one, CACert: filepath.Join(t.TempDir(), "absent.pem")})
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, "absent.pem")
 	garbage := filepath.Join(t.TempDir(), "garbage.pem")
 	require.NoError(t, os.WriteFile(garbage, []byte("no certificate"), 0o600))
-	_, err = connect(t, cluster.Settings{Endpoints: one, CACert: garbage})
+	_, err = open(t, connect.Settings{Endpoints: one, CACert: garbage})
 	require.ErrorContains(t, err, "holds no certificate")
 }
 
@@ -119,23 +117,23 @@ func TestPlainEtcd(t *testing.T) {
 	endpoint := etcd.Member(0).Endpoint()
 	bare := etcd.Member(0).Address()
 	for _, written := range []string{endpoint, bare} {
-		connected, err := connect(t, cluster.Settings{Endpoints: []string{written}})
+		connected, err := open(t, connect.Settings{Endpoints: []string{written}})
 		require.NoError(t, err)
 		_, err = connected.Client.Put(t.Context(), "/key", "value")
 		require.NoError(t, err)
 	}
 	t.Run("https endpoint", func(t *testing.T) {
 		t.Parallel()
-		requireDiagnosis(t, cluster.Settings{Endpoints: []string{"https://" + bare}}, "does not speak TLS", "http://"+bare)
+		requireDiagnosis(t, connect.Settings{Endpoints: []string{"https://" + bare}}, "does not speak TLS", "http://"+bare)
 	})
 	t.Run("user without authentication", func(t *testing.T) {
 		t.Parallel()
-		_, err := connect(t, cluster.Settings{Endpoints: []string{endpoint}, User: "me", Password: "secret"})
+		_, err := open(t, connect.Settings{Endpoints: []string{endpoint}, User: "me", Password: "secret"})
 		require.NoError(t, err)
 	})
 	t.Run("one dead endpoint of two", func(t *testing.T) {
 		t.Parallel()
-		_, err := connect(t, cluster.Settings{Endpoints: []string{endpoint, deadEndpoint(t)}})
+		_, err := open(t, connect.Settings{Endpoints: []string{endpoint, deadEndpoint(t)}})
 		require.NoError(t, err)
 	})
 	t.Run("one silent endpoint of two", func(t *testing.T) {
@@ -144,13 +142,13 @@ func TestPlainEtcd(t *testing.T) {
 		require.NoError(t, err)
 		defer silent.Close() //nolint:errcheck // It has accepted no connection.
 		core, logs := observer.New(zap.InfoLevel)
-		connected, err := cluster.Connect(t.Context(), cluster.Settings{
+		connected, err := connect.Open(t.Context(), connect.Settings{
 			Endpoints: []string{silent.Addr().String(), endpoint}, Prefix: prefix, DialTimeout: time.Minute,
 		}, zap.New(core))
 		require.NoError(t, err)
-		defer connected.Close() //nolint:errcheck // It has only read.
+		defer connected.Client.Close() //nolint:errcheck // It has only read.
 		require.Eventually(t, func() bool { return logs.Len() == 2 }, 20*time.Second, 10*time.Millisecond)
-		require.Equal(t, "connected to etcd", logs.All()[0].Message, "Connect does not wait for the silent endpoint")
+		require.Equal(t, "connected to etcd", logs.All()[0].Message, "Open does not wait for the silent endpoint")
 		require.Equal(t, "some etcd endpoints cannot be used, continuing with the others", logs.All()[1].Message)
 	})
 }
@@ -159,10 +157,10 @@ func TestLearners(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	learner := etcd.AddLearner().Endpoint()
-	_, err := connect(t, cluster.Settings{Endpoints: []string{learner}})
-	requireProblem(t, err, problem.Etcd, learner+" is a learner", "etcdctl member promote")
+	_, err := open(t, connect.Settings{Endpoints: []string{learner}})
+	requireProblem(t, err, tenure.ErrUnsupported, learner+" is a learner", "etcdctl member promote")
 
-	connected, err := connect(t, cluster.Settings{Endpoints: []string{learner, etcd.Member(0).Endpoint()}})
+	connected, err := open(t, connect.Settings{Endpoints: []string{learner, etcd.Member(0).Endpoint()}})
 	require.NoError(t, err)
 	for range 10 { // The client uses its endpoints in turn.
 		_, err := connected.Client.Txn(t.Context()).Then(clientv3.OpPut(prefix+"/key", "")).Commit()
@@ -181,21 +179,21 @@ func deadEndpoint(t *testing.T) string {
 
 func TestUnreachable(t *testing.T) {
 	t.Parallel()
-	_, err := connect(t, cluster.Settings{Endpoints: []string{deadEndpoint(t)}, DialTimeout: 500 * time.Millisecond})
-	requireProblem(t, err, problem.Etcd, "cannot be reached", "nothing listens at", "that etcd runs")
+	_, err := open(t, connect.Settings{Endpoints: []string{deadEndpoint(t)}, DialTimeout: 500 * time.Millisecond})
+	requireProblem(t, err, tenure.ErrUnreachable, "cannot be reached", "nothing listens at", "that etcd runs")
 
 	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer silent.Close() //nolint:errcheck // It has accepted no connection.
-	_, err = connect(t, cluster.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond})
-	requireProblem(t, err, problem.Etcd, "accepts connections but does not answer", "that etcd runs")
-	_, err = connect(t, cluster.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond,
+	_, err = open(t, connect.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond})
+	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not answer", "that etcd runs")
+	_, err = open(t, connect.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond,
 		User: "me", Password: "secret"})
-	requireProblem(t, err, problem.Etcd, "accepts connections but does not answer")
+	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not answer")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = cluster.Connect(ctx, cluster.Settings{Endpoints: []string{silent.Addr().String()}, Prefix: prefix,
+	_, err = connect.Open(ctx, connect.Settings{Endpoints: []string{silent.Addr().String()}, Prefix: prefix,
 		DialTimeout: time.Minute}, zap.NewNop())
 	require.ErrorIs(t, err, context.Canceled)
 }
@@ -210,7 +208,7 @@ func TestConnectLogsWhyItWaits(t *testing.T) {
 		cancel() // The test needs only this message.
 		return nil
 	}))
-	_, err := cluster.Connect(ctx, cluster.Settings{
+	_, err := connect.Open(ctx, connect.Settings{
 		Endpoints: []string{dead}, Prefix: prefix, DialTimeout: time.Minute,
 	}, log)
 	require.Error(t, err)
@@ -220,7 +218,7 @@ func TestConnectLogsWhyItWaits(t *testing.T) {
 	require.Equal(t, []any{"nothing listens at " + strings.TrimPrefix(dead, "http://")}, entry.ContextMap()["reasons"])
 }
 
-// With Wait, Connect tries again until etcd answers, but not if etcd rejects the client.
+// With Wait, Open tries again until etcd answers, but not if etcd rejects the client.
 func TestConnectWaits(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -231,12 +229,12 @@ func TestConnectWaits(t *testing.T) {
 		etcd.Member(0).Restart()
 	})
 	defer func() { <-restarted }() // etcd responds before Restart returns.
-	settings := cluster.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 100 * time.Millisecond, Wait: true}
-	_, err := connect(t, settings)
+	settings := connect.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 100 * time.Millisecond, Wait: true}
+	_, err := open(t, settings)
 	require.NoError(t, err)
 	settings.Endpoints = []string{"https://" + etcd.Member(0).Address()}
-	_, err = connect(t, settings)
-	requireProblem(t, err, problem.Etcd, "does not speak TLS")
+	_, err = open(t, settings)
+	requireProblem(t, err, tenure.ErrPermissionDenied, "does not speak TLS")
 }
 
 func TestQuorumLost(t *testing.T) {
@@ -244,8 +242,8 @@ func TestQuorumLost(t *testing.T) {
 	etcd := etcdtest.StartCluster(t, 3)
 	etcd.Member(0).Stop()
 	etcd.Member(2).Stop()
-	_, err := connect(t, cluster.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 3 * time.Second})
-	requireProblem(t, err, problem.Etcd, "does not answer", "nothing listens at", "a leader")
+	_, err := open(t, connect.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 3 * time.Second})
+	requireProblem(t, err, tenure.ErrUnreachable, "does not answer", "nothing listens at", "a leader")
 }
 
 // speakTLS makes a member serve TLS with a new self-signed certificate, which is in cert.pem and key.pem in dir.
@@ -282,23 +280,23 @@ func TestTLS(t *testing.T) {
 	port := bare[strings.LastIndex(bare, ":"):]
 	require.Equal(t, "https://"+bare, endpoint)
 
-	_, err := connect(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: cert})
+	_, err := open(t, connect.Settings{Endpoints: []string{endpoint}, CACert: cert})
 	require.NoError(t, err)
-	_, err = connect(t, cluster.Settings{Endpoints: []string{bare}, CACert: cert})
+	_, err = open(t, connect.Settings{Endpoints: []string{bare}, CACert: cert})
 	require.NoError(t, err)
-	_, err = connect(t, cluster.Settings{Endpoints: []string{endpoint}, InsecureSkipVerify: true})
+	_, err = open(t, connect.Settings{Endpoints: []string{endpoint}, InsecureSkipVerify: true})
 	require.NoError(t, err)
 
-	requireDiagnosis(t, cluster.Settings{Endpoints: []string{bare}}, "requires TLS", endpoint, "--cacert")
-	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}}, "unknown authority", "--cacert")
-	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: foreign},
+	requireDiagnosis(t, connect.Settings{Endpoints: []string{bare}}, "requires TLS", endpoint, "--cacert")
+	requireDiagnosis(t, connect.Settings{Endpoints: []string{endpoint}}, "unknown authority", "--cacert")
+	requireDiagnosis(t, connect.Settings{Endpoints: []string{endpoint}, CACert: foreign},
 		"unknown authority", "--cacert")
 	byName := []string{"https://localhost" + port}
-	requireDiagnosis(t, cluster.Settings{Endpoints: byName, CACert: cert},
+	requireDiagnosis(t, connect.Settings{Endpoints: byName, CACert: cert},
 		"for another name", "localhost", "Write the endpoint with a name")
 
 	expire(t, dir)
-	requireDiagnosis(t, cluster.Settings{Endpoints: []string{endpoint}, CACert: cert},
+	requireDiagnosis(t, connect.Settings{Endpoints: []string{endpoint}, CACert: cert},
 		"expired", "Renew it, and check this machine's clock")
 }
 
@@ -334,7 +332,7 @@ func TestReplacedCertificates(t *testing.T) {
 	newCert, newKey := certificateIn(t, other)
 	replace(authorities, cert)
 	proxy := faultproxy.New(t, etcd.Member(0).Address())
-	connected, err := connect(t, cluster.Settings{Endpoints: []string{"https://" + proxy.Addr()}, CACert: authorities})
+	connected, err := open(t, connect.Settings{Endpoints: []string{"https://" + proxy.Addr()}, CACert: authorities})
 	require.NoError(t, err)
 
 	replace(cert, newCert)
@@ -354,9 +352,9 @@ func TestClientCertificate(t *testing.T) {
 	cert, key := certificateIn(t, dir)
 	endpoints := etcd.Endpoints()
 
-	_, err := connect(t, cluster.Settings{Endpoints: endpoints, CACert: cert, Cert: cert, Key: key})
+	_, err := open(t, connect.Settings{Endpoints: endpoints, CACert: cert, Cert: cert, Key: key})
 	require.NoError(t, err)
-	requireDiagnosis(t, cluster.Settings{Endpoints: endpoints, CACert: cert}, "certificate", "--cert and --key")
+	requireDiagnosis(t, connect.Settings{Endpoints: endpoints, CACert: cert}, "certificate", "--cert and --key")
 }
 
 func TestUsersAndPermissions(t *testing.T) {
@@ -381,29 +379,30 @@ func TestUsersAndPermissions(t *testing.T) {
 	require.NoError(t, err)
 	endpoints := etcd.Endpoints()
 
-	connected, err := connect(t, cluster.Settings{Endpoints: endpoints, User: "member", Password: "secret-member"})
+	settings := connect.Settings{Endpoints: endpoints, User: "member", Password: "secret-member", Prefix: prefix}
+	connected, err := open(t, settings)
 	require.NoError(t, err)
 	_, err = connected.Client.Put(ctx, prefix+"/key", "value")
 	require.NoError(t, err)
 	_, err = connected.Client.Put(ctx, "/elsewhere", "value")
-	requireProblem(t, connected.Explain(err), problem.Etcd,
+	requireProblem(t, settings.Rejection(err), tenure.ErrPermissionDenied,
 		`denies user "member" permission to read and write /tenure/v1/`, "etcdctl role grant-permission")
 
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, User: "team:member", Password: "secret-team:member"})
+	_, err = open(t, connect.Settings{Endpoints: endpoints, User: "team:member", Password: "secret-team:member"})
 	require.NoError(t, err)
 
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, User: "member", Password: "secret-wrong"})
-	requireProblem(t, err, problem.Etcd, `password of user "member"`, "TENURE_PASSWORD")
+	_, err = open(t, connect.Settings{Endpoints: endpoints, User: "member", Password: "secret-wrong"})
+	requireProblem(t, err, tenure.ErrPermissionDenied, `password of user "member"`, "TENURE_PASSWORD")
 	require.NotContains(t, err.Error(), "secret-wrong")
 	require.NotContains(t, err.Error(), "quotation mark")
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, User: "member", Password: `"secret-member"`})
-	requireProblem(t, err, problem.Etcd, "the password begins or ends with a space or a quotation mark")
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, User: "nobody", Password: "secret"})
-	requireProblem(t, err, problem.Etcd, `"nobody", or has no such user`)
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints})
-	requireProblem(t, err, problem.Etcd, "requires a user", "--user")
-	_, err = connect(t, cluster.Settings{Endpoints: endpoints, User: "stranger", Password: "secret-stranger"})
-	requireProblem(t, err, problem.Etcd,
+	_, err = open(t, connect.Settings{Endpoints: endpoints, User: "member", Password: `"secret-member"`})
+	requireProblem(t, err, tenure.ErrPermissionDenied, "the password begins or ends with a space or a quotation mark")
+	_, err = open(t, connect.Settings{Endpoints: endpoints, User: "nobody", Password: "secret"})
+	requireProblem(t, err, tenure.ErrPermissionDenied, `"nobody", or has no such user`)
+	_, err = open(t, connect.Settings{Endpoints: endpoints})
+	requireProblem(t, err, tenure.ErrPermissionDenied, "requires a user", "--user")
+	_, err = open(t, connect.Settings{Endpoints: endpoints, User: "stranger", Password: "secret-stranger"})
+	requireProblem(t, err, tenure.ErrPermissionDenied,
 		`denies user "stranger" permission to read and write /tenure/v1/`, "etcdctl role grant-permission")
 }
 
@@ -422,7 +421,8 @@ func TestPasswordChanges(t *testing.T) {
 		require.NoError(t, err)
 	}
 	write("first")
-	connected, err := connect(t, cluster.Settings{Endpoints: etcd.Endpoints(), User: "member", PasswordFile: file})
+	settings := connect.Settings{Endpoints: etcd.Endpoints(), User: "member", PasswordFile: file}
+	connected, err := open(t, settings)
 	require.NoError(t, err)
 	store, err := groupstest.New(connected.Client, nil, nil)
 	require.NoError(t, err)
@@ -439,7 +439,7 @@ func TestPasswordChanges(t *testing.T) {
 
 	change("third")
 	_, err = connected.Client.Get(t.Context(), prefix+"/")
-	requireProblem(t, connected.Explain(err), problem.Etcd, `password of user "member"`, file)
+	requireProblem(t, settings.Rejection(err), tenure.ErrPermissionDenied, `password of user "member"`, file)
 	listed := make(chan error, 1)
 	go func() { listed <- list() }()
 	write("third")
@@ -458,7 +458,7 @@ func TestClientUsesAdvertisedEndpoints(t *testing.T) {
 			cfg.AdvertiseClientUrls = []url.URL{*address}
 		}
 	})
-	connected, err := connect(t, cluster.Settings{Endpoints: etcd.Endpoints()[:1]})
+	connected, err := open(t, connect.Settings{Endpoints: etcd.Endpoints()[:1]})
 	require.NoError(t, err)
 	etcd.Member(0).Stop()
 	require.Eventually(t, func() bool {
@@ -466,27 +466,4 @@ func TestClientUsesAdvertisedEndpoints(t *testing.T) {
 		return err == nil
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Equal(t, []string{etcd.Endpoints()[0], etcd.Endpoints()[2]}, connected.Client.Endpoints())
-}
-
-func TestOutOfSpace(t *testing.T) {
-	t.Parallel()
-	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 1 << 20 })
-	filler := etcd.Client(t)
-	var full error
-	for value := strings.Repeat("x", 100<<10); full == nil; {
-		_, full = filler.Put(t.Context(), "/fill", value)
-	}
-	require.ErrorContains(t, full, "space")
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		connected, err := connect(t, cluster.Settings{Endpoints: etcd.Endpoints()})
-		require.NoError(c, err, "an etcd without space still reads")
-		blocked := cluster.Settings{Prefix: prefix}.Check(t.Context(), connected.Client).Blocked
-		require.NotNil(c, blocked)
-		require.ErrorContains(c, blocked, "out of space")
-		require.ErrorContains(c, blocked, "alarm disarm")
-	}, 20*time.Second, 50*time.Millisecond)
-	var connected cluster.Cluster
-	require.ErrorContains(t, connected.Explain(full), "out of space")
-	other := errors.New("something else")
-	require.Equal(t, other, connected.Explain(other))
 }

@@ -1,11 +1,11 @@
-package cluster
+package connect
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure"
 )
 
 func TestCheckVersion(t *testing.T) {
@@ -19,7 +19,7 @@ func TestCheckVersion(t *testing.T) {
 		advice, err := CheckVersion("http://etcd:2379", version)
 		switch want {
 		case fail:
-			require.Equal(t, problem.Etcd, problem.KindOf(err), version)
+			require.ErrorIs(t, err, tenure.ErrUnsupported, version)
 			require.ErrorContains(t, err, "http://etcd:2379")
 			require.ErrorContains(t, err, "3.5.0 or newer")
 		case warn:

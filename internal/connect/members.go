@@ -1,4 +1,4 @@
-package cluster
+package connect
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/refusal"
 )
 
@@ -29,7 +27,7 @@ const refusalSubject = "the connection to etcd"
 // answer, the client also uses the addresses that the members advertise, if the same cluster answers there
 // (docs/decisions/0038-members-are-asked-who-they-are.md).
 type members struct {
-	*Cluster
+	*Connection
 
 	clusterID  uint64    // 0 behind a gRPC proxy, which does not list members
 	advertised []string  // the members' addresses, sorted
@@ -44,7 +42,7 @@ func (m *members) monitor(ctx context.Context) {
 		}
 		m.checkRefusal(ctx)
 		if isLost {
-			background.Pause(ctx, recheckInterval)
+			pause(ctx, recheckInterval)
 		}
 		waiting, cancel := context.WithTimeout(ctx, checkInterval)
 		isLost = m.Client.ActiveConnection().WaitForStateChange(waiting, connectivity.Ready)
@@ -115,13 +113,13 @@ func (m *members) chooseEndpoints(ctx context.Context) {
 		m.clusterID, m.advertised = 0, nil
 		clear(clusters)
 	}
-	inUse := lists.Filter(configured, func(endpoint string) bool {
+	inUse := slices.DeleteFunc(slices.Clone(configured), func(endpoint string) bool {
 		id, answers := clusters[endpoint]
-		return !answers || id == m.clusterID
+		return answers && id != m.clusterID
 	})
 	if slices.ContainsFunc(configured, func(endpoint string) bool { return clusters[endpoint] != m.clusterID }) {
-		inUse = append(inUse, lists.Filter(m.advertised, func(address string) bool {
-			return clusters[address] == m.clusterID && !slices.Contains(configured, address)
+		inUse = append(inUse, slices.DeleteFunc(slices.Clone(m.advertised), func(address string) bool {
+			return clusters[address] != m.clusterID || slices.Contains(configured, address)
 		})...)
 	}
 	if !slices.Equal(inUse, m.Client.Endpoints()) {

@@ -1,4 +1,4 @@
-package cluster
+package connect
 
 import (
 	"context"
@@ -16,47 +16,46 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/tidy"
 )
 
 // probeTimeout limits each check of an endpoint.
 const probeTimeout = 2 * time.Second
 
-// explain returns a [problem.Error] that says why Connect failed. If etcd did not answer, err is only a time-out, so
-// explain probes the endpoints without gRPC to find the reason.
-func (c *Cluster) explain(ctx context.Context, err error) error {
-	if known, ok := errors.AsType[*problem.Error](c.Explain(err)); ok {
+// explain returns an [Error] that says why Open failed. If etcd did not respond, err is only a timeout, so explain
+// probes the endpoints without gRPC to find the reason.
+func (c *Connection) explain(ctx context.Context, err error) error {
+	if known, ok := errors.AsType[*Error](err); ok {
 		return known
 	}
-	reasons, rejected := c.diagnose(ctx, nil)
+	reasons, rejected := c.diagnose(ctx, err)
 	if rejected != nil {
 		return rejected
 	}
-	c.away = true
-	return problem.InEtcd(
+	return c.settings.problem(tenure.ErrUnreachable,
 		fmt.Sprintf("etcd cannot be reached (tried for %v): %s", c.settings.DialTimeout, strings.Join(reasons, "; ")),
 		"Check --endpoints, the network, the disks, and that etcd runs and has a leader: etcdctl endpoint status --cluster")
 }
 
 // diagnose returns a problem if etcd rejects this client, either in its response or because of the TLS settings.
 // Otherwise it returns the state of each endpoint.
-func (c *Cluster) diagnose(ctx context.Context, err error) (reasons []string, rejected error) {
-	if rejected := c.settings.rejection(err); rejected != nil {
+func (c *Connection) diagnose(ctx context.Context, err error) (reasons []string, rejected error) {
+	if rejected := c.settings.Rejection(err); rejected != nil {
 		return nil, rejected
 	}
 	for _, endpoint := range c.settings.Endpoints {
 		reason, do := probe(ctx, endpoint, c.tls())
 		if do != "" {
-			return nil, problem.InEtcd(reason, do)
+			return nil, c.settings.problem(tenure.ErrPermissionDenied, reason, do)
 		}
 		reasons = append(reasons, reason)
 	}
 	return reasons, nil
 }
 
-// rejection returns a problem if err means that etcd rejects the user, password or permissions, and nil otherwise.
-func (s Settings) rejection(err error) error {
+// Rejection returns a problem if err means that etcd rejects the user, password or permissions, and nil otherwise.
+func (s Settings) Rejection(err error) error {
+	denied := func(what, do string) error { return s.problem(tenure.ErrPermissionDenied, what, do) }
 	switch {
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		what := fmt.Sprintf("etcd does not accept the password of user %q, or has no such user", RedactUser(s.User))
@@ -64,12 +63,12 @@ func (s Settings) rejection(err error) error {
 			what += " (the password begins or ends with a space or a quotation mark)"
 		}
 		if s.PasswordFile != "" {
-			return problem.InEtcd(what, "Check --user, and write the password into --password-file "+s.PasswordFile+".")
+			return denied(what, "Check --user, and write the password into --password-file "+s.PasswordFile+".")
 		}
-		return problem.InEtcd(what,
+		return denied(what,
 			"Check --user and TENURE_PASSWORD (or --password-file). If one of these two is given, --user is only the name.")
 	case errors.Is(err, rpctypes.ErrUserEmpty):
-		return problem.InEtcd("this etcd requires a user",
+		return denied("this etcd requires a user",
 			"Give a user with --user and its password in TENURE_PASSWORD or --password-file, or a client certificate "+
 				"with --cert and --key.")
 	case errors.Is(err, tenure.ErrPermissionDenied), errors.Is(err, rpctypes.ErrPermissionDenied):
@@ -78,7 +77,7 @@ func (s Settings) rejection(err error) error {
 			user = "the user of the client certificate"
 		}
 		// etcd's own error names neither the user nor the keys.
-		return problem.InEtcd(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
+		return denied(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
 			fmt.Sprintf("As root: etcdctl role grant-permission ROLE readwrite --prefix=true %s/ (read is enough for a "+
 				"monitor, and for users who only look)", s.Prefix))
 	}

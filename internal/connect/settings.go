@@ -1,6 +1,7 @@
-package cluster
+package connect
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -9,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
 // Settings configure the connection to etcd.
@@ -25,50 +24,51 @@ type Settings struct {
 	User, Password string
 	PasswordFile   string
 
-	// Prefix is the prefix of Tenure's keys. Connect checks that the user may read them.
+	// Prefix is the prefix of Tenure's keys. Open checks that the user may read them.
 	Prefix string
 
-	// DialTimeout is how long Connect waits for etcd. If Wait is set, it then tries again until etcd answers.
+	// DialTimeout is how long Open waits for etcd. If Wait is set, it then tries again until etcd answers.
 	DialTimeout time.Duration
 	Wait        bool
 
-	// Dev selects the shared development etcd in the folder DevDir instead of Endpoints. DevCommand is the program and
-	// arguments that start it.
-	Dev        bool
-	DevDir     string
-	DevCommand []string
+	// Unmonitored disables the monitor, which follows etcd's members and notices refusals.
+	Unmonitored bool
+
+	// FromVariables makes errors name environment variables instead of flags.
+	FromVariables bool
+
+	// Values has the values of the client's context, and must never be canceled. Defaults to none.
+	Values context.Context
 }
 
 // check returns the first mistake that can be found without connecting.
 func (s Settings) check() error {
 	switch {
-	case s.Dev:
-		return nil
 	case len(s.Endpoints) == 0:
-		return problem.Misuse("no etcd endpoints are given", "Name them with --endpoints, TENURE_ENDPOINTS or "+
+		return s.misuse("no etcd endpoints are given", "Name them with --endpoints, TENURE_ENDPOINTS or "+
 			"ETCDCTL_ENDPOINTS, or use --dev for a local development etcd.")
 	case (s.Cert == "") != (s.Key == ""):
-		return problem.Misuse("--cert and --key go together", "Give both, or neither.")
+		return s.misuse("--cert and --key go together", "Give both, or neither.")
 	case s.User != "" && s.Password == "" && s.PasswordFile == "":
-		return problem.Misuse(fmt.Sprintf("there is no password for --user %s", RedactUser(s.User)),
+		return s.misuse(fmt.Sprintf("there is no password for --user %s", RedactUser(s.User)),
 			"Give it in TENURE_PASSWORD, or in a file with --password-file.")
 	case s.User == "" && (s.Password != "" || s.PasswordFile != ""):
-		return problem.Misuse("there is a password but no user", "Give the user with --user or TENURE_USER.")
+		return s.misuse("there is a password but no user", "Give the user with --user or TENURE_USER.")
 	}
 	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool {
 		return strings.Contains(endpoint, "@") && !strings.HasPrefix(endpoint, "unix")
 	}) { // This comes before any endpoint is quoted: a comma in a password splits an endpoint.
-		return problem.Misuse("--endpoints contain a user or a password (not shown here)",
+		return s.misuse("--endpoints contain a user or a password (not shown here)",
 			"Write them as HOST:PORT. Give the user with --user, and its password in TENURE_PASSWORD or --password-file.")
 	}
 	for _, endpoint := range s.Endpoints {
 		if wrong := endpointProblem(endpoint); wrong != "" {
-			return problem.Misuse(fmt.Sprintf("--endpoints: %q %s", endpoint, wrong),
+			return s.misuse(fmt.Sprintf("--endpoints: %q %s", endpoint, wrong),
 				"Write them as HOST:PORT, separated by commas.")
 		}
 	}
 	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool { return isTLS(endpoint) != isTLS(s.Endpoints[0]) }) {
-		return problem.Misuse("the endpoints mix http:// and https://", "Use TLS for all of them or for none.")
+		return s.misuse("the endpoints mix http:// and https://", "Use TLS for all of them or for none.")
 	}
 	return nil
 }
@@ -124,11 +124,11 @@ func (s Settings) password() (string, error) {
 	}
 	raw, err := os.ReadFile(s.PasswordFile)
 	if err != nil {
-		return "", &problem.Error{Kind: problem.Usage, What: "--password-file cannot be read", Err: err}
+		return "", s.unusable("--password-file cannot be read", err)
 	}
 	password := strings.Trim(string(raw), "\r\n")
 	if password == "" && s.User != "" {
-		return "", problem.Misuse("--password-file "+s.PasswordFile+" is empty", "Write the password of --user into it.")
+		return "", s.misuse("--password-file "+s.PasswordFile+" is empty", "Write the password of --user into it.")
 	}
 	return password, nil
 }
@@ -144,21 +144,20 @@ func (s Settings) tlsConfig() (*tls.Config, error) {
 		MinVersion:         tls.VersionTLS12,
 		InsecureSkipVerify: s.InsecureSkipVerify, //nolint:gosec // The user requested it with a flag.
 	}
-	usage := func(what string, err error) error { return &problem.Error{Kind: problem.Usage, What: what, Err: err} }
 	if s.CACert != "" {
 		pem, err := os.ReadFile(s.CACert)
 		if err != nil {
-			return nil, usage("--cacert cannot be read", err)
+			return nil, s.unusable("--cacert cannot be read", err)
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, usage("--cacert "+s.CACert+" holds no certificate in PEM", nil)
+			return nil, s.unusable("--cacert "+s.CACert+" holds no certificate in PEM", nil)
 		}
 	}
 	if s.Cert != "" {
 		pair, err := tls.LoadX509KeyPair(s.Cert, s.Key)
 		if err != nil {
-			return nil, usage("--cert and --key cannot be used", err)
+			return nil, s.unusable("--cert and --key cannot be used", err)
 		}
 		// Send the certificate even if etcd lists other authorities: etcd then reports why it rejects the certificate.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }

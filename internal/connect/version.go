@@ -1,11 +1,11 @@
-package cluster
+package connect
 
 import (
 	"fmt"
 
 	"github.com/coreos/go-semver/semver"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure"
 )
 
 // minVersion is the oldest version of etcd that Tenure supports. Older versions have the nested transactions that
@@ -23,12 +23,14 @@ var fixedIn = map[int64]semver.Version{ //nolint:gochecknoglobals // A constant 
 func CheckVersion(endpoint, version string) (advice string, err error) {
 	v, err := semver.NewVersion(version)
 	if err != nil {
-		return "", &problem.Error{Kind: problem.Etcd, What: fmt.Sprintf("%s reports the version %q", endpoint, version),
+		return "", &Error{Class: tenure.ErrUnsupported, What: fmt.Sprintf("%s reports the version %q", endpoint, version),
 			Do: "Check that the endpoint is an etcd, version 3.5.0 or newer.", Err: err}
 	}
 	if v.LessThan(minVersion) {
-		return "", problem.InEtcd(fmt.Sprintf("the etcd at %s is version %s, which is too old", endpoint, v),
-			"Tenure needs 3.5.0 or newer; 3.5.33, 3.6.14, 3.7.1 or newer is recommended. Upgrade etcd.")
+		return "", &Error{
+			Class: tenure.ErrUnsupported, What: fmt.Sprintf("the etcd at %s is version %s, which is too old", endpoint, v),
+			Do: "Tenure needs 3.5.0 or newer; 3.5.33, 3.6.14, 3.7.1 or newer is recommended. Upgrade etcd.",
+		}
 	}
 	first, known := fixedIn[v.Minor]
 	if v.Major == minVersion.Major && known && v.LessThan(first) {

@@ -1,6 +1,7 @@
-package cluster
+package connect
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -10,17 +11,14 @@ import (
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/reread"
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/reread"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -41,51 +39,45 @@ const (
 	// retryDelay is the pause between two attempts to connect.
 	retryDelay = 100 * time.Millisecond
 
-	// warnDelay is how long Connect waits for etcd before it logs why.
+	// warnDelay is how long Open waits for etcd before it logs why.
 	warnDelay = time.Second
 )
 
-// Cluster is a connection to an etcd that Tenure can use.
-type Cluster struct {
-	// Client is the client. Close closes it.
+// Connection is a connection to an etcd that Tenure can use.
+type Connection struct {
+	// Client is the client. Closing it also stops the monitor.
 	Client *clientv3.Client
+
+	// Revision is etcd's revision when Open checked it.
+	Revision int64
 
 	settings Settings
 	tls      func() *tls.Config // returns the current configuration, or nil for a connection without TLS
 	log      *zap.Logger
-	away     bool             // etcd did not answer, which may change
-	revision int64            // of etcd when Connect checked it
-	session  *devetcd.Session // nil without --dev
-
-	stopMonitor func() // nil before the monitor starts
 }
 
-// Connect connects to etcd. It checks that etcd answers within the dial time-out, that this user may read the prefix,
-// and that the version is supported. Problems are returned as a [problem.Error].
-func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster, error) {
+// Open connects to etcd. It checks that etcd responds within the dial timeout, that this user may read the prefix, and
+// that the version is supported. Problems are returned as an [Error].
+func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection, error) {
 	if err := settings.check(); err != nil {
 		return nil, err
 	}
 	for {
-		c := &Cluster{settings: settings, log: log}
+		c := &Connection{settings: settings, log: log}
 		err := c.connect(ctx)
 		if err == nil {
 			return c, nil
 		}
-		err = errors.Join(err, c.Close())
-		if !settings.Wait || !c.away || !background.Pause(ctx, retryDelay) {
+		if c.Client != nil {
+			_ = c.Client.Close() // It has only read.
+		}
+		if !settings.Wait || !errors.Is(err, tenure.ErrUnreachable) || !pause(ctx, retryDelay) {
 			return nil, err
 		}
 	}
 }
 
-func (c *Cluster) connect(ctx context.Context) (err error) {
-	if c.settings.Dev {
-		if c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, c.log); err != nil {
-			return &problem.Error{Kind: problem.Etcd, What: "the etcd of --dev cannot be used", Err: err}
-		}
-		c.settings.Endpoints = []string{c.session.Endpoint()}
-	}
+func (c *Connection) connect(ctx context.Context) (err error) {
 	c.tls = func() *tls.Config { return nil }
 	// HTTPS_PROXY leads to the Internet, and gRPC would use it for an etcd in the local network.
 	options := append(lease.DialOptions(), grpc.WithNoProxy())
@@ -113,7 +105,7 @@ func (c *Cluster) connect(ctx context.Context) (err error) {
 	defer cancel()
 	defer c.warnIfSlow(bounded)()
 	// The client keeps its context until it is closed. New also uses it to log in, which has to end with our context.
-	lifetime, end := context.WithCancel(context.Background())
+	lifetime, end := context.WithCancel(cmp.Or(c.settings.Values, context.Background()))
 	stop := context.AfterFunc(bounded, end)
 	c.Client, err = clientv3.New(clientv3.Config{
 		Endpoints:            c.settings.Endpoints,
@@ -138,12 +130,26 @@ func (c *Cluster) connect(ctx context.Context) (err error) {
 	if err != nil && ctx.Err() == nil {
 		return c.explain(ctx, err)
 	}
-	if err == nil && !c.settings.Dev {
-		m := members{Cluster: c}
+	if err == nil && !c.settings.Unmonitored {
+		m := members{Connection: c}
 		m.list(bounded)
-		c.stopMonitor = background.Start(context.WithoutCancel(ctx), m.monitor)
+		c.Client.Lease = closeHook{c.Client.Lease, start(context.WithoutCancel(ctx), m.monitor)}
 	}
 	return err
+}
+
+// closeHook makes the client's Close wait for the monitor. The client has no hook of its own, but it closes its Lease
+// before its connection.
+type closeHook struct {
+	clientv3.Lease
+
+	stopMonitor func()
+}
+
+// Close implements [clientv3.Lease].
+func (h closeHook) Close() error {
+	h.stopMonitor()
+	return h.Lease.Close() //nolint:wrapcheck // The client expects its own errors.
 }
 
 // reloadingCredentials are transport credentials that use the latest certificates for each connection.
@@ -175,11 +181,11 @@ func (a *authenticator) Authenticate(ctx context.Context, user, _ string) (*clie
 	return a.Auth.Authenticate(ctx, user, a.password()) //nolint:wrapcheck // The client expects its own errors.
 }
 
-// warnIfSlow logs what is wrong with the endpoints if connecting takes longer than warnDelay. Connect still waits,
+// warnIfSlow logs what is wrong with the endpoints if connecting takes longer than warnDelay. Open still waits,
 // because etcd may be about to start. The caller must call stop.
-func (c *Cluster) warnIfSlow(ctx context.Context) (stop func()) {
-	return background.Start(ctx, func(ctx context.Context) {
-		if !background.Pause(ctx, warnDelay) {
+func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
+	return start(ctx, func(ctx context.Context) {
+		if !pause(ctx, warnDelay) {
 			return
 		}
 		if reasons, rejected := c.diagnose(ctx, nil); ctx.Err() == nil {
@@ -189,7 +195,7 @@ func (c *Cluster) warnIfSlow(ctx context.Context) (stop func()) {
 }
 
 // verify waits until one endpoint serves requests, and makes a linearizable read.
-func (c *Cluster) verify(ctx context.Context) error {
+func (c *Connection) verify(ctx context.Context) error {
 	asking, stop := context.WithCancel(ctx)
 	answers := c.ask(asking, c.Client.Endpoints())
 	defer func() {
@@ -210,7 +216,7 @@ func (c *Cluster) verify(ctx context.Context) error {
 		if advice != "" {
 			c.log.Warn(advice)
 		}
-		c.revision = first.status.Header.Revision
+		c.Revision = first.status.Header.Revision
 		if err := c.read(ctx); err != nil {
 			return err
 		}
@@ -222,7 +228,7 @@ func (c *Cluster) verify(ctx context.Context) error {
 }
 
 // read makes a linearizable read under the prefix. It fails without a quorum, or if this user may not read the prefix.
-func (c *Cluster) read(ctx context.Context) error {
+func (c *Connection) read(ctx context.Context) error {
 	prefix := c.settings.Prefix + "/"
 	_, err := c.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	if err != nil {
@@ -239,7 +245,7 @@ type answer struct {
 }
 
 // ask requests the status of all endpoints at the same time. It closes the channel after the last answer.
-func (c *Cluster) ask(ctx context.Context, endpoints []string) <-chan answer {
+func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer {
 	answers := make(chan answer, len(endpoints))
 	var requests sync.WaitGroup
 	for _, endpoint := range endpoints {
@@ -249,12 +255,13 @@ func (c *Cluster) ask(ctx context.Context, endpoints []string) <-chan answer {
 			case err != nil:
 				err = fmt.Errorf("%s does not answer: %w", endpoint, err)
 			case status.Header.GetClusterId() == 0:
-				err = problem.InEtcd(
+				err = c.settings.problem(tenure.ErrUnsupported,
 					endpoint+" is kine (k3s) and not etcd: it lacks the transactions and leases that Tenure needs",
 					"Name the endpoints of an etcd. docs/operations.md lists the supported ones.")
 			case status.IsLearner:
-				err = problem.InEtcd(endpoint+" is a learner, and a learner serves no requests", "Name voting members in "+
-					"--endpoints (etcdctl member list shows them), or make this one vote: etcdctl member promote ID")
+				err = c.settings.problem(tenure.ErrUnsupported, endpoint+" is a learner, and a learner serves no requests",
+					"Name voting members in --endpoints (etcdctl member list shows them), or make this one vote: "+
+						"etcdctl member promote ID")
 			}
 			answers <- answer{endpoint, status, err}
 		})
@@ -266,36 +273,18 @@ func (c *Cluster) ask(ctx context.Context, endpoints []string) <-chan answer {
 	return answers
 }
 
-// Explain returns a [problem.Error] for an error of a later request, or the error itself if it has no explanation.
-func (c *Cluster) Explain(err error) error {
-	if refused := c.settings.rejection(err); refused != nil {
-		return refused
+// start runs work in a goroutine. stop cancels its context and waits for it, and can be called more than once.
+func start(ctx context.Context, work func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var working sync.WaitGroup
+	working.Go(func() { work(ctx) })
+	return func() {
+		cancel()
+		working.Wait()
 	}
-	switch {
-	case errors.Is(err, tenure.ErrNoSpace), errors.Is(err, rpctypes.ErrNoSpace):
-		return NoSpace(c.revision)
-	case errors.Is(err, tenure.ErrUnsupported):
-		return problem.InEtcd(err.Error(), "docs/operations.md lists the supported endpoints.")
-	case errors.Is(err, tenure.ErrNoLeader), errors.Is(err, tenure.ErrUnreachable):
-		return &problem.Error{Kind: problem.Etcd, What: "etcd cannot serve requests", Err: err,
-			Do: "Check with: etcdctl endpoint status --cluster"}
-	}
-	return err
 }
 
-// Close closes the client, and the session of the etcd of --dev. It can be called more than once.
-func (c *Cluster) Close() error {
-	var errs []error
-	if c.stopMonitor != nil {
-		c.stopMonitor()
-	}
-	if c.Client != nil {
-		if err := c.Client.Close(); err != nil && !errors.Is(err, context.Canceled) {
-			errs = append(errs, fmt.Errorf("close the etcd client: %w", err))
-		}
-	}
-	if c.session != nil {
-		errs = append(errs, c.session.Close())
-	}
-	return errors.Join(errs...)
+// pause waits for d, and reports whether ctx is still valid.
+func pause(ctx context.Context, d time.Duration) bool {
+	return backoff.Sleep(ctx, d) == nil && ctx.Err() == nil
 }

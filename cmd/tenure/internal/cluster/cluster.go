@@ -1,0 +1,118 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/connect"
+)
+
+// Settings select a command's etcd.
+type Settings struct {
+	connect.Settings
+
+	// Dev selects the shared development etcd in the folder DevDir instead of Endpoints. DevCommand is the program and
+	// arguments that start it.
+	Dev        bool
+	DevDir     string
+	DevCommand []string
+}
+
+// Cluster is a connection to an etcd that Tenure can use.
+type Cluster struct {
+	// Client is the client. Close closes it.
+	Client *clientv3.Client
+
+	settings Settings
+	revision int64            // of etcd when Connect checked it
+	session  *devetcd.Session // nil without --dev
+}
+
+// Connect connects to etcd, see [connect.Open]. Problems are returned as a [problem.Error].
+func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster, error) {
+	for {
+		c := &Cluster{settings: settings}
+		err := c.open(ctx, log)
+		if err == nil {
+			return c, nil
+		}
+		// The etcd of --dev may have died, and then it has to be started again.
+		again := settings.Dev && settings.Wait && errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil
+		if err = errors.Join(asProblem(err), c.Close()); !again {
+			return nil, err
+		}
+	}
+}
+
+func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
+	settings := c.settings.Settings
+	if c.settings.Dev {
+		if c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, log); err != nil {
+			return &problem.Error{Kind: problem.Etcd, What: "the etcd of --dev cannot be used", Err: err}
+		}
+		settings.Endpoints, settings.Wait, settings.Unmonitored = []string{c.session.Endpoint()}, false, true
+	}
+	connection, err := connect.Open(ctx, settings, log)
+	if err == nil {
+		c.Client, c.revision = connection.Client, connection.Revision
+	}
+	return err
+}
+
+// asProblem returns a [connect.Error] as a [problem.Error], and any other error unchanged.
+func asProblem(err error) error {
+	known, ok := errors.AsType[*connect.Error](err)
+	if !ok {
+		return err
+	}
+	kind := problem.Etcd
+	if errors.Is(known.Class, tenure.ErrInvalidArgument) {
+		kind = problem.Usage
+	}
+	return &problem.Error{Kind: kind, What: known.What, Do: known.Do, Err: known.Err}
+}
+
+// CheckVersion returns a [problem.Error] if etcd is too old, or advice if it should be upgraded.
+func CheckVersion(endpoint, version string) (advice string, err error) {
+	advice, err = connect.CheckVersion(endpoint, version)
+	return advice, asProblem(err)
+}
+
+// Explain returns a [problem.Error] for an error of a later request, or the error itself if it has no explanation.
+func (c *Cluster) Explain(err error) error {
+	if refused := c.settings.Rejection(err); refused != nil {
+		return asProblem(refused)
+	}
+	switch {
+	case errors.Is(err, tenure.ErrNoSpace), errors.Is(err, rpctypes.ErrNoSpace):
+		return NoSpace(c.revision)
+	case errors.Is(err, tenure.ErrUnsupported):
+		return problem.InEtcd(err.Error(), "docs/operations.md lists the supported endpoints.")
+	case errors.Is(err, tenure.ErrNoLeader), errors.Is(err, tenure.ErrUnreachable):
+		return &problem.Error{Kind: problem.Etcd, What: "etcd cannot serve requests", Err: err,
+			Do: "Check with: etcdctl endpoint status --cluster"}
+	}
+	return err
+}
+
+// Close closes the client, and the session of the etcd of --dev. It can be called more than once.
+func (c *Cluster) Close() error {
+	var errs []error
+	if c.Client != nil {
+		if err := c.Client.Close(); err != nil && !errors.Is(err, context.Canceled) {
+			errs = append(errs, fmt.Errorf("close the etcd client: %w", err))
+		}
+	}
+	if c.session != nil {
+		errs = append(errs, c.session.Close())
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,97 @@
+package etcdenv
+
+import (
+	"cmp"
+	"net"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/preset"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/tidy"
+)
+
+const (
+	defaultEndpoint = "localhost:2379"
+
+	// attemptTimeout limits each attempt to connect, if Connect waits without a limit.
+	attemptTimeout = 10 * time.Second
+
+	// hidden replaces a value in errors. Endpoints can contain a password, and a key is sometimes given instead of its
+	// file.
+	hidden = "(not shown, it may be a secret)"
+)
+
+// environment reads variables by the names of the command's flags, and collects their problems.
+type environment struct {
+	lookup   connect.Environment
+	problems record.Problems
+}
+
+// connection returns the settings of the connection, without the prefix.
+func (e *environment) connection() connect.Settings {
+	timeout := e.duration("dial-timeout")
+	s := connect.Settings{
+		Endpoints: connect.SplitList(cmp.Or(e.text("endpoints"), defaultEndpoint)),
+		CACert:    e.file("cacert"), Cert: e.file("cert"), Key: e.file("key"), PasswordFile: e.file("password-file"),
+		InsecureSkipVerify: e.bool("insecure-skip-tls-verify"),
+		DialTimeout:        cmp.Or(timeout, attemptTimeout), Wait: timeout == 0, FromVariables: true,
+	}
+	e.problems.At("TENURE_ENDPOINTS").Check(len(s.Endpoints) > 0, "", e.lookup.Get("TENURE_ENDPOINTS"), "HOST:PORT")
+	_, s.User = e.lookup.Find("user")
+	s.FindPassword(e.lookup)
+	return s
+}
+
+// presets returns the defaults that the client carries.
+func (e *environment) presets() preset.Values {
+	prefix := e.text("prefix")
+	keys, err := record.NewKeys(prefix)
+	e.problems.Check(err == nil, "", prefix, "a prefix such as "+record.DefaultPrefix)
+	ttl := e.duration("ttl")
+	e.problems.Check(ttl%time.Second == 0, "", ttl, "whole seconds, such as 15s")
+	address := e.text("address")
+	if host, port, err := net.SplitHostPort(address); err == nil && net.ParseIP(host) != nil {
+		address = net.JoinHostPort(host, port)
+	}
+	return preset.Values{
+		Prefix: keys.Prefix, OwnerID: e.text("owner-id"), Address: address, LeaseTTL: ttl,
+		DrainTimeout: e.duration("drain-timeout"),
+	}
+}
+
+// text returns a variable, or "" if it is not set or invalid. The following problems refer to this variable.
+func (e *environment) text(flag string) string {
+	name, value := e.lookup.Find(flag)
+	e.problems.At(name)
+	if tidy.HasQuotes(value) { // A shell removes them, but a manifest or a file with variables may keep them.
+		e.problems.Add("", hidden, "a value without quotation marks around it")
+		return ""
+	}
+	return value
+}
+
+func (e *environment) file(flag string) string {
+	path := e.text(flag)
+	if path != "" {
+		_, err := os.Stat(path) // Its error would quote the value.
+		e.problems.Check(err == nil, "", hidden, "the path of an existing file")
+	}
+	return path
+}
+
+func (e *environment) duration(flag string) time.Duration {
+	text := e.text(flag)
+	d, _ := time.ParseDuration(text) // It returns 0 with an error.
+	e.problems.Check(text == "" || d > 0, "", text, "a duration above 0, such as 15s")
+	return max(d, 0)
+}
+
+func (e *environment) bool(flag string) bool {
+	text := e.text(flag)
+	value, err := strconv.ParseBool(cmp.Or(text, "false"))
+	e.problems.Check(err == nil, "", text, "true or false")
+	return value
+}

@@ -1,0 +1,97 @@
+package etcdenv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/preset"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/refusal"
+)
+
+// Options configure [Connect].
+type Options struct {
+	// Logger logs why Connect waits, changes of the endpoints, and when etcd rejects the client. It is not passed on to
+	// members. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	Logger *zap.Logger
+
+	// LookupEnv returns the value of a variable. Defaults to [os.LookupEnv].
+	LookupEnv func(name string) (value string, found bool)
+}
+
+// Connect returns a client for the etcd that the environment names. options may be nil. Close the client after
+// everything that uses it has stopped. ctx does not affect it once Connect has returned.
+//
+// Connect waits until etcd has a leader and serves a read of the prefix, and logs the reason after a second. So start
+// the server for liveness probes first. It returns an error if retrying cannot help. The error names the variable to
+// fix, and matches:
+//   - [tenure.ErrInvalidArgument] if a variable is invalid, or its file cannot be read.
+//   - [tenure.ErrPermissionDenied] if etcd rejects the credentials, the user may not read TENURE_PREFIX, or the TLS
+//     settings do not match etcd's.
+//   - [tenure.ErrUnsupported] if the server is older than etcd 3.5, is a learner, or is not etcd.
+//   - [tenure.ErrUnreachable] after TENURE_DIAL_TIMEOUT, or together with ctx's error.
+func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
+	var filled Options
+	if options != nil {
+		filled = *options
+	}
+	if filled.LookupEnv == nil {
+		filled.LookupEnv = os.LookupEnv
+	}
+	env := &environment{lookup: filled.LookupEnv}
+	presets, settings := env.presets(), env.connection()
+	if err := env.problems.Err(); err != nil {
+		return nil, fmt.Errorf("etcdenv: %w", err)
+	}
+	refusals := new(refusal.Log) // The monitor of the connection writes it, and the members' liveness checks read it.
+	settings.Prefix, settings.Values = presets.Prefix, refusal.With(preset.With(context.Background(), presets), refusals)
+	connection, err := connect.Open(refusal.With(ctx, refusals), settings, loglimit.New(filled.Logger))
+	if err == nil {
+		return connection.Client, nil
+	}
+	if _, explained := errors.AsType[*connect.Error](err); !explained {
+		err = fmt.Errorf("%w at %s", tenure.ErrUnreachable, strings.Join(settings.Endpoints, ", "))
+	}
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("etcdenv: %w: %w", ctx.Err(), err)
+	}
+	return nil, fmt.Errorf("etcdenv: %w", err)
+}
+
+// Settings are the defaults that a client from [Connect] carries.
+type Settings struct {
+	// Prefix is TENURE_PREFIX without a trailing slash. Defaults to "/tenure/v1".
+	Prefix string
+
+	// OwnerID is TENURE_OWNER_ID, or "" if it is not set.
+	OwnerID string
+
+	// Address is TENURE_ADDRESS, or "" if it is not set. Brackets around an IPv4 address are removed, so a manifest can
+	// write "[$(POD_IP)]:8080" for both IP versions.
+	Address string
+
+	// LeaseTTL is TENURE_TTL, or 0 if it is not set.
+	LeaseTTL time.Duration
+
+	// DrainTimeout is TENURE_DRAIN_TIMEOUT, or 0 if it is not set.
+	DrainTimeout time.Duration
+}
+
+// SettingsOf returns the settings that [Connect] has read for a client, for example to put the key of a lock below the
+// prefix. For any other client, it returns the defaults.
+func SettingsOf(client *clientv3.Client) Settings {
+	settings := Settings(preset.Of(client))
+	settings.Prefix = cmp.Or(settings.Prefix, record.DefaultPrefix)
+	return settings
+}

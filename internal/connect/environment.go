@@ -1,0 +1,62 @@
+package connect
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tenure-go/tenure/internal/tidy"
+)
+
+// Environment is [os.LookupEnv].
+type Environment func(name string) (string, bool)
+
+// Variables returns the environment variables that can set a flag. The first one that is set wins.
+func Variables(flag string) []string {
+	suffix := strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+	switch flag { // etcdctl has these flags, too
+	case "endpoints", "cacert", "cert", "key", "user", "password", "insecure-skip-tls-verify", "dial-timeout":
+		return []string{"TENURE_" + suffix, "ETCDCTL_" + suffix}
+	}
+	return []string{"TENURE_" + suffix}
+}
+
+// Get returns a variable without the white space around it, which remains if a file or a Secret ends with a line break.
+func (lookup Environment) Get(name string) string {
+	value, _ := lookup(name)
+	if slices.Contains(slices.Concat(Variables("password"), Variables("user")), name) {
+		return strings.Trim(value, "\r\n") // A password may begin or end with a space.
+	}
+	return tidy.Space(value)
+}
+
+// Find returns the first variable for the flag that is set and not empty.
+func (lookup Environment) Find(flag string) (name, value string) {
+	for _, name := range Variables(flag) {
+		if value := lookup.Get(name); value != "" {
+			return name, value
+		}
+	}
+	return "", ""
+}
+
+// SplitList returns the values of a text that are separated by commas or line breaks.
+func SplitList(text string) (values []string) {
+	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
+		values = append(values, tidy.Space(value))
+	}
+	return values
+}
+
+// FindPassword sets the password from the environment or, if there is none, from User, and reports the latter.
+// PasswordFile overrides both. As in etcdctl, User is only a name, which may contain colons, if the password is given
+// separately.
+func (s *Settings) FindPassword(lookup Environment) (wasInUser bool) {
+	if s.PasswordFile != "" || s.User == "" {
+		return false
+	}
+	if _, s.Password = lookup.Find("password"); s.Password != "" {
+		return false
+	}
+	s.User, s.Password, _ = strings.Cut(s.User, ":")
+	return s.Password != ""
+}
