@@ -72,6 +72,14 @@ linters:
             - go.uber.org/zap
             - golang.org/x/sync # Go's own
             - google.golang.org/grpc
+        health:
+          list-mode: strict
+          files: ["**/balancer/health/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/prometheus/client_golang/prometheus
+            - github.com/prometheus/client_model/go
+            - github.com/tenure-go/tenure$
         eventhubs:
           list-mode: strict
           files:

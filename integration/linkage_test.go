@@ -66,7 +66,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 
 	libraries := []string{
 		module + "/lease", module + "/etcdstore", module + "/etcdstore/checkpointstore", module + "/etcdstore/etcdenv",
-		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs",
+		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs", module + "/balancer/health",
 	}
 	found := deps(libraries...)
 	require.Subset(t, found, append(libraries, "go.etcd.io/etcd/client/v3"))
@@ -74,6 +74,9 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 
 	require.NotContains(t, deps(module+"/lease", module+"/etcdstore", module+"/balancer"),
 		"github.com/Azure/azure-sdk-for-go/sdk/azcore")
+	small := deps(module+"/lease", module+"/etcdstore", module+"/etcdstore/etcdenv")
+	require.NotContains(t, small, module+"/balancer")
+	require.NotContains(t, small, "github.com/prometheus/client_golang/prometheus/promhttp")
 	for _, dep := range deps(module + "/balancer/exactlyonce") { // with packages consumer and job
 		require.NotContains(t, dep, "github.com/Azure/", "a program for Postgres links nothing of Azure")
 	}

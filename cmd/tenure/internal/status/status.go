@@ -15,24 +15,19 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/balancer/health"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/refusal"
 )
 
 const (
-	// livenessTimeout is the longest time for [Source].Alive.
-	livenessTimeout = 5 * time.Second
-
 	// Clients need no login, so the server limits the time to send the header of a request, to send its body and read the
 	// response, and to send the next request.
 	headerTimeout  = 5 * time.Second
@@ -41,9 +36,6 @@ const (
 
 	maxHeaderBytes = 64 << 10
 	maxBodyBytes   = 1 << 20
-
-	// metricsMaxAge is how long collected metrics are reused for other requests.
-	metricsMaxAge = 200 * time.Millisecond
 
 	// connectionLimit is enough for probes, Prometheus and several browsers.
 	connectionLimit = 128
@@ -70,7 +62,7 @@ type Source struct {
 type Server struct {
 	url      string
 	registry *prometheus.Registry
-	metrics  http.Handler
+	health   *health.Handler
 	server   *http.Server
 	served   chan struct{}
 
@@ -108,7 +100,8 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	s.metrics = metrics(s.registry)
+	s.health = health.NewHandler(&health.Options{Gatherer: s.registry})
+	_ = s.health.Add("", process{s}) // The first member without metrics is always valid.
 	mux := http.NewServeMux()
 	for pattern, handler := range s.Routes() {
 		mux.Handle(pattern, handler)
@@ -139,48 +132,25 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 // Routes returns the server's own handlers, by their patterns for [http.ServeMux]. [Source].Page serves other paths.
 func (s *Server) Routes() map[string]http.Handler {
 	return map[string]http.Handler{
-		"GET /metrics": s.metrics,
-		"GET /healthz": http.HandlerFunc(s.healthz),
-		"GET /readyz":  http.HandlerFunc(s.readyz),
+		"GET /metrics": http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+			s.health.ServeHTTP(countedResponse{response, request}, request)
+		}),
+		"GET /healthz": s.health,
+		"GET /readyz":  s.health,
 	}
 }
 
-// metrics serves the metrics of a registry. It encodes them for one client at a time. For a client that reads slowly,
-// it keeps only the text. That needs much less memory than the metrics.
-func metrics(registry *prometheus.Registry) http.Handler {
-	var encoding sync.Mutex
-	var gathered time.Time
-	var families []*dto.MetricFamily
-	var failure error
-	latest := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		if time.Since(gathered) >= metricsMaxAge {
-			families, failure = registry.Gather()
-			gathered = time.Now()
-		}
-		return families, failure //nolint:wrapcheck // promhttp writes it into the response.
-	})
-	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: registry})
-	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
-		encoded := &bufferedResponse{ResponseWriter: response}
-		func() {
-			encoding.Lock()
-			defer encoding.Unlock()
-			handler.ServeHTTP(encoded, request)
-		}()
-		connlimit.Use(request.Context(), encoded.body.Cap())
-		defer connlimit.Use(request.Context(), 0)
-		_, _ = response.Write(encoded.body.Bytes()) // The client may have disconnected.
-	})
-}
-
-type bufferedResponse struct {
+// countedResponse counts a text toward the limit of its connection while the client reads it.
+type countedResponse struct {
 	http.ResponseWriter
 
-	body bytes.Buffer
+	request *http.Request
 }
 
-func (r *bufferedResponse) Write(text []byte) (int, error) {
-	return r.body.Write(text) //nolint:wrapcheck // It is always nil.
+func (r countedResponse) Write(text []byte) (int, error) {
+	connlimit.Use(r.request.Context(), cap(text))
+	defer connlimit.Use(r.request.Context(), 0)
+	return r.ResponseWriter.Write(text) //nolint:wrapcheck // It is an io.Writer.
 }
 
 // checkHost rejects requests for unknown host names. This prevents DNS rebinding: another site can point its own name
@@ -243,19 +213,19 @@ func (s *Server) Close() {
 	<-s.served
 }
 
-func (s *Server) healthz(response http.ResponseWriter, request *http.Request) {
-	var err error
-	if alive := s.source.Load().Alive; alive != nil {
-		ctx, cancel := context.WithTimeout(request.Context(), livenessTimeout)
-		defer cancel()
+// process is the only member of a server's [health.Handler]. It is there before the server has a source.
+type process struct{ *Server }
+
+func (p process) Alive(ctx context.Context) (err error) {
+	if alive := p.source.Load().Alive; alive != nil {
 		err = alive(ctx)
 	}
-	respond(response, errors.Join(err, s.refusals.Err()))
+	return errors.Join(err, p.refusals.Err())
 }
 
-func (s *Server) readyz(response http.ResponseWriter, _ *http.Request) {
-	respond(response, s.source.Load().Ready())
-}
+func (p process) Ready() error { return p.source.Load().Ready() }
+
+func (process) Metrics() prometheus.Collector { return nil } //nolint:ireturn // SetSource registers the metrics.
 
 func (s *Server) page(response http.ResponseWriter, request *http.Request) {
 	if page := s.source.Load().Page; page != nil {
@@ -263,12 +233,4 @@ func (s *Server) page(response http.ResponseWriter, request *http.Request) {
 		return
 	}
 	http.NotFound(response, request)
-}
-
-func respond(response http.ResponseWriter, err error) {
-	if err != nil {
-		http.Error(response, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	_, _ = fmt.Fprintln(response, "ok") // The client may have disconnected.
 }

@@ -32,7 +32,7 @@ func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 	server.SetSource(Source{Metrics: prometheus.NewRegistry(), Ready: func() error { return nil }})
 	probe := func() *httptest.ResponseRecorder {
 		response := httptest.NewRecorder()
-		server.healthz(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/healthz", nil))
+		server.health.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/healthz", nil))
 		return response
 	}
 	synctest.Test(t, func(*testing.T) {
@@ -119,6 +119,7 @@ func TestRequestLimits(t *testing.T) {
 		requests.Go(func() { assert.Contains(t, request(http.MethodGet, "/metrics", nil), "tenure_test ") })
 	}
 	requests.Wait()
+	const metricsMaxAge = 200 * time.Millisecond
 	require.LessOrEqual(t, int(collections.Load()), 1+int(time.Since(start)/metricsMaxAge))
 	tooLong := strings.NewReader(strings.Repeat(" ", maxBodyBytes+1))
 	require.Equal(t, strconv.Itoa(maxBodyBytes), request(http.MethodPost, "/", tooLong))

@@ -1,0 +1,51 @@
+package health
+
+import (
+	"bytes"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
+)
+
+// metricsMaxAge is how long collected metrics are reused for other requests.
+const metricsMaxAge = 200 * time.Millisecond
+
+// newMetrics serves the metrics of the members and of the program. It encodes them for one client at a time. For a
+// client that reads slowly, it keeps only the text, which needs much less memory than the metrics.
+func newMetrics(members *prometheus.Registry, own prometheus.Gatherer) http.Handler {
+	var encoding sync.Mutex
+	var gathered time.Time
+	var families []*dto.MetricFamily
+	var failure error
+	latest := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		if time.Since(gathered) >= metricsMaxAge {
+			families, failure = prometheus.Gatherers{members, own}.Gather()
+			gathered = time.Now()
+		}
+		return families, failure //nolint:wrapcheck // promhttp writes it into the response.
+	})
+	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: members})
+	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		encoded := &bufferedResponse{ResponseWriter: response}
+		func() {
+			encoding.Lock()
+			defer encoding.Unlock()
+			handler.ServeHTTP(encoded, request)
+		}()
+		_, _ = response.Write(encoded.body.Bytes()) // The client may have disconnected.
+	})
+}
+
+type bufferedResponse struct {
+	http.ResponseWriter
+
+	body bytes.Buffer
+}
+
+func (r *bufferedResponse) Write(text []byte) (int, error) {
+	return r.body.Write(text) //nolint:wrapcheck // It is always nil.
+}
