@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tenure-go/tenure/internal/connect"
@@ -18,6 +19,20 @@ func (lookup lookupEnv) get(name string) string { return connect.Environment(loo
 
 func (lookup lookupEnv) find(flag string) (name, value string) {
 	return connect.Environment(lookup).Find(flag)
+}
+
+// deploymentFlags returns the flags of run and consume that variables can set, as for Go programs. The chart sets them
+// this way, so it need not know which program it runs.
+func deploymentFlags() []string { return []string{"owner-id", "ttl", "drain-timeout", "metrics-addr"} }
+
+// withoutDeployment removes the variables of [deploymentFlags]. A worker that used Tenure itself would otherwise take
+// the name and the port of this process.
+func withoutDeployment(environment []string) []string {
+	return slices.DeleteFunc(environment, func(variable string) bool {
+		return slices.ContainsFunc(deploymentFlags(), func(flag string) bool {
+			return strings.HasPrefix(variable, connect.Variables(flag)[0]+"=")
+		})
+	})
 }
 
 // withoutPasswords removes the variables that contain etcd's password. Workers do not need it, and might write their
@@ -76,7 +91,14 @@ func (a *app) tidyFlags(flags *pflag.FlagSet) error {
 
 // readEnvironment sets the flags that were not given from environment variables. It returns the variables that are
 // ignored because of --dev. No variable sets --dev itself, so that a command line shows which etcd it uses.
-func (a *app) readEnvironment(flags *pflag.FlagSet) (ignored []string, err error) {
+func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err error) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(command.Root().PersistentFlags())
+	if command.Name() == "run" || command.Name() == "consume" {
+		for _, name := range deploymentFlags() {
+			flags.AddFlag(command.Flags().Lookup(name))
+		}
+	}
 	a.variables = make(map[string]string)
 	var p problems
 	flags.VisitAll(func(flag *pflag.Flag) {

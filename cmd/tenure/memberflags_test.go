@@ -10,7 +10,28 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
+
+// The chart sets these flags by variables. Workers do not inherit them.
+func TestVariablesSetTheFlagsOfAMember(t *testing.T) {
+	t.Setenv("TENURE_OWNER_ID", "pod-1")
+	t.Setenv("TENURE_METRICS_ADDR", "localhost:0")
+	f := newFleet(t, 1)
+	f.run("--", "sh", "-c", `[ -z "$TENURE_OWNER_ID$TENURE_METRICS_ADDR" ] || exit 1; `+beater)
+	f.awaitBeats(nil)
+	listed := command(t, nil, "member", "list", "orders/billing", "--endpoints", f.endpoints)
+	require.Contains(t, listed.stdout, "pod-1")
+
+	invalid := map[string]string{"TENURE_TTL": "soon", "TENURE_DRAIN_TIMEOUT": "late"}
+	for _, name := range []string{"run", "consume"} {
+		args := []string{name, "--group", "orders/billing"}
+		if name == "run" {
+			args = append(args, "--", "true")
+		}
+		command(t, invalid, args...).require(t, int(problem.Usage), "TENURE_TTL is not", "TENURE_DRAIN_TIMEOUT is not")
+	}
+}
 
 // Members have the version of their image, and their random owner id begins with the host name.
 func TestMemberRecords(t *testing.T) {

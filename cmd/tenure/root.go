@@ -32,8 +32,9 @@ only you can connect to it. To start again without data, delete that folder.
 
 You can set each global flag except --dev by an environment variable: TENURE_ENDPOINTS sets
 --endpoints. Tenure also reads the variables that etcdctl has for the same flags (ETCDCTL_ENDPOINTS,
-ETCDCTL_CACERT, ETCDCTL_USER, ...). A flag overrides a variable. --log-level info shows which
-variables were used.
+ETCDCTL_CACERT, ETCDCTL_USER, ...). consume and run also read TENURE_OWNER_ID, TENURE_TTL,
+TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR. A flag overrides a variable. --log-level info shows
+which variables were used.
 
 Logs go to standard error. Exit status:
     0  done; also if a signal has stopped consume, run, serve, monitor or peek --follow
@@ -205,7 +206,7 @@ func connectionFlags() []string {
 
 // prepare validates the global flags, sets them from the environment, and opens the log.
 func (a *app) prepare(command *cobra.Command) error {
-	ignored, err := a.readEnvironment(command.Root().PersistentFlags())
+	ignored, err := a.readEnvironment(command)
 	if err == nil {
 		err = a.tidyFlags(command.Flags())
 	}

@@ -43,15 +43,21 @@ fleet:
   # The tenure command and its flags. To use `tenure run`, set an image that contains your worker, and for example:
   #   args: [run, --group=orders/billing, --partitions=64]
   #   program: [/usr/local/bin/worker]
+  # For a Go program, set image and command, and its own arguments or []: see docs/go.md. The chart adds no arguments. It
+  # passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
   args:
     - consume
     - --source=eventhubs
     - --group=orders/printer
     - --exclusive
   program: []
-  # The image, such as registry.example.com/billing-worker:1.0.0, and the path of tenure in it. Defaults to the image above.
+  # The image, such as registry.example.com/billing-worker:1.0.0, and the path of tenure or of your Go program in it.
+  # Defaults to the image above. With [] as the command, the image's entrypoint runs.
   image: ""
   command: [/usr/local/bin/tenure]
+  # The port on which a Go program serves its own requests, or 0 for none. The pod's IP address and this port become
+  # TENURE_ADDRESS, the address at which other processes reach the owner of a partition.
+  port: 0
   # How long the partitions of a pod that crashed stay unhandled. Defaults to 10, or longer if etcd has a long election
   # timeout: tenure doctor shows the value.
   ttlSeconds: null
@@ -177,6 +183,8 @@ networkPolicy:
   # Clients of the metrics, also those of the fleet's pods.
   metrics:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
+  # Clients of fleet.port. The fleet's own pods are always allowed.
+  app: []
   # KEDA's operator.
   keda:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: keda } }

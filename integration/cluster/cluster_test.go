@@ -199,12 +199,14 @@ func TestCluster(t *testing.T) {
 	})
 	step("a container is killed", func(c *cluster) {
 		pod := c.sh(newest)
-		c.sh("pkill -9 -f -- --owner-id=" + strings.TrimPrefix(pod, "pod/"))
+		c.sh("for pid in $(pgrep -f '^/usr/local/bin/tenure run'); do if grep -qzx TENURE_OWNER_ID=" +
+			strings.TrimPrefix(pod, "pod/") + " /proc/$pid/environ; then kill -9 $pid; fi; done")
 		c.await("1 true", "kubectl get "+pod+
 			" -o jsonpath='{.status.containerStatuses[0].restartCount} {.status.containerStatuses[0].ready}'")
 		c.awaitProgress()
 		repeated = c.repeated()
 	})
+	step("a Go service is rolled out", rollOutService)
 	step("autoscaling is enabled", func(c *cluster) {
 		upgrade := "helm upgrade billing deploy/chart -f my-values.yaml --wait --set fleet.replicas=4"
 		c.sh(upgrade)

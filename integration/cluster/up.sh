@@ -135,7 +135,8 @@ image() {
 	tar -cf "$file" manifest.json config.json layer.tar
 }
 
-# All images but KEDA's have the same files: those of deploy/Dockerfile, etcd, a shell, and the worker that counts.
+# All images but KEDA's have the same files: those of deploy/Dockerfile, etcd, a shell, the worker that counts,
+# and examples/service.
 images() {
 	local program
 	program=$(sed -n 's/^ENTRYPOINT \["\(.*\)"\]/\1/p' "$repository/deploy/Dockerfile")
@@ -143,13 +144,14 @@ images() {
 	mkdir -p "$folder/images/files"/{bin,tmp,usr/local/bin,var/lib/etcd}
 	cd "$folder/images"
 	(cd "$repository" && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o "$folder/images/files$program" ./cmd/tenure)
+	(cd "$repository" && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o "$folder/images/files/usr/local/bin/" ./examples/service)
 	cp "$folder"/bin/{etcd,etcdctl} "$repository/integration/cluster/worker" files/usr/local/bin/
 	cp /bin/busybox files/bin/
 	ln -s busybox files/bin/sh
 	chmod 1777 files/tmp
 	tar --owner=0 --group=0 -C files -cf layer.tar .
 	image tenure.tar '{"Entrypoint":["'"$program"'"],"User":"65532:65532","Env":["PATH=/usr/local/bin:/bin"]}' \
-		$(sed -n 's/.*image: \([^@]*\).*/\1/p' "$repository"/deploy/kubernetes/*.yaml | sort -u)
+		$(sed -n 's/.*image: \([^@]*\).*/\1/p' "$repository"/{deploy/kubernetes,examples/service}/*.yaml | sort -u)
 	image pause.tar '{"Entrypoint":["/bin/busybox","tail","-f","/dev/null"],"User":"65532:65532"}' cluster.local/pause:1
 	tar --owner=0 --group=0 -C "$folder/bin" -cf layer.tar keda keda-adapter
 	image keda.tar '{"User":"65532:65532"}' ghcr.io/kedacore/keda:main ghcr.io/kedacore/keda-metrics-apiserver:main

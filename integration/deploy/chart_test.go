@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -61,7 +62,7 @@ func helm(t *testing.T, args ...string) string {
 
 // The default TTL depends on etcd, so the chart must not replace it with one of its own.
 func TestTheChartPassesATTLOnlyIfItIsGiven(t *testing.T) {
-	const name = "--ttl"
+	const name = "TENURE_TTL"
 	require.NotContains(t, helm(t, "template", "../../deploy/chart"), name)
 	require.Contains(t, helm(t, "template", "../../deploy/chart", "--set=fleet.ttlSeconds=15"), name)
 }
@@ -138,6 +139,7 @@ func TestTheChartFitsEveryEtcd(t *testing.T) {
 		password = "--set=etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor"
 		client   = "--set=etcd.clientCertificate=true,monitor.etcd.tlsSecret=monitor-tls"
 	)
+	credential := regexp.MustCompile(`^TENURE_.*(CERT|KEY|USER|PASSWORD|TLS)`)
 	for _, c := range []struct{ settings, want []string }{
 		{nil, []string{"TENURE_CACERT"}},
 		{[]string{plain}, nil},
@@ -155,7 +157,7 @@ func TestTheChartFitsEveryEtcd(t *testing.T) {
 			deployments++
 			var got []string
 			for _, e := range decode[apps.Deployment](t, o).Spec.Template.Spec.Containers[0].Env {
-				if strings.HasPrefix(e.Name, "TENURE_") && e.Name != "TENURE_ENDPOINTS" && e.Name != "TENURE_PREFIX" {
+				if credential.MatchString(e.Name) {
 					got = append(got, e.Name)
 				}
 			}

@@ -15,9 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The Dockerfile is valid, and its build command creates a static binary, where the manifests and the chart expect it.
-func TestTheImageIsBuilt(t *testing.T) {
-	file, err := os.Open("../../deploy/Dockerfile")
+// buildImage requires that a Dockerfile is valid, and that its build command creates a static binary. It returns that
+// binary, and its path in the image. args are the build's arguments, as NAME=VALUE.
+func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path string) {
+	t.Helper()
+	file, err := os.Open("../../" + dockerfile)
 	require.NoError(t, err)
 	defer file.Close() //nolint:errcheck // Nothing was written.
 	parsed, err := parser.Parse(file)
@@ -33,10 +35,11 @@ func TestTheImageIsBuilt(t *testing.T) {
 			build = strings.Join(run.CmdLine, " ")
 		}
 	}
-	binary := filepath.Join(t.TempDir(), "tenure")
-	require.Contains(t, build, "-o /tenure ")
-	command := exec.Command("sh", "-c", strings.Replace(build, "-o /tenure ", "-o "+binary+" ", 1))
-	command.Dir = "../.."
+	output := regexp.MustCompile(`-o (/\w+) `).FindStringSubmatch(build)
+	require.NotNil(t, output, build)
+	binary = filepath.Join(t.TempDir(), output[1])
+	command := exec.Command("sh", "-c", strings.Replace(build, output[0], "-o "+binary+" ", 1))
+	command.Dir, command.Env = "../..", append(os.Environ(), args...)
 	out, err := command.CombinedOutput()
 	require.NoError(t, err, "%s: %s", build, out)
 	program, err := elf.Open(binary)
@@ -45,18 +48,25 @@ func TestTheImageIsBuilt(t *testing.T) {
 	for _, segment := range program.Progs {
 		require.NotEqual(t, elf.PT_INTERP, segment.Type, "the binary is static")
 	}
-	var user, path string
+	var user string
 	for _, command := range final.Commands {
 		switch command := command.(type) {
 		case *instructions.UserCommand:
 			user = command.User
 		case *instructions.CopyCommand:
+			require.Equal(t, output[1:], command.SourcePaths)
 			path = command.DestPath
 		case *instructions.EntrypointCommand:
 			require.Equal(t, []string{path}, command.CmdLine)
 		}
 	}
 	require.Equal(t, "65532:65532", user)
+	return binary, path
+}
+
+// The image has the command where the manifests and the chart expect it.
+func TestTheImageIsBuilt(t *testing.T) {
+	binary, path := buildImage(t, "deploy/Dockerfile")
 	all, _, _ := workloads(t)
 	for _, w := range all {
 		if c := w.template.Spec.Containers[0]; c.Name != "etcd" && c.Command != nil {

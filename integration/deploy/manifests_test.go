@@ -353,6 +353,11 @@ func TestManifestsFitTogether(t *testing.T) {
 
 		c := spec.Containers[0]
 		flags := flagsOf(c.Args)
+		for name, value := range variablesOf(c) { // The chart sets variables instead of flags.
+			if flag, ours := strings.CutPrefix(name, "TENURE_"); ours {
+				flags[strings.ToLower(strings.ReplaceAll(flag, "_", "-"))] = value
+			}
+		}
 		drain, ttl := flags.duration(t, "drain-timeout"), flags.ttl(t)
 		ending := drain + max(ttl/10, 200*time.Millisecond) + ttl
 		require.Greater(t, time.Duration(*spec.TerminationGracePeriodSeconds)*time.Second, ending,
@@ -428,8 +433,13 @@ func TestTheCommandTakesTheArguments(t *testing.T) {
 		command.Env = []string{"HOME=" + t.TempDir(), "TENURE_DIAL_TIMEOUT=100ms", "EVENTHUB_CONNECTION_STRING=" +
 			"Endpoint=sb://localhost:1;SharedAccessKeyName=n;SharedAccessKey=c2VjcmV0;UseDevelopmentEmulator=true"}
 		for _, e := range c.Env {
-			if e.Name == "TENURE_ENDPOINTS" {
+			switch e.Name {
+			case "TENURE_ENDPOINTS":
 				command.Env = append(command.Env, "TENURE_ENDPOINTS=127.0.0.1:1")
+			case "TENURE_METRICS_ADDR":
+				command.Env = append(command.Env, "TENURE_METRICS_ADDR=127.0.0.1:0")
+			case "TENURE_OWNER_ID", "TENURE_TTL", "TENURE_DRAIN_TIMEOUT", "TENURE_LOG_FORMAT":
+				command.Env = append(command.Env, e.Name+"="+e.Value)
 			}
 		}
 		out, err := command.CombinedOutput()

@@ -16,6 +16,11 @@ spec:
     - name: metrics
       port: 9090
       targetPort: metrics
+    {{- with $f.port }}
+    - name: app
+      port: {{ . }}
+      targetPort: app
+    {{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -58,26 +63,47 @@ spec:
         - name: consumer
           image: {{ $f.image | default (include "tenure.image" .) }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- with $f.command }}
           command:
-            {{- toYaml $f.command | nindent 12 }}
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          {{- if or $f.args $f.program }}
           args:
-            {{- toYaml $f.args | nindent 12 }}
-            - --owner-id=$(POD_NAME)
-            {{- with $f.ttlSeconds }}
-            - --ttl={{ . }}s
+            {{- with $f.args }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
-            - --drain-timeout={{ $f.drainTimeoutSeconds }}s
-            - --metrics-addr=:9090
-            - --log-format=json
-            {{- if $f.program }}
+            {{- with $f.program }}
             - --
-            {{- toYaml $f.program | nindent 12 }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
+          {{- end }}
+          # The tenure command and Go programs read the same variables.
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: TENURE_OWNER_ID
+              value: $(POD_NAME)
+            {{- with $f.ttlSeconds }}
+            - name: TENURE_TTL
+              value: {{ . }}s
+            {{- end }}
+            - name: TENURE_DRAIN_TIMEOUT
+              value: {{ $f.drainTimeoutSeconds }}s
+            - name: TENURE_METRICS_ADDR
+              value: ":9090"
+            - name: TENURE_LOG_FORMAT
+              value: json
+            {{- with $f.port }}
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            # etcdenv removes the brackets around an IPv4 address.
+            - name: TENURE_ADDRESS
+              value: "[$(POD_IP)]:{{ . }}"
+            {{- end }}
             {{- with $f.connectionStringSecret }}
             - name: EVENTHUB_CONNECTION_STRING
               valueFrom:
@@ -96,6 +122,10 @@ spec:
           ports:
             - name: metrics
               containerPort: 9090
+            {{- with $f.port }}
+            - name: app
+              containerPort: {{ . }}
+            {{- end }}
           livenessProbe:
             httpGet:
               path: /healthz

@@ -19,12 +19,26 @@ spec:
     matchLabels:
       {{- include "tenure.selector" $of | nindent 6 }}
   policyTypes: [Ingress]
-  {{- if $http }} {{/* A rule without sources would allow all connections. */}}
+  {{- $app := and (eq $part "fleet") $.Values.fleet.port }}
+  {{- if or $http $app }}
   ingress:
+  {{- end }}
+  {{- if $http }} {{/* A rule without sources would allow all connections. */}}
     - ports:
         - port: metrics
       from:
         {{- toYaml $http | nindent 8 }}
+  {{- end }}
+  {{- if $app }}
+    - ports:
+        - port: app
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "tenure.selector" $of | nindent 14 }}
+        {{- with $n.app }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -34,7 +35,7 @@ func TestReadingIsEnough(t *testing.T) {
 	var following sync.WaitGroup
 	following.Go(func() { _ = groups.Follow(ctx, store.Store, func() {}) })
 	require.Eventually(t, func() bool { return groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
-	settings := cluster.Settings{Prefix: "/tenure/v1", User: "monitor"}
+	settings := cluster.Settings{Settings: connect.Settings{Prefix: "/tenure/v1", User: "monitor"}}
 	found := settings.Check(t.Context(), client)
 	require.NoError(t, found.Silent)
 	require.Nil(t, found.Blocked)

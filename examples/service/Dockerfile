@@ -1,0 +1,17 @@
+# The image of a Go service: a static binary, CA certificates, and nothing else. Build it in the root of your module:
+#
+#   docker build -t registry.example.com/orders:1.0.0 .
+#
+# In Tenure's own repository, add: -f examples/service/Dockerfile --build-arg PACKAGE=./examples/service
+FROM golang:1.26-bookworm AS build
+ARG PACKAGE=.
+WORKDIR /src
+COPY . .
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+    CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /service "$PACKAGE"
+
+FROM gcr.io/distroless/static-debian12:nonroot@sha256:afa5c872c891853ca7fcf1f12c3edb23f7eeef36189728842dd51042ff57f7ab
+COPY --from=build /service /usr/local/bin/service
+USER 65532:65532
+EXPOSE 9090
+ENTRYPOINT ["/usr/local/bin/service"]

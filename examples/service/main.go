@@ -1,0 +1,115 @@
+// Command service is a consumer that is ready for production: it is configured by environment variables, serves probes
+// and metrics, and drains on SIGTERM. Copy this folder, and replace fetch and handle. docs/go.md takes it to a
+// Kubernetes cluster. Its stream is made up, so it needs only an etcd:
+//
+//	tenure dev &
+//	TENURE_METRICS_ADDR=localhost:9090 go run ./examples/service
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/balancer/health"
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	stop()
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// run serves the probes from before the connection to etcd until after the drain.
+func run(ctx context.Context) error {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", cmp.Or(os.Getenv("TENURE_METRICS_ADDR"), "localhost:0"))
+	if err != nil {
+		return err
+	}
+	probes := health.NewHandler(nil)
+	server := &http.Server{Handler: probes, ReadTimeout: 30 * time.Second, WriteTimeout: 30 * time.Second}
+
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.Go(func() error {
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	tasks.Go(func() error {
+		defer func() { _ = server.Close() }()
+		return consume(ctx, probes)
+	})
+	return tasks.Wait()
+}
+
+// consume returns when ctx is canceled, the current calls have returned, and their checkpoints are stored.
+func consume(ctx context.Context, probes *health.Handler) error {
+	var logger *zap.Logger // nil writes warnings and errors as text
+	if os.Getenv("TENURE_LOG_FORMAT") == "json" {
+		logger = zap.Must(zap.NewProduction(zap.AddStacktrace(zap.PanicLevel)))
+	}
+
+	etcd, err := etcdenv.Connect(ctx, &etcdenv.Options{Logger: logger}) // waits for etcd
+	if errors.Is(err, context.Canceled) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+
+	// Prefix, owner ID, TTL and drain timeout come from the environment, with the client.
+	stream := consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0", "1", "2", "3", "4", "5"),
+		time.Second, fetch)
+	c, err := consumer.New(etcd, stream, consumer.Each(handle), &consumer.Options{
+		Options: balancer.Options{Logger: logger},
+	})
+	if err != nil {
+		return err
+	}
+	if err := probes.Add("orders", c); err != nil {
+		return err
+	}
+	return c.Run(ctx)
+}
+
+// order is an event of the stream.
+type order struct {
+	Partition string `json:"partition"`
+	Number    int64  `json:"n"`
+}
+
+// fetch stands for an API with a cursor. It returns the next order of a partition after a second.
+func fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[order], error) {
+	select {
+	case <-time.After(time.Second):
+	case <-ctx.Done():
+		return consumer.Page[order]{}, ctx.Err()
+	}
+	n := after.SequenceNumber() + 1
+	event := consumer.Event[order]{Value: order{partition, n}, Position: tenure.At(n)}
+	return consumer.Page[order]{Events: []consumer.Event[order]{event}}, nil
+}
+
+// handle is retried if it returns an error. A rollout repeats no event, but a crash does, so it must be idempotent.
+func handle(_ context.Context, event consumer.Event[order]) error {
+	return json.NewEncoder(os.Stdout).Encode(event.Value)
+}

@@ -1,0 +1,12 @@
+# The values with which Tenure's chart runs this service. deploy/chart/values.yaml explains all others.
+etcd:
+  endpoints: [https://etcd.default:2379]
+  tlsSecret: billing-etcd-tls
+  clientCertificate: true
+fleet:
+  image: registry.example.com/orders:1.0.0
+  command: [/usr/local/bin/service]
+  args: []
+  connectionStringSecret: "" # It reads no event hub.
+monitor:
+  enabled: false # Each etcd needs only one.

@@ -1,0 +1,147 @@
+package deploy
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	apps "k8s.io/api/apps/v1"
+	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
+
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+)
+
+const serviceValues = "--values=../../examples/service/values.yaml"
+
+// fleetOf returns the container of the chart's fleet.
+func fleetOf(t *testing.T, settings ...string) core.Container {
+	t.Helper()
+	objects := chart(t, settings...)
+	at := slices.IndexFunc(objects, func(o object) bool {
+		return o.Kind == "Deployment" && o.Metadata.Name == "shop-fleet"
+	})
+	return decode[apps.Deployment](t, objects[at]).Spec.Template.Spec.Containers[0]
+}
+
+func variablesOf(c core.Container) map[string]string {
+	variables := make(map[string]string)
+	for _, e := range c.Env {
+		variables[e.Name] = e.Value
+	}
+	return variables
+}
+
+func TestTheChartAddsNoArguments(t *testing.T) {
+	require.Empty(t, fleetOf(t, serviceValues).Args)
+	c := fleetOf(t, serviceValues, "--set=fleet.args={--config=billing.yaml}", "--set-json=fleet.command=[]")
+	require.Equal(t, []string{"--config=billing.yaml"}, c.Args)
+	require.Empty(t, c.Command, "the image's entrypoint runs")
+}
+
+// With a port, the pods have an address, and the network policy lets them reach each other there.
+func TestPodsWithAPortHaveAnAddress(t *testing.T) {
+	require.NotContains(t, variablesOf(fleetOf(t, serviceValues)), "TENURE_ADDRESS")
+	settings := []string{serviceValues, "--set=fleet.port=8080,networkPolicy.enabled=true,networkPolicy.metrics=null"}
+	c := fleetOf(t, settings...)
+	at := slices.IndexFunc(c.Env, func(e core.EnvVar) bool { return e.Name == "POD_IP" })
+	require.Equal(t, "status.podIP", c.Env[at].ValueFrom.FieldRef.FieldPath)
+	require.Contains(t, c.Env[at:], core.EnvVar{Name: "TENURE_ADDRESS", Value: "[$(POD_IP)]:8080"})
+	require.Contains(t, c.Ports, core.ContainerPort{Name: "app", ContainerPort: 8080})
+
+	objects := chart(t, settings...)
+	at = slices.IndexFunc(objects, func(o object) bool { return o.Kind == "NetworkPolicy" })
+	policy := decode[networking.NetworkPolicy](t, objects[at]).Spec
+	require.Len(t, policy.Ingress, 1)
+	require.Equal(t, "app", policy.Ingress[0].Ports[0].Port.StrVal)
+	require.Equal(t, []networking.NetworkPolicyPeer{{PodSelector: &policy.PodSelector}}, policy.Ingress[0].From)
+}
+
+// The example service runs as its Dockerfile builds it, with the environment and the probes from the chart. It passes
+// no setting on by itself, and uses them all.
+func TestTheChartRunsAGoProgram(t *testing.T) {
+	const password = "pass:word"
+	etcd := etcdtest.Start(t)
+	etcdtest.EnableAuth(t, etcd.Client(t), password, etcdtest.Grant{
+		User: "fleet", Prefix: "/team/", Permission: clientv3.PermissionType(clientv3.PermReadWrite),
+	})
+	secret := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(secret, "password"), []byte(password), 0o600))
+	c := fleetOf(t, serviceValues, "--set=etcd.tlsSecret=,etcd.user=fleet,etcd.passwordSecret=login,etcd.prefix=/team",
+		"--set=fleet.ttlSeconds=47,fleet.port=8080,etcd.endpoints={"+etcd.Endpoints()[0]+"}")
+	binary, path := buildImage(t, "examples/service/Dockerfile", "PACKAGE=./examples/service")
+	require.Equal(t, []string{path}, c.Command)
+
+	address := "127.0.0.1:" + freePort(t)
+	pod := strings.NewReplacer("$(POD_NAME)", "orders-0", "$(POD_IP)", "10.0.0.7", "/etc/tenure/login", secret)
+	service := exec.CommandContext(t.Context(), binary, c.Args...)
+	variables := variablesOf(c)
+	require.Equal(t, ":9090", variables["TENURE_METRICS_ADDR"])
+	variables["TENURE_METRICS_ADDR"] = address
+	for name, value := range variables {
+		service.Env = append(service.Env, name+"="+pod.Replace(value))
+	}
+	service.Stderr = t.Output()
+	stdout, err := service.StdoutPipe()
+	require.NoError(t, err)
+	await := func(path string, want int) (body string) {
+		t.Helper()
+		require.Eventually(t, func() bool {
+			response, err := http.Get("http://" + address + path)
+			if err != nil {
+				return false
+			}
+			defer response.Body.Close() //nolint:errcheck // It was only read.
+			text, err := io.ReadAll(response.Body)
+			body = string(text)
+			return err == nil && response.StatusCode == want
+		}, 2*time.Minute, 50*time.Millisecond, path)
+		return body
+	}
+
+	etcd.Member(0).Stop()
+	require.NoError(t, service.Start())
+	t.Cleanup(func() { _ = service.Wait() }) // The test has waited already, unless it has failed.
+	await(c.LivenessProbe.HTTPGet.Path, http.StatusOK)
+	await(c.ReadinessProbe.HTTPGet.Path, http.StatusServiceUnavailable)
+	etcd.Member(0).Restart()
+	await(c.ReadinessProbe.HTTPGet.Path, http.StatusOK)
+	require.Contains(t, await("/metrics", http.StatusOK), `owner_id="orders-0"`)
+	printed := bufio.NewScanner(stdout)
+	require.True(t, printed.Scan())
+	require.Contains(t, printed.Text(), `"n":0`)
+
+	root := etcd.Client(t, func(c *clientv3.Config) { c.Username, c.Password = "root", password })
+	leased := func() (values string, ttl int64) {
+		found, err := root.Get(t.Context(), "/team/", clientv3.WithPrefix())
+		require.NoError(t, err)
+		for _, kv := range found.Kvs {
+			if kv.Lease != 0 {
+				lease, err := root.TimeToLive(t.Context(), clientv3.LeaseID(kv.Lease))
+				require.NoError(t, err)
+				values, ttl = values+string(kv.Value), lease.GrantedTTL
+			}
+		}
+		return values, ttl
+	}
+	values, ttl := leased()
+	require.Contains(t, values, `"orders-0"`)
+	require.EqualValues(t, 47, ttl)
+
+	require.NoError(t, service.Process.Signal(syscall.SIGTERM))
+	_, err = io.Copy(io.Discard, stdout)
+	require.NoError(t, err)
+	require.NoError(t, service.Wait())
+	values, _ = leased()
+	require.Empty(t, values, "the service has released its partitions")
+}
