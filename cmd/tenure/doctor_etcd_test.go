@@ -93,6 +93,7 @@ func TestKeysOfOtherProgramsAreNotGroups(t *testing.T) {
 	client := etcd.Client(t)
 	for key, value := range map[string]string{
 		"/local/orders/billing/checkpoint/0":      `{"sequence_number":1}`,
+		"/*/*/billing/tally/local/orders":         `{"pods":{"a":1}}`,
 		"/apisix/routes/eu/upstream/1":            `{"uri":"/"}`,
 		"/service/postgres/main/member/1":         `{"role":"primary"}`,
 		"/team/local/orders/billing/checkpoint/0": `{"sequence_number":1}`, // a fleet with a longer prefix

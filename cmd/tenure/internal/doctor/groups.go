@@ -79,8 +79,10 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 		return // They do no harm.
 	}
 	foreign := lists.Filter(listed.Kvs, func(kv *mvccpb.KeyValue) bool {
-		group, _ := e.Store.Keys.GroupOf(string(kv.Key))
-		return !known[group] && !strings.HasPrefix(string(kv.Key), e.Prefix+"/doctor/")
+		key := string(kv.Key)
+		group, _ := e.Store.Keys.GroupOf(key)
+		return !known[group] && !strings.HasPrefix(key, e.Prefix+"/doctor/") &&
+			!strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
 	})
 	if len(foreign) == 0 {
 		return
