@@ -43,6 +43,10 @@ type ClaimOptions struct {
 	// Processor sets the field of the same name in the records: members that use package balancer take their share of the
 	// partitions from this owner. Defaults to false: they leave its partitions alone.
 	Processor bool
+
+	// Address is stored in the records, so that a balancer.Directory finds the owner. It has the same form as
+	// balancer.Options.Address. Defaults to none.
+	Address string
 }
 
 // Claim claims partitions for an owner, many in one transaction. It returns those that it has won, in the order of the
@@ -201,11 +205,13 @@ func (s *Store) wanted(
 ) ([]tenure.Ownership, error) {
 	p := record.Validate(group)
 	p.At("owner").Text("", owner)
+	p.At("ClaimOptions").Address(options.Address)
 	now, seen := time.Now().UTC(), make(map[string]bool, len(partitions))
 	wanted := make([]tenure.Ownership, len(partitions))
 	for i, id := range partitions {
 		o := tenure.Ownership{
 			Group: group, PartitionID: id, OwnerID: owner, LastModifiedTime: now, Since: now, Processor: options.Processor,
+			Address: options.Address,
 		}
 		if options.Explain != nil {
 			o.Reason, o.PreviousOwner = options.Explain(id)

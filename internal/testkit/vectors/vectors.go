@@ -69,6 +69,7 @@ type Ownership struct {
 	Reason           string    `json:"reason"`
 	Since            time.Time `json:"since"`
 	Processor        bool      `json:"processor"`
+	Address          string    `json:"address"`
 }
 
 // Checkpoint is the content of a checkpoint record.
