@@ -53,8 +53,8 @@ type Session struct {
 	refusing   bool
 	lives      context.Context // ends when the session ends
 	end        context.CancelCauseFunc
-	cluster    context.Context // ends when the endpoints lead to another cluster
-	endCluster context.CancelCauseFunc
+	watches    context.Context // see Resync
+	endWatches context.CancelCauseFunc
 
 	running sync.WaitGroup
 }
@@ -87,7 +87,7 @@ func (s *Session) WithKeeper(keeper *lease.Keeper) *Session {
 func open(s *Session) *Session {
 	s.nonce, s.lease.held = rand.Text()+"-", semaphore.NewWeighted(allParts)
 	s.lives, s.end = context.WithCancelCause(context.Background())
-	s.cluster, s.endCluster = context.WithCancelCause(context.Background())
+	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 	return s
 }
 

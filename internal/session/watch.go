@@ -54,7 +54,7 @@ type Feed struct {
 func (s *Session) Follow(ctx context.Context, f Feed) error {
 	pause, denied := txn.NewBackoff(), backoff.New(time.Second, maxDeniedPause)
 	for listed := false; ; {
-		cluster := s.currentCluster()
+		current := s.untilResync()
 		found, err := s.Txn.Get(ctx, f.From, clientv3.WithRange(f.To))
 		if listed && errors.Is(err, tenure.ErrPermissionDenied) {
 			s.Log.Warn("listing denied (will retry)", zap.String("from", f.From), zap.Error(err))
@@ -70,7 +70,7 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 		listed = true
 		denied.Reset()
 		began, reason := time.Now(), resyncPeriodic
-		if err = s.followFrom(ctx, cluster, f, found.Header.Revision); err != nil {
+		if err = s.followFrom(ctx, current, f, found.Header.Revision); err != nil {
 			reason = resyncLost
 			s.Log.Warn("watch lost (will list again)", zap.String("from", f.From), zap.Error(err))
 		}
@@ -85,16 +85,16 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 }
 
 // followFrom applies the events after a revision until the next resync is due, which is not an error, or the watch is
-// lost. It also ends when the endpoints lead to another cluster: there the revision may be far in the future, and etcd
+// lost. It also ends when current is canceled: in another cluster the revision may be far in the future, and etcd
 // would send nothing until it is reached.
-func (s *Session) followFrom(ctx, cluster context.Context, f Feed, revision int64) error {
+func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int64) error {
 	interval := resyncInterval
 	if s.Keeper == nil {
 		interval = resyncIntervalWithoutKeeper
 	}
 	ctx, cancel := context.WithTimeout(ctx, interval+backoff.Jitter(interval/10))
 	defer cancel()
-	defer context.AfterFunc(cluster, cancel)()
+	defer context.AfterFunc(current, cancel)()
 	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}
 	if f.OnlyDeletions {
 		options = append(options, clientv3.WithFilterPut())
@@ -107,20 +107,20 @@ func (s *Session) followFrom(ctx, cluster context.Context, f Feed, revision int6
 			f.Apply(resp.Events, resp.Events[len(resp.Events)-1].Kv.ModRevision)
 		}
 	}
-	return context.Cause(cluster)
+	return context.Cause(current)
 }
 
-// ChangeCluster makes Follow list everything again, because the endpoints lead to another cluster.
-func (s *Session) ChangeCluster(cause error) {
+// Resync makes Follow list everything again, because the endpoints lead to another cluster, or a watch is silent.
+func (s *Session) Resync(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.endCluster(cause)
-	s.cluster, s.endCluster = context.WithCancelCause(context.Background())
+	s.endWatches(cause)
+	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 }
 
-// currentCluster returns a context that ends when the endpoints lead to another cluster.
-func (s *Session) currentCluster() context.Context {
+// untilResync returns a context that the next call of Resync cancels.
+func (s *Session) untilResync() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cluster
+	return s.watches
 }

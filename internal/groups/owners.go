@@ -1,0 +1,160 @@
+package groups
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/session"
+)
+
+// Owner is the owner of a partition. The zero value means that there is none.
+type Owner struct {
+	ID, Address string
+	Revision    int64 // of the claim
+}
+
+// Owners is a local copy of a group's ownerships and of its list of partitions. Unlike a [Mirror] it has no snapshots,
+// so a change costs the same however large the group is. It is safe for concurrent use.
+type Owners struct {
+	store                                *Store
+	ownershipPrefix, listKey, plannerKey string
+
+	mu        sync.RWMutex
+	owners    map[string]Owner // by partition
+	listed    []string         // in byte order; empty if the list is missing or corrupt
+	revisions map[string]int64 // the ModRevision of each key in the watched range
+	changed   chan struct{}    // closed and replaced with each change
+	err       error
+
+	suspects suspects
+}
+
+// WatchOwners returns a copy of a group's owners, which is updated until the store is closed. It returns once it has
+// read them; ctx applies only until then. After an error, close the store.
+//
+// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, error) {
+	o := &Owners{
+		store: s, ownershipPrefix: s.Keys.Key(group, record.KindOwnership, ""),
+		listKey: s.Keys.Control(group, controlPartitions), plannerKey: s.Keys.Key(group, record.KindPlanner, plannerName),
+		changed: make(chan struct{}),
+	}
+	first := o.changed
+	if !s.Go(o.follow) {
+		return nil, tenure.ErrClosed
+	}
+	select {
+	case <-first:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if err := o.Lookup("").Err; err != nil {
+		return nil, err
+	}
+	s.Go(o.verify)
+	return o, nil
+}
+
+func (o *Owners) follow() {
+	ctx := o.store.Context()
+	err := o.store.Follow(ctx, session.Feed{
+		From: o.listKey, To: o.plannerKey + "\x00", // Kinds are sorted, so this has the ownerships but no checkpoints.
+		Reset: o.reset, Apply: o.apply,
+	})
+	if ctx.Err() != nil {
+		err = tenure.ErrClosed
+	}
+	var wasListed bool
+	o.change(func() { wasListed, o.owners, o.err = o.owners != nil, nil, err })
+	if wasListed && ctx.Err() == nil {
+		o.store.Log.Error("directory stopped", zap.Error(err))
+	}
+}
+
+func (o *Owners) reset(kvs []*mvccpb.KeyValue, _ int64) {
+	o.change(func() {
+		o.owners, o.listed = make(map[string]Owner, len(kvs)), nil
+		o.revisions = make(map[string]int64, len(kvs))
+		for _, kv := range kvs {
+			o.put(string(kv.Key), kv)
+		}
+	})
+}
+
+func (o *Owners) apply(events []*clientv3.Event, _ int64) {
+	o.change(func() {
+		for _, e := range events {
+			if e.Type == clientv3.EventTypeDelete {
+				o.put(string(e.Kv.Key), nil)
+			} else {
+				o.put(string(e.Kv.Key), e.Kv)
+			}
+		}
+	})
+}
+
+func (o *Owners) change(apply func()) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	apply()
+	close(o.changed)
+	o.changed = make(chan struct{})
+}
+
+// put puts a record, or deletes it if kv is nil. The caller must hold the mutex.
+func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
+	if kv == nil {
+		delete(o.revisions, key)
+	} else {
+		o.revisions[key] = kv.ModRevision
+	}
+	if key == o.listKey {
+		o.listed, _ = readPartitions(kv)
+	}
+	segment, isOwnership := strings.CutPrefix(key, o.ownershipPrefix)
+	if !isOwnership {
+		return
+	}
+	partition, err := record.UnescapeSegment(segment)
+	if err != nil {
+		return
+	}
+	delete(o.owners, partition)
+	if kv == nil {
+		return
+	}
+	if found, _ := record.ReadOwnership(tenure.Group{}, partition, kv); found.OwnerID != "" { // Corrupt is unowned.
+		o.owners[partition] = Owner{found.OwnerID, found.Address, kv.ModRevision}
+	}
+}
+
+// Lookup is what [Owners] knows about a partition.
+type Lookup struct {
+	Owner Owner
+
+	// These are set only if there is no owner.
+	HasList, Listed bool
+
+	Changed <-chan struct{} // closed with the next change of the group
+	Err     error           // why the copy is no longer updated; it then has no owners
+}
+
+// Lookup sends no request.
+func (o *Owners) Lookup(partition string) Lookup {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	l := Lookup{Owner: o.owners[partition], Changed: o.changed, Err: o.err}
+	if l.Owner.ID == "" {
+		l.HasList = len(o.listed) > 0
+		_, l.Listed = slices.BinarySearch(o.listed, partition)
+	}
+	return l
+}

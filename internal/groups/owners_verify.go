@@ -1,0 +1,112 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/txn"
+)
+
+// A watch can stop without an error, and so does one on an etcd that was restored to a lower revision. Members notice
+// that with the renewals of their leases, but a copy of the owners has no lease. So it compares single keys with etcd:
+// the planner's record, which changes with each plan, and records that callers suspect. Reading all ownerships instead
+// would cost etcd too much when a member has died, and every directory is waiting.
+const (
+	// verifyInterval is the minimum time between two reads, and how long the watch has to deliver what a read has found.
+	verifyInterval = time.Second
+
+	// verifyIntervalAtRest is the time between two reads while no record is suspected.
+	verifyIntervalAtRest = 5 * time.Second
+
+	// maxSuspects limits the keys of one read, because partition IDs may come from a program's clients.
+	maxSuspects = 100
+)
+
+var errSilent = errors.New("etcd has changes that the watch has not delivered")
+
+// suspects are the keys to read next.
+type suspects struct {
+	mu   sync.Mutex
+	keys map[string]bool
+}
+
+func (s *suspects) add(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.keys == nil {
+		s.keys = make(map[string]bool)
+	}
+	if len(s.keys) < maxSuspects {
+		s.keys[key] = true
+	}
+}
+
+func (s *suspects) take() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer clear(s.keys)
+	return slices.Collect(maps.Keys(s.keys))
+}
+
+// Suspect has a partition's ownership compared with etcd within a second. It does not block.
+func (o *Owners) Suspect(partition string) {
+	o.suspects.add(o.ownershipPrefix + url.PathEscape(partition))
+}
+
+// SuspectList is [Owners.Suspect] for the list of partitions.
+func (o *Owners) SuspectList() { o.suspects.add(o.listKey) }
+
+// verify lists the records again if one of them differs from etcd's, and the watch does not deliver the change.
+func (o *Owners) verify() {
+	ctx := o.store.Context()
+	var outdated map[string]int64
+	for readAt := time.Now(); backoff.Sleep(ctx, verifyInterval) == nil; {
+		if o.hasAny(outdated) {
+			o.store.Resync(errSilent)
+			outdated = nil
+			continue
+		}
+		outdated = nil
+		if keys := o.suspects.take(); len(keys) > 0 || time.Since(readAt) >= verifyIntervalAtRest {
+			outdated, readAt = o.findOutdated(ctx, append(keys, o.plannerKey)), time.Now()
+		}
+	}
+}
+
+// findOutdated returns the local revisions of the keys that have another one in etcd.
+func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int64 {
+	local, reads := make(map[string]int64, len(keys)), make([]txn.Cond, len(keys))
+	o.mu.RLock()
+	for i, key := range keys { // Before the read, because the watch may overtake it.
+		local[key] = o.revisions[key]
+		reads[i].Then = []clientv3.Op{clientv3.OpGet(key, clientv3.WithKeysOnly())}
+	}
+	o.mu.RUnlock()
+	results := o.store.Txn.CommitAll(ctx, reads)
+	for i, key := range keys {
+		if results[i].Err != nil || results[i].Record(0).GetModRevision() == local[key] {
+			delete(local, key)
+		}
+	}
+	return local
+}
+
+// hasAny reports whether one of the keys still has the given revision in the copy.
+func (o *Owners) hasAny(revisions map[string]int64) bool {
+	o.mu.RLock()
+	defer o.mu.RUnlock()
+	for key, revision := range revisions {
+		if o.revisions[key] == revision {
+			return true
+		}
+	}
+	return false
+}
