@@ -1,0 +1,98 @@
+package router
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/seam"
+)
+
+// served is a call of Serve.
+type served struct {
+	ctx, owned context.Context
+	handler    http.Handler
+	requests   sync.WaitGroup
+}
+
+// isOpen reports whether requests may begin. The Err of Partition.Owned checks the clock, so a process that was paused
+// does not answer from outdated memory.
+func (s *served) isOpen() bool { return s != nil && s.owned.Err() == nil && s.ctx.Err() == nil }
+
+// Serve answers the partition's requests with handler. Call it from a [balancer.Handler], with that function's
+// arguments, when the partition's state is ready. Until then, requests wait.
+//
+// When ctx is canceled, Serve accepts no more requests, waits for those that have begun, and returns nil. Their
+// checkpoints still succeed during a drain. A request's context is canceled if its client disconnects, or the ownership
+// ends ([balancer.Partition.Owned]). A request that does not end by itself, such as a stream, must also return when ctx
+// is canceled. Otherwise it delays each move of the partition by the drain timeout.
+//
+// handler is called concurrently, as by any HTTP server. If it writes checkpoints, hold a mutex from computing the
+// position until Checkpoint has returned.
+//
+// Serve fails immediately if the member has no valid address ([balancer.ErrNoAddress]), or if the router is already
+// serving the partition.
+func (r *Router) Serve(ctx context.Context, p *balancer.Partition, handler http.Handler) error {
+	s := &served{ctx: ctx, owned: p.Owned(), handler: handler}
+	if run := seam.RunOf(s.owned); run != nil { // Partitions of package balancertest have no member.
+		if _, err := parseAddress(run.Ownership().Address); err != nil {
+			return fmt.Errorf("router: %w", err)
+		}
+	}
+	if !r.add(p.ID(), s) {
+		return fmt.Errorf("router: partition %.128q is already served: each group needs its own router", p.ID())
+	}
+	select {
+	case <-ctx.Done():
+	case <-s.owned.Done():
+	}
+	r.remove(p.ID(), s)
+	s.requests.Wait()
+	return nil
+}
+
+func (r *Router) add(partition string, s *served) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.served[partition].isOpen() {
+		return false
+	}
+	r.served[partition] = s
+	return true
+}
+
+func (r *Router) remove(partition string, s *served) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.served[partition] == s {
+		delete(r.served, partition)
+	}
+}
+
+// admit adds a request to those that Serve waits for. It returns nil if this process does not serve the partition.
+func (r *Router) admit(partition string) *served {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	s := r.served[partition]
+	if !s.isOpen() {
+		return nil
+	}
+	s.requests.Add(1)
+	return s
+}
+
+// serveHere answers a request if this process serves its partition, and reports whether it does.
+func (r *Router) serveHere(w http.ResponseWriter, request *http.Request, partition string) bool {
+	s := r.admit(partition)
+	if s == nil {
+		return false
+	}
+	defer s.requests.Done()
+	ctx, cancel := context.WithCancelCause(request.Context())
+	defer cancel(nil)
+	defer context.AfterFunc(s.owned, func() { cancel(context.Cause(s.owned)) })()
+	s.handler.ServeHTTP(w, request.WithContext(ctx))
+	return true
+}
