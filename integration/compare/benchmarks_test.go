@@ -210,6 +210,9 @@ func TestBenchmarks(t *testing.T) {
 		page.WriteString(writingTogether(resting/6).run(t, min(rounds, 3)).table() + "\n")
 		page.WriteString(figures(aboutAllocations, allocations(t)...))
 	})
+	t.Run("directory", func(t *testing.T) {
+		page.WriteString(newEnvironmentWithProcess(t, turn).directory(t, writing))
+	})
 	t.Run("workers", func(t *testing.T) {
 		w := newEnvironment(t, 1, turn)
 		page.WriteString(figures(aboutWorkers, w.workers(t, rounds-2)...))
