@@ -1,0 +1,248 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptrace"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit/child"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+)
+
+// asServer is the variable that makes the test's binary run the program.
+const asServer = "CHAT_TEST_SERVER"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asServer) != "" {
+		main()
+		return
+	}
+	etcdtest.Main(m)
+}
+
+// patience is the timeout for anything that the test waits for.
+const patience = 2 * time.Minute
+
+// message is a number that a server has given in a room.
+type message struct {
+	server, room string
+	number       int
+}
+
+// service is the servers, and the clients behind a load balancer.
+type service struct {
+	t         *testing.T
+	processes map[string]*child.Process
+
+	mu        sync.Mutex
+	changed   chan struct{}
+	addresses map[string]string // of the servers that listen, by name
+	printed   []message
+	answered  []message // without the server
+	failures  []string
+}
+
+func (s *service) update(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// await waits until a condition holds, which is evaluated under the mutex.
+func (s *service) await(what string, holds func() bool) {
+	s.t.Helper()
+	late := time.After(patience)
+	for {
+		s.mu.Lock()
+		done, changed := holds(), s.changed
+		s.mu.Unlock()
+		if done {
+			return
+		}
+		select {
+		case <-changed:
+		case <-late:
+			require.FailNow(s.t, "timed out", what)
+		}
+	}
+}
+
+// start starts a server, and waits until it has given a number.
+func (s *service) start(name string) {
+	s.t.Helper()
+	command := exec.Command(os.Args[0], name, "0")
+	command.Env = []string{asServer + "=yes", "TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ",")}
+	stdout, err := command.StdoutPipe()
+	require.NoError(s.t, err)
+	stderr, err := command.StderrPipe()
+	require.NoError(s.t, err)
+	works := false
+	process, err := child.Start(name, command, child.Stream{From: stdout, Line: func(line []byte) {
+		var m message
+		if _, err := fmt.Sscan(string(line), &m.server, &m.room, &m.number); err != nil {
+			s.t.Errorf("%s has printed %q: %v", name, line, err)
+		}
+		s.update(func() { s.printed, works = append(s.printed, m), true })
+	}}, child.Stream{From: stderr, Line: func(line []byte) {
+		s.t.Logf("%s: %s", name, line)
+		if _, address, found := strings.Cut(string(line), "listening on "); found {
+			s.update(func() { s.addresses[name] = address })
+		}
+	}})
+	require.NoError(s.t, err)
+	s.t.Cleanup(process.Kill)
+	s.processes[name] = process
+	s.await(name+" gives a number", func() bool { return works })
+}
+
+// stop stops a server as a deploy does. It gets requests for as long as it accepts them.
+func (s *service) stop(name string) {
+	s.t.Helper()
+	require.NoError(s.t, s.processes[name].Signal(syscall.SIGTERM))
+	require.Zero(s.t, s.processes[name].Wait())
+	s.update(func() { delete(s.addresses, name) })
+}
+
+// awaitAllRooms waits until each room has answered another request.
+func (s *service) awaitAllRooms() {
+	s.t.Helper()
+	var from int
+	s.update(func() { from = len(s.answered) })
+	silent := strings.Fields(roomNames)
+	s.await("all rooms answer", func() bool {
+		for ; from < len(s.answered); from++ {
+			silent = slices.DeleteFunc(silent, func(room string) bool { return room == s.answered[from].room })
+		}
+		return len(silent) == 0
+	})
+}
+
+// post sends a message to a random server. It is no failure if that server does not accept it, because a load balancer
+// would try another one. A server has accepted a request when it asks for the body.
+func (s *service) post(client *http.Client, room string) {
+	s.mu.Lock()
+	addresses := slices.Collect(maps.Values(s.addresses))
+	s.mu.Unlock()
+	if len(addresses) == 0 {
+		return
+	}
+	var accepted atomic.Bool
+	ctx := httptrace.WithClientTrace(context.Background(),
+		&httptrace.ClientTrace{Got100Continue: func() { accepted.Store(true) }})
+	url := "http://" + addresses[rand.IntN(len(addresses))] + "/rooms/" + room
+	request, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("hello"))
+	request.Header.Set("Expect", "100-continue")
+	var text []byte
+	response, err := client.Do(request)
+	if err == nil {
+		text, err = io.ReadAll(response.Body)
+		_ = response.Body.Close()
+	}
+	number, invalid := strconv.Atoi(strings.TrimSpace(string(text)))
+	switch {
+	case invalid == nil:
+		s.update(func() { s.answered = append(s.answered, message{room: room, number: number}) })
+	case accepted.Load():
+		s.update(func() { s.failures = append(s.failures, fmt.Sprintf("%s: %q, %v", url, text, err)) })
+	}
+}
+
+// load starts two clients for each room. stop waits for their last requests.
+func (s *service) load() (stop func()) {
+	client := &http.Client{
+		Timeout: patience, Transport: &http.Transport{ExpectContinueTimeout: patience, MaxIdleConnsPerHost: 24},
+	}
+	stopped := make(chan struct{})
+	var clients sync.WaitGroup
+	for _, room := range slices.Repeat(strings.Fields(roomNames), 2) {
+		clients.Go(func() {
+			for {
+				select {
+				case <-time.After(rand.N(100 * time.Millisecond)):
+					s.post(client, room)
+				case <-stopped:
+					return
+				}
+			}
+		})
+	}
+	stop = sync.OnceFunc(func() {
+		close(stopped)
+		clients.Wait()
+		client.CloseIdleConnections()
+	})
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// numbersOf returns the numbers of each room in ascending order.
+func (s *service) numbersOf(messages *[]message) map[string][]int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	numbers := make(map[string][]int)
+	for _, m := range *messages {
+		numbers[m.room] = append(numbers[m.room], m.number)
+	}
+	for _, of := range numbers {
+		slices.Sort(of)
+	}
+	return numbers
+}
+
+func TestDeploysFailNoRequestAndCrashesRepeatNoNumber(t *testing.T) {
+	s := &service{
+		t: t, processes: make(map[string]*child.Process), changed: make(chan struct{}), addresses: make(map[string]string),
+	}
+	servers := []string{"a", "b", "c"}
+	stopLoad := s.load()
+	for _, name := range servers {
+		s.start(name)
+	}
+	for _, name := range servers {
+		s.stop(name)
+		s.start(name)
+	}
+	s.awaitAllRooms()
+	stopLoad()
+	require.Empty(t, s.failures)
+	for room, numbers := range s.numbersOf(&s.answered) {
+		for i, number := range numbers {
+			require.Equal(t, i+1, number, "room %s has a gap or a repetition: %v", room, numbers)
+		}
+	}
+
+	stopLoad = s.load()
+	s.awaitAllRooms()
+	s.processes["b"].Kill()
+	s.update(func() { delete(s.addresses, "b") })
+	s.start("b")
+	s.awaitAllRooms()
+	stopLoad()
+	for _, name := range servers {
+		s.stop(name)
+	}
+	for _, messages := range []*[]message{&s.answered, &s.printed} {
+		for room, numbers := range s.numbersOf(messages) {
+			require.Equal(t, slices.Compact(slices.Clone(numbers)), numbers, "room %s repeats a number", room)
+		}
+	}
+	t.Logf("%d messages; the crash has failed %d requests", len(s.answered), len(s.failures))
+}
