@@ -33,7 +33,8 @@ type Directory struct {
 
 // DirectoryOptions configure a [Directory].
 type DirectoryOptions struct {
-	// Prefix must be the [Options].Prefix of the group's members. Defaults to "/tenure/v1".
+	// Prefix must be the [Options].Prefix of the group's members. Defaults to TENURE_PREFIX for a client
+	// from package etcdenv, and otherwise to "/tenure/v1".
 	Prefix string
 
 	// Logger is as in [Options]. Defaults to warnings and errors on standard error.

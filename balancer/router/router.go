@@ -24,7 +24,8 @@ import (
 
 // Options configure a [Router].
 type Options struct {
-	// Prefix must be the [balancer.Options].Prefix of the group's members. Defaults to "/tenure/v1".
+	// Prefix must be the [balancer.Options].Prefix of the group's members. Defaults to TENURE_PREFIX for a client
+	// from package etcdenv, and otherwise to "/tenure/v1".
 	Prefix string
 
 	// MaxWait is how long a request waits for an owner that accepts it. It does not limit the owner's handler. To ride
