@@ -35,7 +35,7 @@ variable. [SettingsOf] returns them.
 
 	TENURE_PREFIX         Prefix. The keys of locks are not prefixed
 	TENURE_OWNER_ID       OwnerID, and a lock's Holder. It must be unique among live processes, like the name of a pod
-	TENURE_ADDRESS        Address: where other processes reach this one, such as 10.0.0.7:8080
+	TENURE_ADDRESS        a member's Address: where other processes reach it, such as 10.0.0.7:8080
 	TENURE_TTL            LeaseTTL, in whole seconds, such as 15s
 	TENURE_DRAIN_TIMEOUT  DrainTimeout, such as 25s
 */

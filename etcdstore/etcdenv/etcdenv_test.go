@@ -89,20 +89,18 @@ var runners = map[string]func(*clientv3.Client, tenure.Group, func(), balancer.O
 	},
 }
 
-// requireOwner requires that a prefix has keys on a lease with this TTL, and that one of them names the owner.
-func requireOwner(t *testing.T, etcd *clientv3.Client, prefix, owner string, ttl int64) {
+// requireOwner requires that a prefix has one key, on a lease with this TTL, and that its value has these strings.
+func requireOwner(t *testing.T, etcd *clientv3.Client, prefix string, ttl int64, texts ...string) {
 	t.Helper()
 	found, err := etcd.Get(t.Context(), prefix+"/", clientv3.WithPrefix())
 	require.NoError(t, err)
-	for _, kv := range found.Kvs {
-		if kv.Lease != 0 && strings.Contains(string(kv.Value), `"`+owner+`"`) {
-			granted, err := etcd.TimeToLive(t.Context(), clientv3.LeaseID(kv.Lease))
-			require.NoError(t, err)
-			require.Equal(t, ttl, granted.GrantedTTL)
-			return
-		}
+	require.Len(t, found.Kvs, 1)
+	for _, text := range texts {
+		require.Contains(t, string(found.Kvs[0].Value), `"`+text+`"`)
 	}
-	require.Fail(t, "no key names the owner", "%s in %v", owner, found.Kvs)
+	granted, err := etcd.TimeToLive(t.Context(), clientv3.LeaseID(found.Kvs[0].Lease))
+	require.NoError(t, err)
+	require.Equal(t, ttl, granted.GrantedTTL)
 }
 
 // A program that passes no options runs with what its deployment has set. An option overrides its variable.
@@ -140,7 +138,7 @@ func TestVariablesAreTheDefaultsOfOptions(t *testing.T) {
 				ended := make(chan error, 1)
 				go func() { ended <- r.Run(ctx) }()
 				<-called
-				requireOwner(t, etcd, c.prefix+"/"+group.String(), c.owner, c.ttl)
+				requireOwner(t, etcd, c.prefix+"/"+group.String()+"/ownership", c.ttl, c.owner, "10.0.0.7:8080")
 				stop()
 				err = <-ended
 				require.ErrorIs(t, err, balancer.ErrDrainTimeout)
@@ -149,7 +147,7 @@ func TestVariablesAreTheDefaultsOfOptions(t *testing.T) {
 		}
 	}
 	require.NoError(t, lease.WithLock(t.Context(), etcd, "/defaults", func(context.Context, *lease.Lock) error {
-		requireOwner(t, etcd, "/defaults", "pod-1", 47)
+		requireOwner(t, etcd, "/defaults", 47, "pod-1")
 		return nil
 	}, nil))
 }

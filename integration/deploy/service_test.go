@@ -122,11 +122,11 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 	require.Contains(t, printed.Text(), `"n":0`)
 
 	root := etcd.Client(t, func(c *clientv3.Config) { c.Username, c.Password = "root", password })
-	leased := func() (values string, ttl int64) {
+	owned := func() (values string, ttl int64) {
 		found, err := root.Get(t.Context(), "/team/", clientv3.WithPrefix())
 		require.NoError(t, err)
 		for _, kv := range found.Kvs {
-			if kv.Lease != 0 {
+			if strings.Contains(string(kv.Key), "/ownership/") { // The planner has a shorter lease.
 				lease, err := root.TimeToLive(t.Context(), clientv3.LeaseID(kv.Lease))
 				require.NoError(t, err)
 				values, ttl = values+string(kv.Value), lease.GrantedTTL
@@ -134,14 +134,15 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 		}
 		return values, ttl
 	}
-	values, ttl := leased()
+	values, ttl := owned()
 	require.Contains(t, values, `"orders-0"`)
+	require.Contains(t, values, `"10.0.0.7:8080"`)
 	require.EqualValues(t, 47, ttl)
 
 	require.NoError(t, service.Process.Signal(syscall.SIGTERM))
 	_, err = io.Copy(io.Discard, stdout)
 	require.NoError(t, err)
 	require.NoError(t, service.Wait())
-	values, _ = leased()
+	values, _ = owned()
 	require.Empty(t, values, "the service has released its partitions")
 }
