@@ -47,6 +47,10 @@ type ClaimOptions struct {
 	// Address is stored in the records, so that a balancer.Directory finds the owner. It has the same form as
 	// balancer.Options.Address. Defaults to none.
 	Address string
+
+	// Host is the machine or pod of the owner. The command and the monitor show it for an owner ID that is a UUID.
+	// Defaults to none.
+	Host string
 }
 
 // Claim claims partitions for an owner, many in one transaction. It returns those that it has won, in the order of the
@@ -206,12 +210,13 @@ func (s *Store) wanted(
 	p := record.Validate(group)
 	p.At("owner").Text("", owner)
 	p.At("ClaimOptions").Address(options.Address)
+	p.At("ClaimOptions").Text("Host", options.Host)
 	now, seen := time.Now().UTC(), make(map[string]bool, len(partitions))
 	wanted := make([]tenure.Ownership, len(partitions))
 	for i, id := range partitions {
 		o := tenure.Ownership{
 			Group: group, PartitionID: id, OwnerID: owner, LastModifiedTime: now, Since: now, Processor: options.Processor,
-			Address: options.Address,
+			Address: options.Address, Host: options.Host,
 		}
 		if options.Explain != nil {
 			o.Reason, o.PreviousOwner = options.Explain(id)

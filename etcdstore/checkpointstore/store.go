@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
@@ -78,7 +79,7 @@ func (c *CheckpointStore) Close(ctx context.Context) error { return c.store.Clos
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 	log := loglimit.New(options.Logger)
-	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints}
+	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints, Host: identity.Host()}
 	if options.Stream != nil {
 		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
 	}

@@ -56,6 +56,9 @@ type Options struct {
 
 	// Reason is stored in each ownership, for people. Defaults to what the store knows.
 	Reason string
+
+	// Host is the machine or pod of the processor, and is stored in each ownership. Defaults to none.
+	Host string
 }
 
 // partition identifies a partition.
@@ -193,7 +196,7 @@ func (p *Store) claim(
 		ids[i], known[i] = o.PartitionID, tenure.Ownership{Group: group, PartitionID: o.PartitionID, ETag: o.ETag}
 	}
 	return p.store.Claim(ctx, group, owner, ids, &etcdstore.ClaimOptions{
-		Take: known, Restart: true, Processor: true,
+		Take: known, Restart: true, Processor: true, Host: p.options.Host,
 		Explain: func(string) (reason, previousOwner string) { return p.options.Reason, "" },
 	})
 }

@@ -302,6 +302,7 @@ func TestNames(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, keys.Kvs, 1)
 	require.Contains(t, string(keys.Kvs[0].Value), "claimed by Go on here (process 7)")
+	require.Contains(t, string(keys.Kvs[0].Value), `"host":"here"`)
 }
 
 // A client can send many checkpoints without waiting for responses. They are written in order.
