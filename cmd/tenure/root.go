@@ -97,9 +97,10 @@ func (a *app) rootCommand() *cobra.Command {
 			flags := command.Root().PersistentFlags()
 			a.serves = slices.Contains([]string{"consume", "run", "serve", "monitor"}, command.Name())
 			if !flags.Changed("log-level") {
-				// Most commands print results, and need no log if all goes well. So does consume in a terminal.
+				// Most commands print results, and need no log if all goes well. So do consume and run in a terminal.
 				a.logLevel = "warn"
-				if a.serves && (command.Name() != "consume" || !isTerminal(a.stderr)) {
+				hasOutput := command.Name() == "consume" || command.Name() == "run"
+				if a.serves && (!hasOutput || !isTerminal(a.stderr)) {
 					a.logLevel = "info"
 				}
 			}
@@ -193,7 +194,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 	flags.DurationVar(&a.devLinger, "dev-linger", devetcd.DefaultLinger,
 		"how long the etcd of --dev runs after its last client has disconnected")
 	flags.StringVar(&a.logLevel, "log-level", "",
-		"debug, info, warn or error (default: info for run, serve and monitor, and for consume unless it logs to a "+
+		"debug, info, warn or error (default: info for serve and monitor, and for run and consume unless they log to a "+
 			"terminal; otherwise warn)")
 	flags.StringVar(&a.logFormat, "log-format", formatConsole, "console or json")
 	flags.Lookup("dev-linger").Hidden = true
