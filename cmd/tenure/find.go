@@ -189,7 +189,11 @@ func parseGroup(text string) (tenure.Group, error) {
 }
 
 func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
-	return find(inspect.Members(s), inspect.MemberNames(s), id, "member", s, "tenure member list ")
+	members := inspect.Members(s)
+	if named := lists.Filter(members, func(m inspect.Member) bool { return m.Name() == id }); len(named) == 1 {
+		return named[0], nil
+	}
+	return find(members, inspect.MemberNames(s), id, "member", s, "tenure member list ")
 }
 
 func findPartition(s *groups.Snapshot, id string) (inspect.Partition, error) {

@@ -79,14 +79,22 @@ func (v *view) group([]string) error {
 	}
 	return v.print(d, func(page *inspect.Page) {
 		page.Linef("group %s at revision %d", d.Group.Group, d.Revision)
-		page.Linef("%d partitions, %d owned, %d checkpoints", d.Partitions, d.Owned, d.Checkpoints)
-		if planner := d.PlannerText(v.now); planner != "" {
-			page.Linef("%s", planner)
+		if d.Job {
+			page.Linef("%s", d.Progress())
+		} else {
+			page.Linef("%d partitions, %d owned, %d checkpoints", d.Partitions, d.Owned, d.Checkpoints)
 		}
-		page.Linef("")
-		page.Findings(d.Findings)
-		page.Linef("")
-		page.Table(inspect.MemberTable(d.MemberList, v.now))
+		if planner := d.PlannerText(v.now); planner != "" {
+			page.Linef("%s", page.Names.In(planner))
+		}
+		if len(d.Findings) > 0 {
+			page.Linef("")
+			page.Findings(d.Findings)
+		}
+		if len(d.MemberList) > 0 {
+			page.Linef("")
+			page.Table(inspect.MemberTable(d.MemberList, v.now))
+		}
 	})
 }
 

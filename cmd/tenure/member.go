@@ -56,6 +56,10 @@ func (v *view) member(args []string) error {
 	d := memberDetails{Member: found, Owns: lists.Filter(inspect.Partitions(v.snapshot), owns)}
 	return v.print(d, func(page *inspect.Page) {
 		page.Table(inspect.MemberTable([]inspect.Member{found}, v.now))
+		if found.Name() != found.OwnerID {
+			page.Linef("")
+			page.Linef("Its owner ID is %s.", found.OwnerID)
+		}
 		if process := found.Process(); process != "" {
 			page.Linef("")
 			page.Linef("It runs as: %s.", process)

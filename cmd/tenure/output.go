@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -80,7 +81,10 @@ func (a *app) viewCommand(
 
 // print prints value as JSON, or the page that write makes.
 func (v *view) print(value any, write func(*inspect.Page)) error {
-	return v.show(v.outputFlags, value, write)
+	return v.show(v.outputFlags, value, func(page *inspect.Page) {
+		page.Names = page.NamesOf(v.snapshot)
+		write(page)
+	})
 }
 
 // show prints value as JSON, or the page that write makes.
@@ -121,8 +125,11 @@ func (s *session) showChanges(f *outputFlags) error {
 			return fmt.Errorf("follow the group: %w", err)
 		}
 		after := s.mirror.Snapshot()
+		names := sync.OnceValue(func() inspect.Names {
+			return (&inspect.Page{Width: widthOf(s.stdout)}).NamesOf(before, after)
+		})
 		for _, change := range f.changes(before, after, time.Now()) {
-			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", change) }); err != nil {
+			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", names().Change(change)) }); err != nil {
 				return err
 			}
 		}

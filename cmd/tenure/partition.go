@@ -30,8 +30,8 @@ const partitionListHelp = `List a group's partitions with their owners, checkpoi
 
 With --source the command also shows the lag: the events after the checkpoint.
 
-With --watch the command prints no list, but a line for each change of an owner or a control. It does
-not poll etcd.`
+With --watch the command prints no list, but a line for each change of an owner or a control, and
+when a partition fails, recovers or ends. It does not poll etcd.`
 
 func (a *app) partitionListCommand() *cobra.Command {
 	var source consume.Flags
@@ -67,6 +67,10 @@ func (v *view) partitions(source *consume.Flags) error {
 	}
 	return v.print(group.Partitions, func(page *inspect.Page) {
 		page.Table(group.PartitionTable(group.Partitions, v.output == outputWide, v.now))
+		if group.Summary.Job {
+			page.Linef("")
+			page.Linef("%s", group.Summary.Progress())
+		}
 		page.Troubles(v.now, group)
 	})
 }

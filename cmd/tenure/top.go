@@ -28,6 +28,9 @@ Keys:
   /                     filter by any word in a row
   q                     quit
 
+Failing partitions come first, and stay on the screen while you scroll. Names of owners are shown
+without their common prefix. "tenure member list" has them in full.
+
 Rates come from the sequence numbers of checkpoints in the last ten seconds. With --source the
 command also shows the lag of each partition, and updates it every ten seconds.`
 

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -142,6 +143,42 @@ func TestConsumeShowsOnlyEventsOnATerminal(t *testing.T) {
 	x := onTerminal(t, "consume", "--source", "files:"+folder, "--group", "orders/new", "--endpoints", see(t).endpoints)
 	x.shows(`"body":"one"`, `"body":"two"`)
 	require.NotContains(t, x.text(), " INFO ")
+}
+
+// On a terminal, a job prints only the output of its workers. Afterwards, all screens show it as done.
+func TestAJobOnATerminal(t *testing.T) {
+	t.Parallel()
+	endpoints := strings.Join(etcdtest.Start(t).Endpoints(), ",")
+	x := onTerminal(t, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group", "invoices/may",
+		"--partition-ids", "eu,us,asia", "--", "sh", "-c", `echo "sending $TENURE_WORKER_PARTITION"`)
+	x.shows("sending eu", "sending us", "sending asia")
+	require.NoError(t, <-x.ended)
+	require.NotContains(t, x.text(), " INFO ")
+	for _, args := range []string{"group list", "group show invoices/may", "partition list invoices/may", "top"} {
+		x := onTerminal(t, append(strings.Fields(args), "--endpoints", endpoints)...)
+		x.shows("3 of 3 parts done")
+		require.NotContains(t, x.text(), "owned", args)
+	}
+}
+
+// Names are short on a terminal. Pipes, and the list of members, have the IDs that commands need.
+func TestPodNamesOnATerminal(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	const group, pod = "/tenure/v1/local/orders/pods/", "billing-consumer-7d9f8b6c54-"
+	for id, name := range []string{"x2k4p", "q8wzt"} {
+		s.put(group+"member/"+pod+name, `{"owner_id":"`+pod+name+`"}`)
+		s.put(group+"ownership/"+strconv.Itoa(id), `{"owner_id":"`+pod+name+`"}`)
+	}
+	s.put(group+"ownership/2", `{"owner_id":"2f1c3a90-1111-4222-8333-444455556666","host":"web-3"}`)
+	onTerminal(t, "partition", "list", "orders/pods", "--endpoints", s.endpoints).shows(" …x2k4p", "web-3/2f1c")
+	onTerminal(t, "member", "list", "orders/pods", "--endpoints", s.endpoints).shows(pod+"x2k4p", "web-3/2f1c")
+	require.Contains(t, s.command("partition", "list", "orders/pods").stdout, pod+"x2k4p")
+	require.Contains(t, s.command("member", "show", "orders/pods", "web-3/2f1c").stdout, "2f1c3a90-1111-")
+	x := onTerminal(t, "top", "orders/pods", "--endpoints", s.endpoints)
+	x.shows(" …x2k4p", "web-3/2f1c")
+	x.press("\t/" + pod + "q8\r\r")
+	x.shows("only owned by …q8wzt", ">1 ")
 }
 
 // "tenure top" finds the only group, and ends after a signal.

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -27,6 +28,15 @@ func TestPictures(t *testing.T) {
 	failing := newFakeGroup(t, client, "shop.servicebus.windows.net/orders/warehouse-replenishment")
 	failing.fill(8, 2)
 	failing.put("condition/3", map[string]any{"owner_id": owner(1), "count": 3})
+	job := newFakeGroup(t, client, "local/invoices/2026-05")
+	parts := []string{"at", "be", "ch", "de", "dk", "es", "fr", "it", "nl", "pl", "se", "uk"}
+	job.put("control/partitions", map[string]any{"partitions": parts})
+	workers := []string{"invoices-2026-05-x2k4p", "invoices-2026-05-q8wzt"}
+	for _, id := range workers {
+		job.put("member/"+id, map[string]any{"owner_id": id, "job": true, "started_at": time.Now()})
+		job.put("assignment/"+id, map[string]any{"partitions": []string{}})
+	}
+	job.put("planner/current", map[string]any{"owner_id": workers[0], "since": time.Now()})
 	url, _ := monitor(t, etcd.Endpoints())
 	b := openPage(t, url)
 	b.Shows("#groups", "billing")
@@ -46,12 +56,23 @@ func TestPictures(t *testing.T) {
 		for i := range int64(32) {
 			f.checkpoint(strconv.Itoa(int(i)), 1000+int64(step)*(200+i*7))
 		}
+		if i := step / 6; step%6 == 0 { // Each part takes 12 s, and one fails.
+			if i >= 2 {
+				job.put("control/finished/"+parts[i-2], map[string]any{"failed": i == 5})
+				job.release(parts[i-2])
+			}
+			job.own(parts[i], workers[i%2], "", "it was unowned")
+		}
 		switch step {
 		case 10:
 			f.member("billing-4", "node-1", "1.4.3")
 			for _, id := range []string{"0", "5", "10", "15", "20", "25"} {
 				f.own(id, "billing-4", "billing-0", "to balance")
 			}
+		case 16:
+			f.put("condition/14", map[string]any{"owner_id": owner(2), "count": 3, "since": time.Now()})
+		case 24:
+			f.remove("condition/14")
 		case 28:
 			for i := 1; i < 32; i += 4 {
 				if i != 5 && i != 25 {
@@ -71,6 +92,10 @@ func TestPictures(t *testing.T) {
 	take("group-light", 1280, 860, false)
 	take("group-dark", 1280, 860, true)
 	take("group-phone", 390, 844, true)
+	b.Go(url + "/#/local/invoices/2026-05")
+	b.Shows("#sums", "Parts done")
+	take("job-light", 1100, 720, false)
+	take("job-phone", 390, 844, true)
 	b.Go(url + "/#/shop.servicebus.windows.net/orders/billing/17")
 	b.Shows("#partition .moves", "billing-")
 	take("partition-light", 1280, 800, false)

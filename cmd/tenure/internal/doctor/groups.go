@@ -57,6 +57,9 @@ func (e *examination) groups(ctx context.Context) {
 			owners = screen.Count(sum.Members+sum.Clients, "owner", "owners")
 		}
 		text := fmt.Sprintf("%d partitions, %d owned, by %s", sum.Partitions, sum.Owned, owners)
+		if sum.Job {
+			text = sum.Progress()
+		}
 		if blocked := e.Etcd.Blocked; blocked != nil {
 			e.found(inspect.Problem, sum.Group, text+", but nothing is stored: "+blocked.What, blocked.Do)
 		} else {

@@ -35,3 +35,45 @@ func TestHowAMemberHasLeft(t *testing.T) {
 	back.Members["a"] = groups.Member{OwnerID: "a", Instance: "2"}
 	require.Equal(t, "has joined", MemberChanges(gone(was), back, now)[0].Text)
 }
+
+// The history has failures and the ends of parts, even if no owner changes.
+func TestOutcomesAreChanges(t *testing.T) {
+	t.Parallel()
+	members := map[string]groups.Member{"a": {OwnerID: "a", Job: true}}
+	owned := map[string]tenure.Ownership{"0": {OwnerID: "a"}}
+	failures := func(count int) map[string]groups.Failure {
+		return map[string]groups.Failure{"0": {OwnerID: "a", Count: count, Error: "no database"}}
+	}
+	ended := func(c groups.Control) groups.Controls {
+		return groups.Controls{Finished: map[string]groups.Control{"0": c}}
+	}
+	var h History
+	for _, s := range []groups.Snapshot{
+		{}, {Ownerships: owned}, {Ownerships: owned, Failures: failures(2)}, {Ownerships: owned, Failures: failures(3)},
+		{Ownerships: owned}, {Controls: ended(groups.Control{Failed: true, Error: "no table"})}, {}, {Ownerships: owned},
+		{Controls: ended(groups.Control{})},
+	} {
+		s.Members = members
+		h.Add(&s, time.Now())
+	}
+	var texts []string
+	for _, c := range h.Live(nil, time.Now()).Changes {
+		if c.Partition != "" {
+			texts = append(texts, c.Text+" ["+cell(c.Condition)+"]")
+		}
+	}
+	require.Equal(t, []string{
+		"is running on a [-]", "is failing: no database [failing]", "is no longer failing []",
+		"has failed permanently: no table [failed]", "is no longer failed []", "is running on a [-]", "is done [finished]",
+	}, texts)
+}
+
+func TestAHandoverNamesTheFormerOwnerOnce(t *testing.T) {
+	t.Parallel()
+	after := &groups.Snapshot{Ownerships: map[string]tenure.Ownership{
+		"0": {OwnerID: "b", PreviousOwner: "a", Reason: "reassigned from a: member b has joined"},
+	}}
+	for _, before := range []*groups.Snapshot{ownedBy("a"), ownedBy()} {
+		require.Equal(t, "a -> b: member b has joined", PartitionChanges(before, after, time.Now())[0].Text)
+	}
+}

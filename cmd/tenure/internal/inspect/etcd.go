@@ -36,7 +36,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	case e.Silent != nil:
 		f.What = fmt.Sprintf("etcd has not answered for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
-		f.Do = "Handlers stop when their leases end, and continue when etcd is back. tenure doctor says more."
+		f.Do = "Handlers stop when their leases end, and continue when etcd is back. For details: tenure doctor"
 	case e.ReadOnly != nil && slices.ContainsFunc(all, func(v *View) bool {
 		return v.Summary.Unowned > 0 && v.Summary.Members == 0
 	}):

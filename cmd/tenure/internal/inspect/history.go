@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -19,6 +20,7 @@ const (
 // History follows a group, for live screens. The zero value is ready to use.
 type History struct {
 	latest  func() *View // without lags and rates, computed at the first call
+	names   func() Names // likewise
 	last    *groups.Snapshot
 	rates   rates
 	written writeTimes
@@ -33,8 +35,9 @@ type History struct {
 type Live struct {
 	*View
 
+	Names   Names
 	Found   []Finding // the worst first
-	Changes []Change  // the latest, oldest first
+	Changes []Change  // the latest, oldest first, with the names that owners had then
 }
 
 // Add adds the group's next snapshot, which must not change any more.
@@ -42,10 +45,12 @@ func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.rates.add(s, now)
 	h.written = h.written.next(s, now)
 	if h.last != nil && !hasSameMembers(h.last, s) {
-		all := slices.Concat(h.changes, MemberChanges(h.last, s, now), PartitionChanges(h.last, s, now))
+		added := slices.Concat(MemberChanges(h.last, s, now), PartitionChanges(h.last, s, now))
+		all := slices.Concat(h.changes, lists.Map(added, ShortNames(h.last, s).Change))
 		h.changes = slices.Clone(all[max(0, len(all)-changesKept):])
 	}
 	h.last, h.latest = s, sync.OnceValue(func() *View { return New(s) })
+	h.names = sync.OnceValue(func() Names { return ShortNames(s) })
 }
 
 // Latest returns the view of the latest snapshot, without lags and rates.
@@ -67,5 +72,5 @@ func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 	if before == nil {
 		before = &View{Snapshot: new(groups.Snapshot)}
 	}
-	return Live{v, v.Findings(before, at), h.changes}
+	return Live{v, h.names(), v.Findings(before, at), h.changes}
 }

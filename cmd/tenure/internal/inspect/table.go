@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // Table is a table with a header.
@@ -42,14 +43,47 @@ func (t *Table) Drop(heads ...string) {
 	}
 }
 
-// dropUnknown removes those of the columns that have no value in any row.
-func (t *Table) dropUnknown(heads ...string) {
-	for _, head := range heads {
-		column := slices.Index(t.Head, head)
-		if !slices.ContainsFunc(t.Rows, func(row []string) bool { return row[column] != "-" }) {
+// dropEmpty removes the columns that have no value in any row, except for the first one.
+func (t *Table) dropEmpty() {
+	for column := len(t.Head) - 1; column > 0 && len(t.Rows) > 0; column-- {
+		if !slices.ContainsFunc(t.Rows, func(row []string) bool { return row[column] != "" && row[column] != "-" }) {
+			t.Drop(t.Head[column])
+		}
+	}
+}
+
+// Named returns the table with names instead of owner IDs. The first column stays, because it identifies the row.
+func (t *Table) Named(names Names) Table {
+	return Table{Head: t.Head, Rows: lists.Map(t.Rows, func(row []string) []string {
+		return append([]string{row[0]}, lists.Map(row[1:], names.In)...)
+	})}
+}
+
+// Fit removes the columns that matter least until the table fits into a width, except for the column keep. WHY does not
+// count, because it has no limit.
+func (t *Table) Fit(width int, keep string) {
+	for _, head := range []string{"WEIGHT", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE"} {
+		if t.Width() <= width {
+			return
+		}
+		if head != keep {
 			t.Drop(head)
 		}
 	}
+}
+
+// Width returns the width of the table without the column WHY.
+func (t *Table) Width() (width int) {
+	for column, head := range t.Head {
+		widest := len(head)
+		for _, row := range t.Rows {
+			if len(row[column]) > widest && head != "WHY" {
+				widest = max(widest, ansi.StringWidth(row[column]))
+			}
+		}
+		width += widest + 2
+	}
+	return width
 }
 
 func orDash(s string) string { return cmp.Or(s, "-") }
@@ -67,7 +101,13 @@ type Page struct {
 
 	// Width is that of the terminal, where words must not be broken. 0 means that lines may have any length.
 	Width int
+
+	// Names replace the owner IDs in tables and findings.
+	Names Names
 }
+
+// NamesOf returns the names for the page: short ones on a terminal, and otherwise those that programs can search for.
+func (p *Page) NamesOf(snapshots ...*groups.Snapshot) Names { return namesOf(snapshots, p.Width > 0) }
 
 // Linef adds a line. It replaces control characters.
 func (p *Page) Linef(format string, values ...any) { p.line(0, fmt.Sprintf(format, values...)) }
@@ -103,10 +143,13 @@ func Wrap(text string, width, indent int) (lines []string) {
 // Findings adds findings, with what to do.
 func (p *Page) Findings(all []Finding) {
 	const indent = 9
-	for _, f := range all {
+	for _, f := range p.Names.Findings(all) {
 		p.line(indent, fmt.Sprintf("%-8s %s", strings.ToUpper(string(f.Severity)), f.What))
-		if f.Do != "" {
-			p.line(indent, strings.Repeat(" ", indent)+f.Do)
+		if f.Do == "" {
+			continue
+		}
+		for _, line := range wrapAdvice(screen.Printable(f.Do), min(p.Width, max(1, p.Width-indent))) {
+			_, _ = p.WriteString(strings.Repeat(" ", indent) + line + "\n")
 		}
 	}
 }
@@ -116,7 +159,7 @@ func (p *Page) Troubles(now time.Time, views ...*View) {
 	const most = 5
 	var all []Finding
 	for _, v := range views {
-		for _, f := range lists.Filter(v.Findings(v, now), Finding.IsTrouble) {
+		for _, f := range p.NamesOf(v.Snapshot).Findings(lists.Filter(v.Findings(v, now), Finding.IsTrouble)) {
 			if len(views) > 1 {
 				f.What = f.About + ": " + f.What
 			}
@@ -136,6 +179,7 @@ func (p *Page) Troubles(now time.Time, views ...*View) {
 // Table adds a table without its last columns that are empty in every row. Texts that do not fit into the width are
 // below their rows.
 func (p *Page) Table(t Table) {
+	t = t.Named(p.Names)
 	columns := len(t.Head)
 	for columns > 1 && len(t.Rows) > 0 &&
 		!slices.ContainsFunc(t.Rows, func(row []string) bool { return row[columns-1] != "" }) {
@@ -221,7 +265,9 @@ func Near(name string, names []string) []string {
 		case strings.Contains(other, folded) && len(folded) > 2:
 			distance = min(distance, 2)
 		}
-		if distance <= max(1, len(name)/3) && (digits(name) == "" || digits(name) == digits(n)) {
+		if short := strings.TrimPrefix(folded, ellipsis); len(short) >= shortestName && strings.HasSuffix(other, "-"+short) {
+			distances[n] = 0 // as screens show it
+		} else if distance <= max(1, len(name)/3) && (digits(name) == "" || digits(name) == digits(n)) {
 			distances[n] = distance
 		}
 	}

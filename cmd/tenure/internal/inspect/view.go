@@ -84,6 +84,9 @@ func (v *View) markAttention() {
 		g.NeedsAttention = g.NeedsAttention || p.NeedsAttention
 		words := lists.Map(v.facts(*p, time.Time{}), func(f fact) string { return f.word })
 		p.State = strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), ", ")
+		if g.Job && p.OwnerID != "" && p.State == "" {
+			p.State = "running"
+		}
 	}
 }
 
@@ -110,6 +113,9 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	case present == 0 && clients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",
 			Do: "With balanced load balancing, each client claims one partition every 10 s by default."}
+	case present == 0 && isJob(s):
+		return Finding{Severity: Warning, What: "the job has no members",
+			Do: "Run the job again. It continues with the parts that are left."}
 	case present == 0:
 		return Finding{Severity: Warning, What: "the group has no members",
 			Do: "Start the fleet. Its members continue from the checkpoints."}

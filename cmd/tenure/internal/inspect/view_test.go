@@ -287,3 +287,37 @@ func TestWrap(t *testing.T) {
 	require.Equal(t, []string{"    a-very-long-name", "b"}, Wrap("    a-very-long-name b", 8, 4))
 	require.Equal(t, []string{"a-very-long-name"}, Wrap("a-very-long-name", 8, 4))
 }
+
+// A job shows its progress, even after its members have left.
+func TestTheProgressOfAJob(t *testing.T) {
+	t.Parallel()
+	s := &groups.Snapshot{
+		Members:    map[string]groups.Member{"a": {OwnerID: "a", Job: true}},
+		Ownerships: map[string]tenure.Ownership{"2": {OwnerID: "a"}},
+		Planner:    groups.PlannerRecord{OwnerID: "a"},
+		Controls: groups.Controls{
+			Partitions: []string{"0", "1", "2", "3"}, Finished: map[string]groups.Control{"0": {}, "1": {Failed: true}},
+		},
+	}
+	states := func() []string { return lists.Map(Partitions(s), func(p Partition) string { return p.State }) }
+	require.Equal(t, "1 of 4 parts done, 1 running, 1 waiting, 1 FAILED", New(s).Summary.Status())
+	require.Equal(t, []string{"done", "FAILED", "running", "waiting"}, states())
+
+	s.Members, s.Ownerships = nil, nil
+	v := New(s)
+	require.Equal(t, "1 of 4 parts done, 2 waiting, 1 FAILED, not running", v.Summary.Status())
+	require.Equal(t, []string{"done", "FAILED", "waiting", "waiting"}, states())
+	require.Equal(t, "partitions 2 3 are waiting: the job has no members", v.Findings(v, time.Now())[1].What)
+
+	s.Controls.Finished = map[string]groups.Control{"0": {}, "1": {}, "2": {}, "3": {}}
+	v = New(s)
+	require.Equal(t, "4 of 4 parts done", v.Summary.Status())
+	require.Empty(t, v.Findings(v, time.Now()))
+	require.Equal(t, []string{"PARTITION", "STATE"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
+}
+
+func TestAHealthyPartitionNeedsNoReason(t *testing.T) {
+	t.Parallel()
+	v := New(&groups.Snapshot{Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a", Reason: "b has stopped"}}})
+	require.Equal(t, []string{"PARTITION", "OWNER"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
+}

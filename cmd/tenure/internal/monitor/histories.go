@@ -125,6 +125,9 @@ func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey)
 		all = publicMoves(all)
 	}
 	moves := inspect.Moves(all)
+	if now := h.page.Groups.Of(of.Group); now != nil {
+		moves = inspect.ShortNames(now.Snapshot).Moves(moves)
+	}
 	answer := map[string]any{"moves": slices.Clone(moves[max(0, len(moves)-maxMoves):]), "since": since}
 	if h.size++; h.size > maxHistories {
 		h.cache.Clear()

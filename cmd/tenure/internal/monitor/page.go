@@ -207,11 +207,11 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 
 // content is what a page shows.
 type content struct {
-	Etcd       time.Time        `json:"etcd,omitzero"`        // when etcd last answered, if it does not answer now
-	Banner     *inspect.Finding `json:"banner,omitempty"`     // what is wrong with etcd
-	Logins     bool             `json:"logins,omitempty"`     // operators can log in
-	Changeable bool             `json:"changeable,omitempty"` // they can make changes
-	Groups     []groupRow       `json:"groups,omitempty"`
+	Etcd       time.Time   `json:"etcd,omitzero"`        // when etcd last answered, if it does not answer now
+	Banner     *findingRow `json:"banner,omitempty"`     // what is wrong with etcd
+	Logins     bool        `json:"logins,omitempty"`     // operators can log in
+	Changeable bool        `json:"changeable,omitempty"` // they can make changes
+	Groups     []groupRow  `json:"groups,omitempty"`
 
 	// The other fields are only for the page of one group.
 	Group      *groupRow         `json:"group,omitempty"` // nil if it does not exist
@@ -219,8 +219,17 @@ type content struct {
 	Partitions []partitionRow    `json:"partitions,omitempty"`
 	Members    []memberRow       `json:"members,omitempty"`
 	Changes    []inspect.Change  `json:"changes,omitempty"`
-	Findings   []inspect.Finding `json:"findings,omitempty"` // without notes
+	Findings   []findingRow      `json:"findings,omitempty"` // without notes
+	Names      map[string]string `json:"names,omitempty"`    // by owner ID, if they differ from it
 }
+
+type findingRow struct {
+	inspect.Finding
+
+	Do []inspect.Span `json:"do,omitempty"`
+}
+
+func findingRowOf(f inspect.Finding) findingRow { return findingRow{f, inspect.Spans(f.Do)} }
 
 type groupRow struct {
 	inspect.Group
@@ -232,10 +241,11 @@ type groupRow struct {
 type partitionRow struct {
 	inspect.Partition
 
-	Rate  float64 `json:"rate"`
-	Moved string  `json:"reason"` // why it has its owner
-	Next  string  `json:"next"`   // what to do
-	Ended bool    `json:"ended"`
+	Rate  float64        `json:"rate"`
+	Moved string         `json:"reason"` // why it has its owner
+	Why   string         `json:"why"`    // it has its state
+	Next  []inspect.Span `json:"next"`   // what to do
+	Ended bool           `json:"ended"`
 }
 
 type memberRow struct {
@@ -244,11 +254,21 @@ type memberRow struct {
 	State string `json:"state"` // with its controls
 }
 
+// ownersIn returns the owners that partitions have had before changes.
+func ownersIn(changes []inspect.Change) (ids []string) {
+	for _, c := range changes {
+		if c.PreviousOwner != nil {
+			ids = append(ids, *c.PreviousOwner)
+		}
+	}
+	return ids
+}
+
 func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at time.Time) content {
 	all := groups.All()
 	now := content{Logins: p.Logins != nil, Changeable: p.AllowChanges}
 	if banner := etcd.Banner(at, all...); banner.What != "" {
-		now.Banner = &banner
+		now.Banner = new(findingRowOf(banner))
 	}
 	if etcd.Silent != nil {
 		now.Etcd, at = etcd.Last, etcd.Last // Nothing is known about the time since.
@@ -259,16 +279,21 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 			continue
 		}
 		live := groups.live(of, p.Hubs.lagsOf(of), at)
-		row := groupRow{live.Summary, live.Summary.Notes(), live.Lag}
+		row := groupRow{live.Summary, live.Summary.Status(), live.Lag}
 		row.Revision = 0 // It changes with each checkpoint.
-		found := lists.Filter(live.Found, inspect.Finding.IsTrouble)
+		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.IsTrouble))
 		if group == of {
-			now.Group, now.Rate, now.Changes, now.Findings = &row, live.Rate, live.Changes, found
+			now.Group, now.Rate, now.Changes, now.Findings = &row, live.Rate, live.Changes, lists.Map(found, findingRowOf)
+			now.Names = live.Names.With(ownersIn(live.Changes)...).All()
 			now.Members = lists.Map(live.Members, func(m inspect.Member) memberRow { return memberRow{m, m.StateWords()} })
 			now.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {
-				row := partitionRow{p, p.Rate, p.Moved(), "", p.Condition.HasEnded()}
+				row := partitionRow{
+					Partition: p, Rate: p.Rate, Moved: live.Names.In(p.Moved()), Why: live.Names.In(live.Why(p, at)),
+					Ended: p.Condition.HasEnded(),
+				}
+				row.State, row.Condition.Reason = live.Names.In(p.State), live.Names.In(p.Condition.Reason)
 				if found := live.Of(p, at); len(found) > 0 {
-					row.Next = found[0].Do
+					row.Next = inspect.Spans(found[0].Do)
 				}
 				return row
 			})

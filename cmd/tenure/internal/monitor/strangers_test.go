@@ -223,7 +223,7 @@ func TestHistoriesAreRemembered(t *testing.T) {
 func TestHistoriesAreReadInTurn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h := newHistories(&Page{})
+		h := newHistories(&Page{Groups: NewGroups()})
 		h.list = func(context.Context, tenure.Group, string) ([]groups.Move, int64, error) {
 			<-time.After(time.Second)
 			return nil, 1, nil

@@ -88,7 +88,9 @@ func (i Ink) Faint(text string) string { return i.draw(text, lipgloss.NewStyle()
 
 // Chosen returns the selected line of a list with inverted colours. Callers must also mark it in another way, because
 // there may be no colours.
-func (i Ink) Chosen(text string) string { return i.draw(text, lipgloss.NewStyle().Reverse(true)) }
+func (i Ink) Chosen(text string) string {
+	return i.draw(ansi.Strip(text), lipgloss.NewStyle().Reverse(true)) // The end of a colour would end the inversion.
+}
 
 func (i Ink) draw(text string, style lipgloss.Style) string {
 	if i.Names == nil || text == "" {

@@ -88,6 +88,12 @@ func (c *chooser) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:iretur
 func (c *chooser) View() tea.View {
 	var ink screen.Ink
 	table := inspect.GroupTable(c.groups)
+	if table.Width() > c.width { // The notes matter more.
+		table.Drop("PARTITIONS", "OWNED")
+		for _, row := range table.Rows {
+			row[0] = strings.Replace(row[0], ".servicebus.windows.net/", "…/", 1)
+		}
+	}
 	columns := lists.Map(table.Head, func(head string) screen.Column { return screen.Column{Head: head} })
 	chosen := min(c.chosen, len(table.Rows)-1)
 	const others = 5 // lines

@@ -47,10 +47,11 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	if f.etcd.Silent == nil {
 		head = append(head, f.line(ink))
 	}
-	head = append(append(head, f.hint(width, ink)), f.trouble(width, height, ink)...)
+	trouble := f.trouble(width, height, ink)
+	head = append(append(head, f.hint(width, ink)), trouble...)
 	head = append(head, "")
 	text := f.text(width)
-	foot := f.foot(height, text != nil, ink)
+	foot := f.foot(height-len(trouble), text != nil, ink)
 	body := make([]string, max(0, height-len(head)-len(foot)))
 	if text != nil {
 		f.scroll = max(0, min(f.scroll, len(text)-len(body)))
@@ -72,6 +73,9 @@ func (f *frame) title(width int, ink screen.Ink) string {
 }
 
 func (f *frame) line(ink screen.Ink) string {
+	if f.Summary.Job {
+		return " " + f.Summary.Progress() + "   " + screen.Count(f.Summary.Members, "member", "members")
+	}
 	return fmt.Sprintf(" %s, %s owned   %s   %s events/s   %s",
 		screen.Count(f.Summary.Partitions, "partition", "partitions"), screen.Number(f.Summary.Owned),
 		screen.Count(f.Summary.Members, "member", "members"), inspect.PerSecond(f.Rate),
@@ -82,7 +86,7 @@ func (f *frame) line(ink screen.Ink) string {
 func (f *frame) hint(width int, ink screen.Ink) string {
 	var only []string
 	if f.owner != "" {
-		only = append(only, "owned by "+f.owner)
+		only = append(only, "owned by "+f.Names.Of(f.owner))
 	}
 	if f.filter != "" {
 		only = append(only, "with "+f.filter)
@@ -102,7 +106,7 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 	}
 	hint := " " + ink.Strong(f.Summary.Notes())
 	if f.Summary.Planner != "" { // The notes say if there should be one.
-		hint = screen.Justify(hint, ink.Faint(f.Summary.PlannerText(f.at)), width-1)
+		hint = screen.Justify(hint, ink.Faint(f.Names.In(f.Summary.PlannerText(f.at))), width-1)
 	}
 	return hint
 }
@@ -114,9 +118,9 @@ func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
 	if len(found) == 0 || f.tab == problems || height < enough {
 		return nil
 	}
-	page := inspect.Page{Width: max(1, width-1)}
+	page := f.page(width)
 	page.Findings(found[:1])
-	if lines = linesOf(&page); len(lines) > most || len(found) > 1 {
+	if lines = linesOf(page); len(lines) > most || len(found) > 1 {
 		lines = append(lines[:min(len(lines), most)], ink.Faint(fmt.Sprintf("          %s (press 4)",
 			screen.Count(len(found), "problem", "problems"))))
 	}
@@ -131,12 +135,16 @@ func (f *frame) text(width int) []string {
 	if f.tab != problems {
 		return nil
 	}
-	page := inspect.Page{Width: max(1, width-1)}
+	page := f.page(width)
 	page.Findings(f.Found)
 	if len(f.Found) == 0 {
 		page.Linef("There are none.")
 	}
-	return linesOf(&page)
+	return linesOf(page)
+}
+
+func (f *frame) page(width int) *inspect.Page {
+	return &inspect.Page{Width: max(1, width-1), Names: f.Names}
 }
 
 func linesOf(page *inspect.Page) []string {
@@ -145,25 +153,28 @@ func linesOf(page *inspect.Page) []string {
 	})
 }
 
-// grid draws the rows around the selected one that fit in the room, and how many others there are.
+// grid draws the rows around the selected one that fit in the room, and how many others there are. Pinned rows do not
+// scroll, unless they need more than half of the room.
 func (f *frame) grid(width, room int, ink screen.Ink) []string {
-	t := f.table()
+	t := f.table(width)
 	chosen := min(f.chosen, len(t.rows)-1)
 	room-- // for the header
 	if len(t.rows) > room {
 		room--
 	}
-	from, to := screen.Window(len(t.rows), chosen, room)
-	for _, row := range t.rows[from:to] {
+	pinned := max(0, min(t.pinned, room/2))
+	from, to := screen.Window(len(t.rows)-pinned, chosen-pinned, room-pinned)
+	rows := slices.Concat(t.rows[:pinned], t.rows[pinned+from:pinned+to])
+	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = ink.Name(cell, cell) // Members have colours.
 		}
 	}
-	lines := screen.Grid(t.columns, t.rows[from:to], width, ink)
-	if from < to {
-		lines[1+chosen-from] = ink.Chosen(">" + strings.TrimPrefix(lines[1+chosen-from], " "))
+	lines := screen.Grid(t.columns, rows, width, ink)
+	if line := 1 + chosen - from; len(rows) > 0 {
+		lines[line] = ink.Chosen(">" + strings.TrimPrefix(lines[line], " "))
 	}
-	if hidden := len(t.rows) - (to - from); hidden > 0 {
+	if hidden := len(t.rows) - len(rows); hidden > 0 {
 		lines = append(lines, ink.Faint(fmt.Sprintf(" %d more", hidden)))
 	}
 	return lines
@@ -175,12 +186,12 @@ func (f *frame) foot(height int, text bool, ink screen.Ink) []string {
 	if f.typing {
 		keys = " enter done  esc all"
 	}
-	const latest, enough = 4, 18
-	if height < enough || f.tab == changes || text {
+	const most, enough = 4, 18 // The table has priority.
+	if height < enough || f.tab == changes || text || len(f.Changes) == 0 {
 		return []string{ink.Faint(keys)}
 	}
-	lines := make([]string, latest)
-	for i := range min(latest, len(f.Changes)) {
+	lines := make([]string, min(most, max(1, height-enough-1)))
+	for i := range min(len(lines), len(f.Changes)) {
 		lines[i] = " " + f.Changes[len(f.Changes)-1-i].String()
 	}
 	return slices.Concat([]string{"", ink.Faint(" latest changes")}, lines, []string{ink.Faint(keys)})
@@ -188,7 +199,7 @@ func (f *frame) foot(height int, text bool, ink screen.Ink) []string {
 
 // details returns the lines of the opened partition, as "tenure partition show" prints them.
 func (f *frame) details(width int) []string {
-	page := inspect.Page{Width: max(1, width-1)}
+	page := f.page(width)
 	d := f.detail
 	i := slices.IndexFunc(f.Partitions, func(p inspect.Partition) bool { return p.ID == d.partition })
 	if i >= 0 {
@@ -204,5 +215,5 @@ func (f *frame) details(width int) []string {
 	default:
 		page.Moves(d.moves, d.since, f.at)
 	}
-	return linesOf(&page)
+	return linesOf(page)
 }

@@ -126,3 +126,25 @@ func TestFramesFit(t *testing.T) {
 		}
 	}
 }
+
+// A failing partition and its state are on the screen wherever the selection is, even if names are long.
+func TestFailingPartitionsStayOnTheScreen(t *testing.T) {
+	t.Parallel()
+	f := sampleFrame()
+	f.lag()
+	f.Partitions[21].State, f.Partitions[21].Condition = "FAILING", inspect.Condition{State: inspect.Failing}
+	f.Partitions[21].OwnerID = "a_name_that_has_no_common_prefix"
+	f.Found = f.Of(f.Partitions[21], f.at)
+	for _, by := range []string{"", "RATE"} {
+		for _, reversed := range []bool{false, true} {
+			f.sort[partitions], f.reversed[partitions] = by, reversed
+			selected := make(map[string]bool)
+			for f.chosen = range len(f.Partitions) {
+				shown := f.render(80, 24, screen.Ink{})
+				require.Regexp(t, `\n[ >]21 .*FAILING`, shown)
+				selected[regexp.MustCompile(`\n>\d+`).FindString(shown)] = true
+			}
+			require.Len(t, selected, len(f.Partitions))
+		}
+	}
+}

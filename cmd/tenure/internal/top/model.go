@@ -158,7 +158,7 @@ func (m *model) press(key string) tea.Cmd {
 	case "1", "2", "3", "4":
 		f.tab, f.chosen, f.detail, f.scroll = tab(key[0]-'1'), 0, nil, 0
 	case "s":
-		f.sort[f.tab] = f.table().next
+		f.sort[f.tab] = f.table(m.width).next
 	case "r":
 		f.reversed[f.tab] = !f.reversed[f.tab]
 	case "/":
@@ -171,7 +171,7 @@ func (m *model) press(key string) tea.Cmd {
 		if text := f.text(m.width); text != nil {
 			f.scroll = screen.Move(key, f.scroll, len(text), m.height/2) // render limits it.
 		} else {
-			f.chosen = screen.Move(key, f.chosen, len(f.table().rows), m.height/2)
+			f.chosen = screen.Move(key, f.chosen, len(f.table(m.width).rows), m.height/2)
 		}
 	}
 	return nil
@@ -192,13 +192,13 @@ func (f *frame) back() {
 // open shows the partitions of the selected member, or the selected partition with its moves.
 func (m *model) open() tea.Cmd {
 	f := &m.frame
-	rows := f.table().rows
+	rows := f.table(m.width).rows
 	if f.detail != nil || f.tab >= changes || len(rows) == 0 {
 		return nil
 	}
 	name := rows[min(f.chosen, len(rows)-1)][0]
 	if f.tab == members {
-		f.owner, f.filter, f.tab, f.chosen = name, "", partitions, 0
+		f.owner, f.filter, f.tab, f.chosen = f.ownerIDs()[name], "", partitions, 0
 		return nil
 	}
 	d := &detail{partition: name}
@@ -223,7 +223,7 @@ func (m *model) View() tea.View {
 func (m *model) ink() screen.Ink {
 	var ink screen.Ink
 	if m.Colours {
-		ink.Names = lists.Map(m.frame.Members, func(of inspect.Member) string { return of.OwnerID })
+		ink.Names = lists.Map(m.frame.Members, func(of inspect.Member) string { return m.frame.Names.Of(of.OwnerID) })
 	}
 	return ink
 }

@@ -29,30 +29,41 @@ func (t tab) String() string { return [...]string{"partitions", "members", "chan
 type table struct {
 	columns []screen.Column
 	rows    [][]string
+	pinned  int    // the number of first rows that stay on the screen, because their partitions fail
 	next    string // the column that the sort key selects next
 }
 
 // table returns the content of the current tab: the rows of the command's table that match the filter, sorted. A *
-// marks the column by which they are sorted.
-func (f *frame) table() (t table) {
+// marks the column by which they are sorted. Failing partitions come first.
+func (f *frame) table(width int) (t table) {
 	var all inspect.Table
 	switch f.tab {
 	case partitions:
 		all = f.PartitionTable(lists.Filter(f.Partitions, func(p inspect.Partition) bool {
 			return f.owner == "" || p.OwnerID == f.owner
 		}), true, f.at)
+		all = all.Named(f.Names)
 	case members:
 		all = inspect.MemberTable(f.Members, f.at)
 		all.Drop("WEIGHT", "CAPACITY", "WHY")
-		f.addShares(&all)
+		for i, m := range f.Members {
+			all.Rows[i][0] = f.Names.Of(m.OwnerID)
+		}
 	case changes, problems, tabs:
 		all.Head = []string{"CHANGE"}
 		for _, c := range slices.Backward(f.Changes) {
 			all.Add(c.String())
 		}
 	}
+	t.next = all.Head[(max(0, slices.Index(all.Head, f.sort[f.tab]))+1)%len(all.Head)]
+	if f.tab == members {
+		const forShares = 14
+		all.Fit(width-forShares, f.sort[f.tab])
+		f.addShares(&all, width-all.Width()-2)
+	} else {
+		all.Fit(width, f.sort[f.tab])
+	}
 	by := max(0, slices.Index(all.Head, f.sort[f.tab]))
-	t.next = all.Head[(by+1)%len(all.Head)]
 	for i, head := range all.Head {
 		isNumber := i > 0 // The first column has names, which may be numbers.
 		for _, row := range all.Rows {
@@ -64,10 +75,10 @@ func (f *frame) table() (t table) {
 		}
 		t.columns = append(t.columns, screen.Column{Head: head, Right: isNumber})
 	}
-	filter := strings.ToLower(f.filter)
+	filter, ids := strings.ToLower(f.filter), f.ownerIDs()
 	t.rows = lists.Filter(all.Rows, func(row []string) bool {
 		for i, cell := range row {
-			if !t.columns[i].Right && strings.Contains(strings.ToLower(cell), filter) {
+			if !t.columns[i].Right && strings.Contains(strings.ToLower(cmp.Or(ids[cell], cell)+" "+cell), filter) {
 				return true
 			}
 		}
@@ -86,7 +97,32 @@ func (f *frame) table() (t table) {
 	if f.reversed[f.tab] {
 		slices.Reverse(t.rows)
 	}
+	if f.tab == partitions {
+		t.pin(f.Partitions)
+	}
 	return t
+}
+
+// pin moves the rows of partitions that fail, have failed or are corrupt to the top.
+func (t *table) pin(all []inspect.Partition) {
+	fails := make(map[string]bool)
+	for _, p := range all {
+		if state := p.Condition.State; state == inspect.Failing || state == inspect.Failed || len(p.Corrupt) > 0 {
+			fails[p.ID] = true
+		}
+	}
+	isPinned := func(row []string) bool { return fails[row[0]] }
+	first := lists.Filter(t.rows, isPinned)
+	t.pinned, t.rows = len(first), append(first, slices.DeleteFunc(t.rows, isPinned)...)
+}
+
+// ownerIDs returns the IDs of the members, by their names.
+func (f *frame) ownerIDs() map[string]string {
+	ids := make(map[string]string, len(f.Members))
+	for _, m := range f.Members {
+		ids[f.Names.Of(m.OwnerID)] = m.OwnerID
+	}
+	return ids
 }
 
 // number returns the value of a cell with a number, a percentage or an age.
@@ -107,17 +143,21 @@ func number(cell string) (float64, bool) {
 }
 
 // addShares adds a bar for each member's share of the load, or of the partitions if the load is not known.
-func (f *frame) addShares(to *inspect.Table) {
+func (f *frame) addShares(to *inspect.Table, room int) {
+	const head = "SHARE"
+	if room < len(head) {
+		return
+	}
 	most := 1
 	for _, m := range f.Members {
 		most = max(most, len(m.Partitions))
 	}
-	to.Head = append(to.Head, "SHARE")
-	const longest = 30
+	to.Head = append(to.Head, head)
+	longest := min(room, 30)
 	for i, m := range f.Members {
 		length := len(m.Partitions) * longest / most
 		if m.Load != nil {
-			length = min(longest, int(10*m.Load.Share))
+			length = min(longest, int(float64(longest)/3*m.Load.Share))
 		}
 		to.Rows[i] = append(to.Rows[i], strings.Repeat("━", length))
 	}

@@ -12,10 +12,17 @@ const make = (name, attributes = {}, ...children) => {
 };
 
 const setText = (element, text) => { if (element.textContent !== text) element.textContent = text; };
-// setName sets a name that a narrow column breaks only after its punctuation.
-const setName = (element, name) => {
-  if (element.textContent !== name) element.replaceChildren(...name.split(/(?<=[-./_])/).flatMap((part) => [part, make("wbr")]));
-};
+// breakable returns the nodes of a name that breaks only after its punctuation.
+const breakable = (name, after = /(?<=[-./_])/) => name.split(after).flatMap((part) => [part, make("wbr")]);
+const setName = (element, name) => { if (element.textContent !== name) element.replaceChildren(...breakable(name)); };
+// prose returns the nodes of a text that never breaks inside a flag or a short name.
+const prose = (text) => text.split(/((?<!\S)(?:--?\w|…)\S*)/).flatMap((part, i) =>
+  (i % 2 ? make("span", { class: "word" }, part) : breakable(part, /(?<=\/)/)));
+// advice returns the nodes of a text with commands.
+const advice = (spans) => (spans ?? []).flatMap(({ text, code }) => (code ? make("code", {}, ...prose(text)) : prose(text)));
+
+const names = new Map(); // by owner ID, if they differ from it
+const nameOf = (owner) => names.get(owner) ?? owner;
 
 const number = new Intl.NumberFormat("en");
 const count = (n) => (n >= 0 ? number.format(Math.round(n)) : "–");
@@ -43,7 +50,7 @@ let stopped = 0; // since when the page is cut off. Times stand still then, beca
 const now = () => stopped || Date.now() + ahead;
 
 // Colours that colour-blind people can distinguish (Okabe and Ito), and some others.
-const palette = ["#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00", "#8C6BB1", "#A6A200"];
+const palette = ["#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#8C6BB1", "#A6A200", "#D55E00"];
 const colours = new Map();
 const colourOf = (owner) => {
   if (!owner) return "";
@@ -58,14 +65,15 @@ const withSwatch = (cell, owner, text) => {
   cell.dataset.owner = owner;
   const swatch = make("span", { class: "swatch" });
   swatch.style.background = colourOf(owner);
-  const name = make("span");
+  const name = make("span", { title: owner, class: text.length > 16 ? "long" : "" });
   setName(name, text);
-  cell.replaceChildren(swatch, name);
+  cell.replaceChildren(...(owner ? [swatch] : []), name);
 };
 
 // Table has a row for each record, and updates only cells that have changed. Its columns are {title, text, by, ...}: by
 // returns the sort key, number aligns the column right, wide hides it on phones, and fill sets the cell's content. Records
 // that need attention come first until the user sorts by a column: those with the lowest rank. A long table is cut after the first rows.
+// Columns that are empty in every row are hidden.
 const folded = 50;
 class Table {
   constructor(section, columns, key, rank = (r) => (r.needs_attention ? 0 : 1)) {
@@ -106,6 +114,8 @@ class Table {
     const by = column ? column.by || column.text : this.rank;
     const all = [...this.rows.values()].filter(({ record }) => !this.filter ||
       this.columns.some((c) => !c.number && String(c.text(record)).toLowerCase().includes(this.filter)));
+    const records = [...this.rows.values()];
+    const empty = this.columns.map((c) => records.every(({ record }) => ["", "–"].includes(c.text(record))));
     const values = new Map(all.map((e) => [e, by(e.record)]));
     const sign = this.down ? -1 : 1;
     all.sort((a, b) => {
@@ -113,6 +123,7 @@ class Table {
       return sign * (typeof x === "number" ? x - y : natural(x, y)) || natural(a.record[this.key], b.record[this.key]);
     });
     this.heads.forEach((head, i) => {
+      head.hidden = empty[i];
       if (i === this.sort) head.setAttribute("aria-sort", this.down ? "descending" : "ascending");
       else head.removeAttribute("aria-sort");
     });
@@ -124,6 +135,7 @@ class Table {
       entry.row.className = this.rank(entry.record) < 1 ? "trouble" : "";
       this.columns.forEach((c, i) => {
         const cell = entry.row.children[i];
+        cell.hidden = empty[i];
         if (c.fill) c.fill(cell, entry.record); else setText(cell, String(c.text(entry.record)));
       });
       const place = before ? before.nextSibling : this.body.firstChild;
@@ -144,10 +156,12 @@ const linkTo = (address) => (cell, text) => {
 
 const groups = new Table($("#groups"), [
   { title: "Group", text: (g) => g.group, fill: (cell, g) => linkTo("#/" + g.group)(cell, g.group) },
-  { title: "Owned", number: true, by: (g) => g.owned / (g.partitions || 1), text: (g) => `${g.owned} of ${g.partitions}` },
+  { title: "Owned", number: true, by: (g) => g.owned / (g.partitions || 1), text: (g) => (g.job ? "–" : `${g.owned} of ${g.partitions}`) },
   { title: "Members", number: true, wide: true, by: (g) => g.members + g.clients, text: (g) => count(g.members + g.clients) },
   { title: "Lag", number: true, by: (g) => g.lag, text: (g) => count(g.lag) },
-  { title: "Notes", class: "why state", text: (g) => g.notes },
+  { title: "Notes", class: "why state", text: (g) => g.notes, fill: (cell, g) => { // A number stays with its word.
+    if (cell.textContent !== g.notes) cell.replaceChildren(...g.notes.split(/(?<=,) /).flatMap((note, i) => [i ? " " : "", make("span", { class: "word" }, note)]));
+  } },
 ], "group", (g) => {
   if (g.failing || g.failed || g.corrupt) return -1;
   if (!(g.members + g.clients)) return 2; // Nobody runs it, perhaps on purpose.
@@ -155,20 +169,21 @@ const groups = new Table($("#groups"), [
 });
 
 const load = { title: "Load", number: true, wide: true, by: (r) => r.load?.share ?? -1, text: (r) => percent(r.load) };
+const ownerText = ({ owner_id: id }) => id && `${nameOf(id)} ${id}`; // The filter finds both.
 const written = (p) => time(p.checkpoint?.last_modified_time);
 const partitions = new Table($("#partitions"), [
   { title: "Partition", text: (p) => p.partition_id, fill: (cell, p) => linkTo(`#/${group}/${encodeURIComponent(p.partition_id)}`)(cell, p.partition_id) },
-  { title: "Owner", text: (p) => p.owner_id, fill: (cell, p) => withSwatch(cell, p.owner_id, p.owner_id || "–") },
+  { title: "Owner", class: "owner", text: (p) => ownerText(p), fill: (cell, p) => withSwatch(cell, p.owner_id, nameOf(p.owner_id) || "–") },
   { title: "Since", number: true, wide: true, by: (p) => time(p.since), text: (p) => ago(time(p.since)) },
   { title: "Events/s", number: true, by: (p) => p.rate, text: (p) => count(p.rate) },
   { title: "Lag", number: true, by: (p) => p.lag ?? -1, text: (p) => count(p.lag) },
   load,
   { title: "Checkpoint", number: true, wide: true, by: (p) => -written(p), text: (p) => ago(written(p)) || "–" },
   { title: "State", class: "state", text: (p) => p.state ?? "" },
-  { title: "Why", wide: true, class: "why", text: (p) => [p.condition?.reason, p.condition?.error].filter(Boolean).join(": ") || p.reason },
-], "partition_id");
+  { title: "Why", wide: true, class: "why", text: (p) => p.why },
+], "partition_id", (p) => (p.needs_attention ? 0 : p.ended ? 2 : 1));
 const members = new Table($("#members"), [
-  { title: "Member", text: (m) => m.owner_id, fill: (cell, m) => withSwatch(cell, m.owner_id, m.owner_id) },
+  { title: "Member", class: "owner", text: ownerText, fill: (cell, m) => withSwatch(cell, m.owner_id, nameOf(m.owner_id)) },
   { title: "Partitions", number: true, by: (m) => m.partitions.length, text: (m) => count(m.partitions.length) },
   load,
   { title: "Since", number: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
@@ -177,34 +192,54 @@ const members = new Table($("#members"), [
     const key = `${m.state}/${can}`;
     if (cell.dataset.key === key) return;
     cell.dataset.key = key;
-    cell.replaceChildren(m.state === "standby" ? `${m.state} (${m.standby})` : m.state);
+    cell.replaceChildren(m.state);
     if (can) cell.append(" ", actButton(drained ? "uncordon" : "drain", m.owner_id));
   } },
-  { title: "Host", wide: true, text: (m) => m.host ?? "" },
+  { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? m.standby ?? "" },
+  { title: "Host", wide: true, text: (m) => (m.owner_id.startsWith(m.host) || nameOf(m.owner_id).includes("/") ? "" : m.host ?? "") },
   { title: "Version", wide: true, text: (m) => m.program_version ?? "" },
   { title: "Tenure", wide: true, text: (m) => m.tenure_version ?? "" },
 ], "owner_id");
 
 // The strip has a line for each partition, with the colours of its owners over time. Many partitions take several columns.
 const past = new Map(); // by partition: [{since, owner}]
+const marks = new Map(); // by partition: [{since, state}], for the states in marked
+const marked = { failing: "failing", failed: "failed", finished: "done" };
 let minutes = 2;
 let layout = null;
-const noteOwner = (p, first) => {
+const noteOwner = (p, first, began) => {
   const spans = past.get(p.partition_id) || [], owner = p.owner_id;
   if (!past.has(p.partition_id)) past.set(p.partition_id, spans);
   if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // It is not known since when.
-  if ((spans.at(-1)?.owner ?? "") !== owner) spans.push({ since: first && p.since ? Math.min(time(p.since), now()) : now(), owner });
+  const since = first ? Math.min(time(p.since) || began, now()) : now();
+  if (spans.at(-1)?.owner !== owner) spans.push({ since, owner });
   while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
 };
-const drawLegend = (owners) => {
-  const legend = $("#legend"), most = 16;
-  if (legend.dataset.of === owners.join("/")) return;
-  legend.dataset.of = owners.join("/");
+const noteState = (p, first) => {
+  const spans = marks.get(p.partition_id) || [], state = marked[p.condition?.state] ? p.condition.state : "";
+  if ((spans.at(-1)?.state ?? "") !== state) spans.push({ since: first && !spans.length ? Math.min(time(p.condition?.since), now()) : now(), state });
+  while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
+  marks.set(p.partition_id, spans);
+};
+// stripes returns the pattern of failing partitions, which no owner's colour resembles.
+const stripes = (g, style) => {
+  const tile = make("canvas", { width: 8, height: 8 }), t = tile.getContext("2d");
+  for (let i = 0; i < 64; i++) {
+    t.fillStyle = style.getPropertyValue((i + (i >> 3)) % 8 < 5 ? "--failed" : "--card");
+    t.fillRect(i % 8, i >> 3, 1, 1);
+  }
+  return g.createPattern(tile, "repeat");
+};
+const drawLegend = (owners, states) => {
+  const legend = $("#legend"), most = 16, key = JSON.stringify([group, owners, owners.map(nameOf), states]);
+  if (legend.dataset.of === key) return;
+  legend.dataset.of = key;
   legend.replaceChildren(...owners.slice(0, most).map((owner) => {
     const item = make("li");
-    withSwatch(item, owner, owner || "unowned");
+    withSwatch(item, owner, nameOf(owner));
     return item;
-  }), ...(owners.length > most ? [make("li", {}, `and ${owners.length - most} more`)] : []));
+  }), ...(owners.length > most ? [make("li", {}, `and ${owners.length - most} more`)] : []),
+  ...states.map((state) => make("li", {}, make("span", { class: `swatch ${state}` }), state)));
 };
 const drawStrip = () => {
   const canvas = $("#strip canvas"), width = $("#strip").clientWidth, scale = devicePixelRatio || 1;
@@ -214,7 +249,8 @@ const drawStrip = () => {
   const lines = Math.ceil(ids.length / columns);
   const line = Math.min(16, Math.floor(420 / lines) || 420 / lines); // In a large group, a line is thinner than a pixel.
   const gap = line > 4 ? 1 : 0, between = 16;
-  const names = line >= 12 ? 44 : 0; // room for the ids
+  const longest = ids.reduce((n, id) => Math.max(n, id.length), 0);
+  const labels = line >= 12 ? Math.min(8 * longest + 10, width / columns / 4) : 0; // room for the ids
   const wide = (width - between * (columns - 1)) / columns;
   layout = { ids, columns, lines, line, wide, between };
   const height = lines * line;
@@ -229,21 +265,31 @@ const drawStrip = () => {
   g.font = "11px system-ui, sans-serif";
   g.textBaseline = "middle";
   const to = now(), from = to - minutes * 60000, unowned = style.getPropertyValue("--unowned"), soft = style.getPropertyValue("--soft");
-  const seen = new Set();
-  ids.forEach((id, i) => {
-    const left = Math.floor(i / lines) * (wide + between) + names, y = (i % lines) * line, room = wide - names;
-    const x = (at) => left + room * Math.max(0, (at - from) / (to - from));
-    if (names) { g.fillStyle = soft; g.fillText(id, left - names, y + line / 2, names - 6); }
-    const spans = past.get(id) || [];
-    spans.forEach((span, n) => {
-      const end = spans[n + 1]?.since ?? to;
-      if (end < from) return;
-      seen.add(span.owner);
-      g.fillStyle = span.owner ? colourOf(span.owner) : unowned;
-      g.fillRect(x(span.since), y, Math.max(1, x(end) - x(span.since)), line - gap);
-    });
+  const seen = new Set(), states = new Set(), failed = style.getPropertyValue("--failed");
+  const fills = { failing: line > 4 ? stripes(g, style) : failed, failed, finished: style.getPropertyValue("--done") };
+  const leftOf = (i) => Math.floor(i / lines) * (wide + between) + labels, topOf = (i) => (i % lines) * line;
+  // paint draws the spans of each partition. fillOf returns nothing for those to skip.
+  const paint = (all, top, thickness, fillOf) => ids.forEach((id, i) => (all.get(id) ?? []).forEach((span, n, spans) => {
+    const x = (at) => leftOf(i) + (wide - labels) * Math.max(0, (at - from) / (to - from));
+    const end = spans[n + 1]?.since ?? to, fill = end >= from && fillOf(span, id, n === spans.length - 1);
+    if (!fill) return;
+    g.fillStyle = fill;
+    g.fillRect(x(span.since), topOf(i) + top, Math.max(1, x(end) - x(span.since)), thickness - top);
+  }));
+  g.fillStyle = soft;
+  if (labels) ids.forEach((id, i) => g.fillText(id, leftOf(i) - labels, topOf(i) + line / 2, labels - 6));
+  paint(past, 0, line - gap, ({ owner }, id, last) => {
+    if (owner) seen.add(owner);
+    else if (last && /finished|failed/.test(marks.get(id)?.at(-1)?.state)) return ""; // It has ended.
+    else states.add(summary?.job ? "waiting" : "unowned");
+    return owner ? colourOf(owner) : unowned;
   });
-  drawLegend([...seen].sort((a, b) => !a - !b || natural(a, b)));
+  for (const [state, word] of Object.entries(marked).reverse()) { // Failures are on top, and visible in any group.
+    const top = state === "failing" && line >= 12 ? 4 : 0; // The owner's colour remains above the stripes.
+    paint(marks, top, Math.max(line - gap, state === "finished" ? 0 : 2), (span) => span.state === state && states.add(word) && fills[state]);
+  }
+  drawLegend([...seen].sort(natural), [...states]);
+  $("#axis").style.paddingLeft = `${labels}px`;
   const axis = $("#axis").children, earlier = stopped ? "earlier" : "ago";
   setText(axis[0], `${minutes} min ${earlier}`);
   setText(axis[2], stopped ? clock(stopped) : "now");
@@ -262,7 +308,7 @@ $("#strip").onclick = (event) => {
 };
 $("#strip").onmousemove = (event) => {
   const id = partitionAt(event), p = partitions.rows.get(id)?.record;
-  $("#strip").title = p ? `partition ${id}: ${p.owner_id || "unowned"}` : "";
+  $("#strip").title = p ? `partition ${id}: ${[nameOf(p.owner_id), p.state].filter(Boolean).join(", ")}` : "";
 };
 for (const n of [1, 2, 5, 10]) {
   const button = make("button", { type: "button", "aria-pressed": String(n === minutes) }, `${n} min`);
@@ -287,13 +333,17 @@ const showSummary = () => {
   ];
   if (g.lag >= 0) values.splice(3, 0, ["Lag", count(g.lag)]);
   if (g.failing > 0) values.splice(1, 0, ["Failing", count(g.failing), true]);
-  if (g.finished || g.waiting) {
-    const failed = g.failed ?? 0;
-    values[0] = ["Parts done", `${count(g.finished - failed)} of ${count(g.partitions)}${failed ? `, ${count(failed)} failed` : ""}`, failed > 0];
+  const failed = g.failed ?? 0, parts = { done: g.finished - failed, running: g.owned, waiting: (g.waiting ?? 0) + g.unowned, failed };
+  if (g.job) {
+    values.splice(0, values.length, ["Parts done", `${count(parts.done)} of ${count(g.partitions)}`],
+      ["Running", `${count(parts.running)}${g.failing ? `, ${count(g.failing)} failing` : ""}`, g.failing > 0],
+      ["Waiting", count(parts.waiting)], ["Failed", count(failed), failed > 0]);
   }
+  $("#progress").hidden = !g.job;
+  for (const bar of $("#progress").children) bar.style.flexGrow = parts[bar.className];
   $("#sums").replaceChildren(...values.map(([title, text, bad]) =>
     make("div", bad ? { class: "bad" } : {}, make("dt", {}, title), make("dd", {}, text))));
-  setText($("#planner"), g.unplanned ? "no planner" : g.planner ? `planner: ${g.planner}${g.planner_since ? ` for ${ago(time(g.planner_since))}` : ""}` : "");
+  setText($("#planner"), g.unplanned ? "no planner" : g.planner ? `planner: ${nameOf(g.planner)}${g.planner_since ? ` for ${ago(time(g.planner_since))}` : ""}` : "");
   $("#planner").classList.toggle("bad", Boolean(g.unplanned));
 };
 
@@ -302,7 +352,7 @@ const showFindings = (list, all) => {
   const key = JSON.stringify(all);
   if (list.dataset.key === key) return;
   list.dataset.key = key;
-  list.replaceChildren(...all.map((f) => make("li", { class: f.severity }, make("strong", {}, f.what), make("span", {}, f.do ?? ""))));
+  list.replaceChildren(...all.map((f) => make("li", { class: f.severity }, make("strong", {}, ...prose(f.what)), make("p", {}, ...advice(f.do)))));
   list.hidden = !all.length;
 };
 
@@ -310,8 +360,8 @@ const showChanges = (all) => {
   const list = $("#changes"), key = JSON.stringify(all);
   if (list.dataset.key === key) return;
   list.dataset.key = key;
-  list.replaceChildren(...all.reverse().map((c) => make("li", {}, make("time", { datetime: c.time }, clock(time(c.time))),
-    `${c.member ? `member ${c.member}` : `partition ${c.partition}`} ${c.text.replace("->", "→")}`)));
+  list.replaceChildren(...all.reverse().map((c) => make("li", /^fail/.test(c.condition) ? { class: "bad" } : {}, make("time", { datetime: c.time }, clock(time(c.time))),
+    ...prose(`${c.member ? `member ${c.member}` : `partition ${c.partition}`} ${c.text.replace("->", "→")}`))));
 };
 
 // Operators can log in, if the monitor allows it, to see the errors of handlers and to change something. The token is kept
@@ -356,7 +406,7 @@ const actButton = (action, name, owner = "") => {
     lasts.hidden = !a.lasts;
     $("input", dialog).value = "";
     $("input", dialog).parentElement.hidden = Boolean(a.bare);
-    $("select", to).replaceChildren(...[...members.rows.keys()].sort(natural).map((m) => make("option", {}, m)));
+    $("select", to).replaceChildren(...[...members.rows.keys()].sort(natural).map((m) => make("option", { value: m }, nameOf(m))));
     dialog.send = (cancel) => post("change", {
       group, action, names: [name], owner, owner_id: a.to ? $("select", to).value : "", reason: $("input", dialog).value,
       seconds: a.lasts ? Number($("select", lasts).value) : 0,
@@ -431,14 +481,20 @@ const showPartition = () => {
   $("#partition").hidden = !p;
   if (!p) return;
   setText($("#partition-title"), `Partition ${p.partition_id}`);
-  const hint = !$("#who").hidden && !user ? "Log in to see the error." : '"tenure partition show" has the error.';
+  const hint = !$("#who").hidden && !user ? "Log in to see the error." : [{ text: "See: " }, { text: "tenure partition show", code: true }];
   const error = /failing|failed/.test(p.condition?.state) && (p.condition.error ?? hint);
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
-    ["Owner", p.owner_id || "unowned"], ["Since", ago(time(p.since))], ["It moved", p.reason],
+    ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
     ["Checkpoint", p.checkpoint ? `sequence number ${p.checkpoint.sequence_number ?? "–"}${written(p) ? `, ${ago(written(p))} ago` : ""}` : "none"],
     ["Lag", p.lag === undefined ? "" : count(p.lag)], ["Load", p.load ? `${percent(p.load)} of a member's share` : ""]];
-  $("#partition dl").replaceChildren(...facts.filter(([, text]) => text)
-    .flatMap(([title, text]) => [make("dt", {}, title), make("dd", {}, text)]));
+  const list = $("#partition dl"), shown = facts.filter(([, text]) => text);
+  while (list.children.length > 2 * shown.length) list.lastChild.remove();
+  shown.forEach(([title, text], i) => { // Unchanged facts stay, so that a command can be selected and copied.
+    if (list.children.length === 2 * i) list.append(make("dt"), make("dd"));
+    const value = make("dd", {}, ...(Array.isArray(text) ? advice(text) : prose(text)));
+    setText(list.children[2 * i], title);
+    if (!value.isEqualNode(list.children[2 * i + 1])) list.children[2 * i + 1].replaceWith(value);
+  });
   showActions(p);
 };
 const askMoves = async () => {
@@ -450,7 +506,8 @@ const askMoves = async () => {
       { headers: user ? authorization() : {} });
     if (!moves.length) return show(make("li", {}, "None since etcd's last compaction."));
     show(...moves.reverse().map((m) => make("li", {}, m.time ? make("time", {}, clock(time(m.time))) : "",
-      [m.owner_id || "unowned", m.reason || (m.owner_id ? "" : "released by its owner"), m.error].filter(Boolean).join(": "))));
+      ...prose([m.owner_id || (summary?.job ? "" : "unowned"), m.reason || (m.owner_id ? "" : "released by its owner"), m.error]
+        .filter(Boolean).join(": ")))));
   } catch (error) {
     show(make("li", { class: "bad" }, error.message));
   }
@@ -497,18 +554,25 @@ const receive = (m, first) => {
   if (group === null) return groups.set(m.groups ?? []);
   const all = m.partitions ?? [], changed = m.changes ?? [];
   [summary, rate] = [m.group ?? null, m.rate];
+  for (const id of (m.members ?? []).map((member) => member.owner_id)) names.delete(id);
+  for (const [id, name] of Object.entries(m.names ?? {})) if (!names.has(id)) names.set(id, name); // Former owners keep theirs.
   showFindings($("#findings"), m.findings ?? []);
   members.set(m.members ?? []);
   partitions.set(all);
   for (const id of members.rows.keys()) colourOf(id);
-  if (first) past.clear();
+  const began = time(changed[0]?.time) || now(); // Nothing is known about the time before.
+  if (first) [past, marks].forEach((spans) => spans.clear());
   for (const c of first ? changed : []) {
+    if (c.condition !== undefined) marks.set(c.partition, [...marks.get(c.partition) ?? [], { since: time(c.time), state: c.condition }]);
     if (c.owner_id === undefined) continue; // It is no move.
-    if (!past.has(c.partition)) past.set(c.partition, [{ since: 0, owner: c.previous_owner }]);
+    if (!past.has(c.partition)) past.set(c.partition, [{ since: c.previous_owner ? 0 : began, owner: c.previous_owner }]);
     past.get(c.partition).push({ since: time(c.time), owner: c.owner_id });
   }
-  for (const p of all) noteOwner(p, first);
-  for (const id of past.keys()) if (!partitions.rows.has(id)) past.delete(id);
+  for (const p of all) {
+    noteOwner(p, first, began);
+    noteState(p, first);
+  }
+  for (const id of past.keys()) if (!partitions.rows.has(id)) [past, marks].forEach((spans) => spans.delete(id));
   showChanges(changed);
   if (chosen && asked !== chosen && all.length) askMoves(); // A member follows its group only while a page is open.
 };
@@ -520,7 +584,7 @@ const draw = () => {
   document.body.classList.toggle("old", old);
   $("#live").className = old || banner ? "off" : heard ? "on" : "";
   setText($("#live"), cut ? "disconnected" : old ? "etcd is away" : banner ? "nothing is stored" : heard ? "live" : "connecting");
-  const lost = { what: `Disconnected from the monitor since ${clock(stopped)}. The page shows how it was then.`, do: "Reconnecting ..." };
+  const lost = { what: `Disconnected from the monitor since ${clock(stopped)}. The page shows how it was then.`, do: [{ text: "Reconnecting ..." }] };
   showFindings($("#cut"), cut ? [lost] : banner ? [banner] : []);
   if (!heard) return;
   if (group === null) return groups.draw();
@@ -543,10 +607,12 @@ const route = () => {
     $("#groups").hidden = group !== null;
     $("#group").hidden = group === null;
     setText($("#where"), group === null ? "" : ` / ${group}`);
-    const [namespace, ...names] = (group ?? "").split("/").map(decoded);
-    $("#group h1").replaceChildren(names.join(" / "), make("small", {}, namespace));
+    const [namespace, ...rest] = (group ?? "").split("/").map(decoded);
+    $("#group h1").replaceChildren(rest.join(" / "), make("small", {}, namespace));
     document.title = group === null ? "Tenure" : `${group} – Tenure`;
     for (const table of [groups, partitions, members]) table.set([]);
+    names.clear();
+    colours.clear();
     heard = 0;
     asked = "";
     poll();

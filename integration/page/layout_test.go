@@ -1,0 +1,65 @@
+package page
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// A job shows how many parts are done, running, waiting and failed. No part is called unowned.
+func TestAJobShowsItsProgress(t *testing.T) {
+	f, b, _, _ := start(t, 1)
+	job := newFakeGroup(t, f.client, "local/invoices/may")
+	job.put("control/partitions", map[string]any{"partitions": []string{"asia", "eu", "uk", "us"}})
+	job.put("member/a", map[string]any{"owner_id": "a", "job": true})
+	job.put("control/finished/eu", map[string]any{})
+	job.put("control/finished/uk", map[string]any{"failed": true})
+	job.own("us", "a", "", "it was unowned")
+	b.Shows("#groups", "1 of 4 parts done, 1 running, 1 waiting, 1 FAILED")
+	b.Run(`location.hash = "#/local/invoices/may"`, nil)
+	b.Await(`/done\s+1 of 4\s+Running\s+1\s+Waiting\s+1\s+Failed\s+1/.test(document.querySelector("#sums").innerText)`)
+	job.put("control/finished/us", map[string]any{})
+	job.release("us")
+	b.Shows("#changes", "partition us is done")
+	b.Shows("#legend", "done")
+	b.Shows("#legend", "failed")
+	b.Await(`!document.body.innerText.includes("unowned")`)
+}
+
+// Names of pods fit on one line of a phone, tables have no empty columns, and commands break only between arguments.
+// The timeline marks a failure, even for a page that is opened afterwards.
+func TestAFleetOfPodsIsLegible(t *testing.T) {
+	f, b, _, _ := start(t, 1)
+	pods := newFakeGroup(t, f.client, "local/orders/pods")
+	const first, second = "billing-consumer-7d9f8b6c54-x2k4p", "billing-consumer-7d9f8b6c54-q8wzt"
+	pods.member(first, first, "")
+	pods.member(second, second, "")
+	pods.own("0", first, "", "it was unowned")
+	pods.own("1", second, "", "it was unowned")
+	pods.put("ownership/2", map[string]any{"owner_id": "2f1c3a90-1111-4222-8333-444455556666", "host": "web-3"})
+	b.Shows("#groups", "1 SDK client")
+	pods.put("condition/1", map[string]any{"owner_id": second, "count": 3, "since": time.Now()})
+	b.Shows("#groups .trouble", "1 failing")
+	pods.remove("condition/1")
+	b.Await(`!document.querySelector("#groups").innerText.includes("failing")`)
+
+	b.Look(1280, 860, false)
+	b.Run(`location.hash = "#/local/orders/pods"`, nil)
+	b.Shows("#legend", "failing")
+	b.Shows("#changes", "partition 1 is no longer failing")
+	b.Shows("#members", "web-3/2f1c")
+	b.Await(`document.querySelector("#partitions thead").innerText.match(/\w+/g).join() === "Partition,Owner,Since"`)
+
+	pods.put("assignment/"+second, map[string]any{"partitions": []string{"0", "1"}})
+	b.Shows("#findings", "moving from …x2k4p to …q8wzt")
+	b.Shows("#findings code", "tenure partition release local/orders/pods 0 --force")
+	b.Shows("#findings code .word", "--force")
+	for width := 300; width <= 390; width += 10 {
+		b.Look(width, 844, false)
+		b.Await(fmt.Sprintf(`innerWidth === %d && [...document.querySelectorAll("code .word, td.owner")].every((e) => {
+			const range = document.createRange();
+			range.selectNodeContents(e);
+			return range.getBoundingClientRect().height < 30;
+		})`, width))
+	}
+}
