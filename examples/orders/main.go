@@ -16,9 +16,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
@@ -68,7 +66,6 @@ func run(ctx context.Context) error {
 	}
 	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
 	c, err := consumer.New(etcd, hub, handler, &consumer.Options{
-		Options:     balancer.Options{Logger: zap.Must(zap.NewProduction())},
 		Concurrency: 16, // Events with the same partition key stay in order.
 	})
 	if err != nil {
@@ -85,6 +82,7 @@ func insert(ctx context.Context, tx pgx.Tx, events []eventhubs.Event) error {
 		if err != nil {
 			return err
 		}
+		fmt.Printf("order %d of partition %s\n", event.Value.SequenceNumber, event.Partition.ID) // again after a rollback
 	}
 	return nil
 }

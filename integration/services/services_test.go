@@ -151,7 +151,7 @@ func TestExamples(t *testing.T) {
 
 	t.Run("orders", func(t *testing.T) {
 		t.Parallel()
-		start, _ := prepare(t, s, "orders")
+		start, printed := prepare(t, s, "orders")
 		first := start()
 		awaitOrders := func(want int) {
 			t.Helper()
@@ -162,6 +162,7 @@ func TestExamples(t *testing.T) {
 			}, patience, 50*time.Millisecond)
 		}
 		awaitOrders(20)
+		printed.await(t, func(lines []string) bool { return slices.Contains(lines, "order 0 of partition 0") })
 		second := start()
 		first.Kill()
 		awaitOrders(400)
