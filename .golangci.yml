@@ -113,6 +113,7 @@ linters:
             - github.com/tenure-go/tenure/balancer/internal
             - github.com/tenure-go/tenure/balancer/job
             - github.com/tenure-go/tenure/internal
+            - go.uber.org/zap
             - golang.org/x/sync
         plan:
           list-mode: strict

@@ -8,33 +8,33 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
-// Package exactlyonce implements it for Postgres. Because the record can be restored from a backup, the ledger has the
-// last word on where reading resumes.
+// Package exactlyonce implements it for Postgres. Events need sequence numbers.
+//
+// The ledger is the authority. Each checkpoint carries a summary of its [Record]. If a later record with the same ID
+// lacks some of these events, as after a restore from a backup, the consumer logs a warning, rewinds, and delivers them
+// again. It does not deliver those that were skipped, or that an operator's reset has passed. A reset clears the
+// summary.
 type Ledger[T any] interface {
-	// Resume is called first, with the stored checkpoint and the version that was stored with it. The checkpoint is zero
-	// if there is none, and the version is empty after a reset, or if no ledger has written the checkpoint.
-	//
-	// It returns the zero position to continue at the checkpoint. Any other result rewinds: the consumer forgets which
-	// later events were processed, stores the result with the current Version, and reads the events after it. That can be
-	// the checkpoint itself, if the record lacks only events that were processed ahead of it.
+	// Resume is called first. It reads the record of a generation of the stream, as in a position. The
+	// events may turn out to have another one.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
-	Resume(ctx context.Context, checkpoint tenure.Position, version string) (rewindTo tenure.Position, err error)
+	Resume(ctx context.Context, generation string) error
 
-	// Apply is like the function of [Batch]. With [Options].Concurrency, it is called concurrently.
+	// Apply is like the function of [Batch], but must omit the events that are already recorded. With
+	// [Options].Concurrency, it is called concurrently.
 	Apply(ctx context.Context, events []Event[T]) error
 
-	// Version returns the version of the record, which is stored with each checkpoint. It is called after each successful
-	// Apply and after a rewind, possibly during other calls of Apply, and must not block.
-	Version() string
+	// Record returns all that this ledger has read from its record or committed to it, even if the record has lost some
+	// of that since. It is called for each checkpoint, possibly during other calls, and must not block.
+	Record() Record
 
-	// Verify checks that the record has not changed. It is called every CheckpointInterval while no Apply succeeds, and
+	// Verify checks that the record has lost nothing. It is called every CheckpointInterval while no Apply succeeds, and
 	// never during one. A drain cancels ctx. Errors other than [ErrLedgerChanged] are only logged.
 	Verify(ctx context.Context) error
 
@@ -42,8 +42,25 @@ type Ledger[T any] interface {
 	Close() error
 }
 
-// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record is not what the ledger last read or wrote. It
-// is not a failure of the event: the consumer closes the ledger, opens another one, and resumes with that.
+// Record is what a [Ledger] has recorded for one generation of a partition.
+type Record struct {
+	// ID identifies the destination, and must be the same after a restore from a backup. If it differs from that of the
+	// checkpoint, the record says nothing about earlier events: the consumer logs a warning, and does not rewind.
+	ID string
+
+	// Generation is that of the events.
+	Generation string
+
+	// Applied has the sequence numbers of the applied events, in ascending ranges that do not overlap. Record each event
+	// together with its [Event].Gap, or there is a range for each gap.
+	Applied []Range
+}
+
+// Range is a range of sequence numbers, both included.
+type Range struct{ From, To int64 }
+
+// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record has lost events, or has another ID. It is not
+// a failure of the event: the consumer closes the ledger, opens another one, and resumes with that.
 var ErrLedgerChanged = errors.New("the ledger's record has changed")
 
 // WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are
@@ -88,6 +105,7 @@ func (o *ownership[T]) intoLedgers(start seam.Progress) error {
 func (d *delivery[T]) intoLedger() error {
 	defer func() {
 		if d.ledger != nil {
+			d.marker.detach()
 			d.close("ledger", d.ledger.Close)
 		}
 	}()
@@ -115,43 +133,13 @@ func (d *delivery[T]) intoLedger() error {
 	return d.deliver(d.apply)
 }
 
-// resume asks the ledger whether to rewind, and stores the new checkpoint.
-func (d *delivery[T]) resume() error {
-	from := d.start
-	err := d.guard("resume the ledger", func() error {
-		at, err := d.ledger.Resume(d.stopping, d.start.Position, d.start.Ledger)
-		if err != nil || at.IsZero() {
-			return err
-		}
-		from = seam.Progress{Position: at, Ledger: d.ledger.Version()}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if from != d.start {
-		if err := d.run.Checkpoint(func() seam.Progress { return from }); err != nil {
-			return fmt.Errorf("rewind to %v: %w", from.Position, err)
-		}
-		d.log.Info("ledger has rewound the partition",
-			zap.Int64("checkpoint", d.start.SequenceNumber()), zap.Stringer("position", from.Position))
-	}
-	d.start, d.version = from, from.Ledger
-	return nil
-}
-
-// apply records the ledger's version before the events count as processed. So the version of a checkpoint is never
-// older than the effects that it covers.
 func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	if err := d.ledger.Apply(ctx, events); err != nil {
 		return err
 	}
-	d.versioning.Lock()
-	defer d.versioning.Unlock()
-	version := d.ledger.Version()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.version, d.verifyBy = version, time.Now().Add(d.options.CheckpointInterval)
+	d.verifyBy = time.Now().Add(d.options.CheckpointInterval)
 	return nil
 }
 

@@ -14,71 +14,79 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/ahead"
 )
 
-// database has the record of applied events, whose version counts its transactions. It can be restored from a backup.
+// database has the effects of events, and their record. It can be restored from a backup.
 type database struct {
 	*world
 
 	before func(call string) error // is called first in each method, if it is not nil
 
 	mu       sync.Mutex
-	applied  map[int64]bool
-	version  int
-	restores int
-	resumes  []string // the arguments of each Resume
+	id       string
+	applied  map[int64]bool // by sequence number; false for a gap
+	rejects  func(n int64) bool
+	resumes  int
 	verifies int
 	open     int
 }
 
-func newDatabase(w *world) *database { return &database{world: w, applied: make(map[int64]bool)} }
+func newDatabase(w *world) *database {
+	return &database{world: w, id: "shop", applied: make(map[int64]bool), rejects: func(int64) bool { return false }}
+}
 
 func (db *database) handler() handler {
 	return consumer.WithLedger(5, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
 		db.mu.Lock()
 		defer db.mu.Unlock()
 		db.open++
-		assert.Equal(db.t, 1, db.open, "the previous ledger is closed")
-		return &ledger{database: db, knows: db.restores}, nil
+		return &ledger{database: db}, nil
 	})
+}
+
+func (db *database) change(f func()) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	f()
+}
+
+func (db *database) reject(bad ...int64) {
+	db.change(func() { db.rejects = func(n int64) bool { return slices.Contains(bad, n) } })
 }
 
 func (db *database) backup() (restore func()) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	applied, version := maps.Clone(db.applied), db.version
-	return func() {
-		db.mu.Lock()
-		defer db.mu.Unlock()
-		db.applied, db.version = applied, version
-		db.restores++
-	}
+	applied := maps.Clone(db.applied)
+	return func() { db.change(func() { db.applied = maps.Clone(applied) }) }
 }
 
-func (db *database) awaitAll(events int64) time.Duration {
-	db.t.Helper()
-	return db.await("all events are applied", func() bool {
-		db.mu.Lock()
-		defer db.mu.Unlock()
-		return slices.Equal(upTo(events), slices.Sorted(maps.Keys(db.applied)))
-	})
-}
-
-func (db *database) seen() (resumes []string, verifies int) {
+func (db *database) effects() []int64 {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	return slices.Clone(db.resumes), db.verifies
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(db.applied)), func(n int64) bool { return !db.applied[n] })
+}
+
+func (db *database) awaitAll(events int64, but ...int64) time.Duration {
+	db.t.Helper()
+	want := upTo(events, but...)
+	return db.await("all events are applied", func() bool { return slices.Equal(want, db.effects()) })
+}
+
+func (db *database) seen() (resumes, verifies int) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	return db.resumes, db.verifies
 }
 
 type ledger struct {
 	*database
 
-	knows    int // of so many restores
-	latest   atomic.Int64
-	applying atomic.Int64
+	generation string
+	knows      map[int64]bool
+	applying   atomic.Int64
 }
 
 func (l *ledger) enter(call string) error {
@@ -88,22 +96,25 @@ func (l *ledger) enter(call string) error {
 	return l.before(call)
 }
 
-func (l *ledger) Resume(_ context.Context, checkpoint tenure.Position, version string) (tenure.Position, error) {
+// check returns an error if the record has lost events. The caller holds l.mu.
+func (l *ledger) check() error {
+	for n := range l.knows {
+		if _, has := l.applied[n]; !has {
+			return fmt.Errorf("restored: %w", consumer.ErrLedgerChanged)
+		}
+	}
+	return nil
+}
+
+func (l *ledger) Resume(_ context.Context, generation string) error {
 	if err := l.enter("Resume"); err != nil {
-		return tenure.Position{}, err
+		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.resumes = append(l.resumes, fmt.Sprintf("%d %q", checkpoint.SequenceNumber(), version))
-	l.latest.Store(int64(l.version))
-	if stored, _ := strconv.Atoi(version); stored <= l.version {
-		return tenure.Position{}, nil
-	}
-	missing := int64(0)
-	for l.applied[missing] {
-		missing++
-	}
-	return tenure.At(missing - 1), nil
+	l.resumes++
+	l.generation, l.knows = generation, maps.Clone(l.applied)
+	return nil
 }
 
 func (l *ledger) Apply(ctx context.Context, events []event) error {
@@ -115,18 +126,34 @@ func (l *ledger) Apply(ctx context.Context, events []event) error {
 	pass(100 * time.Millisecond)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.knows != l.restores {
-		return fmt.Errorf("restored: %w", consumer.ErrLedgerChanged)
+	if err := l.check(); err != nil {
+		return err
+	}
+	events = slices.DeleteFunc(events, func(e event) bool { return l.applied[e.Value] })
+	if slices.ContainsFunc(events, func(e event) bool { return l.rejects(e.Value) }) {
+		return errBroken
 	}
 	for _, e := range events {
-		l.applied[e.Value] = true
+		for n := e.Value - e.Gap; n <= e.Value; n++ {
+			l.applied[n] = n == e.Value
+		}
 	}
-	l.version++
-	l.latest.Store(int64(l.version))
+	l.knows = maps.Clone(l.applied)
 	return l.record(ctx, events)
 }
 
-func (l *ledger) Version() string { return strconv.FormatInt(l.latest.Load(), 10) }
+func (l *ledger) Record() consumer.Record {
+	if err := l.enter("Record"); err != nil {
+		return consumer.Record{Applied: []consumer.Range{{From: 3, To: 1}}}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	record := consumer.Record{ID: l.id, Generation: l.generation}
+	for _, r := range ahead.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
+		record.Applied = append(record.Applied, consumer.Range(r))
+	}
+	return record
+}
 
 func (l *ledger) Verify(context.Context) error {
 	assert.Zero(l.t, l.applying.Load(), "Verify is called during Apply")
@@ -135,10 +162,8 @@ func (l *ledger) Verify(context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.verifies++; l.knows != l.restores {
-		return consumer.ErrLedgerChanged
-	}
-	return nil
+	l.verifies++
+	return l.check()
 }
 
 func (l *ledger) Close() error {
@@ -147,92 +172,6 @@ func (l *ledger) Close() error {
 	defer l.mu.Unlock()
 	l.open--
 	return nil
-}
-
-func TestTheLedgersVersionIsStoredWithTheCheckpoint(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		db := newDatabase(w)
-		p := w.start(backlog(20), db.handler(), options{})
-		db.awaitAll(20)
-		require.NoError(t, p.stop())
-		require.Zero(t, db.open)
-		version := strconv.Quote(strconv.Itoa(db.version))
-
-		w.start(backlog(20), db.handler(), options{})
-		pass(time.Minute)
-		require.Equal(t, upTo(20), w.handled(), "a move without a restore does not rewind")
-		w.rewrite(17)
-		w.awaitHandled(22)
-		resumes, _ := db.seen()
-		require.Equal(t, []string{`-1 ""`, "19 " + version, `17 ""`}, resumes, "a reset clears the version")
-	})
-}
-
-// The database is restored while no consumer runs. The list of processed events is dropped with the checkpoint, and the
-// rewind is stored before the first call.
-func TestALedgerRewinds(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		db := newDatabase(w)
-		p := w.start(backlog(10), db.handler(), options{})
-		db.awaitAll(10)
-		require.NoError(t, p.stop())
-		restore, version := db.backup(), db.version
-
-		p = w.start(backlog(30, func(e *event) { e.Key = strconv.FormatInt(e.Value, 10) }),
-			consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
-				db.open++
-				return failingAt{&ledger{database: db}, 20}, nil
-			}), options{Concurrency: 4})
-		w.awaitHandled(29)
-		require.NoError(t, p.stop())
-		require.Equal(t, []ahead.Run{{From: 21, To: 29}}, w.checkpoint().handledAhead())
-
-		restore()
-		var first sync.Once
-		db.before = func(call string) error {
-			if call == "Apply" {
-				first.Do(func() { assert.Equal(t, stored{SequenceNumber: 9, Ledger: strconv.Itoa(version)}, w.checkpoint()) })
-			}
-			return nil
-		}
-		w.start(backlog(30), db.handler(), options{})
-		db.awaitAll(30)
-	})
-}
-
-// The database lacks only events that were processed ahead of the checkpoint, so the ledger rewinds to the checkpoint.
-func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		db := newDatabase(w)
-		restore := db.backup()
-		w.rewrite(-1)
-		p := w.start(backlog(10, keys(10)),
-			consumer.WithLedger(1, 0, func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
-				db.open++
-				return failingAt{&ledger{database: db}, 0}, nil
-			}), options{Concurrency: 4})
-		w.awaitHandled(9)
-		require.NoError(t, p.stop())
-		require.Equal(t, []ahead.Run{{From: 1, To: 9}}, w.checkpoint().handledAhead())
-
-		restore()
-		w.start(backlog(10), db.handler(), options{})
-		db.awaitAll(10)
-	})
-}
-
-// failingAt is a ledger that cannot apply one event.
-type failingAt struct {
-	*ledger
-
-	bad int64
-}
-
-func (l failingAt) Apply(ctx context.Context, events []event) error {
-	if events[0].Value == l.bad {
-		return errBroken
-	}
-	return l.ledger.Apply(ctx, events)
 }
 
 // The database is restored while events are being applied. That is neither an attempt of an event nor a failure of the
@@ -252,7 +191,7 @@ func TestALedgerThatHasChangedIsReplaced(t *testing.T) {
 			}
 			db.awaitAll(1000)
 			resumes, _ := db.seen()
-			require.Len(t, resumes, 8)
+			require.Equal(t, 8, resumes)
 			require.Empty(t, w.skipped())
 			require.Empty(t, w.logged("failed"))
 		})
@@ -289,6 +228,8 @@ func TestFailuresOfALedger(t *testing.T) {
 	}{
 		"Resume fails":         {"Resume", fails, true},
 		"Resume panics":        {"Resume", panics, true},
+		"Record is invalid":    {"Record", fails, true},
+		"Record panics":        {"Record", panics, true},
 		"Verify fails":         {"Verify", fails, false},
 		"Verify panics":        {"Verify", panics, true},
 		"Apply panics":         {"Apply", panics, false},

@@ -26,7 +26,7 @@ type Database[Tx any] struct {
 	driver     driver[Tx]
 	turnsUntil atomic.Pointer[time.Time] // see takesTurns
 
-	stream, events, part string // the full names of the tables
+	identity, stream, events, part string // the full names of the tables
 }
 
 // driver is what the package needs of a Postgres driver.
@@ -89,7 +89,7 @@ type statement struct {
 
 var (
 	errNoRows   = errors.New("no row")
-	errReplaced = errors.New("another process has taken over the record")
+	errReplaced = errors.New("the record was taken over by another process, or restored")
 	errAborted  = errors.New("the function returned nil although one of its statements failed (return the error, or " +
 		"execute the statement in a savepoint)")
 
@@ -164,10 +164,10 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	}
 	if err := db.driver.exec(ctx, Schema); err != nil {
 		return fmt.Errorf("create the tables of the record (if this user may not, execute exactlyonce.Schema as one who "+
-			"may): %w", err)
+			"may, and grant select, insert, update, delete on them): %w", err)
 	}
 	for name, full := range map[string]*string{
-		"tenure_stream": &db.stream, "tenure_events": &db.events, "tenure_part": &db.part,
+		"tenure_identity": &db.identity, "tenure_stream": &db.stream, "tenure_events": &db.events, "tenure_part": &db.part,
 	} {
 		var schema string
 		var may bool
@@ -186,7 +186,9 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	return nil
 }
 
-// sql returns a statement in which :stream, :events and :part are the names of the tables.
+// sql returns a statement in which :identity, :stream, :events and :part are the names of the tables.
 func (db *Database[Tx]) sql(text string) string {
-	return strings.NewReplacer(":stream", db.stream, ":events", db.events, ":part", db.part).Replace(text)
+	return strings.NewReplacer(
+		":identity", db.identity, ":stream", db.stream, ":events", db.events, ":part", db.part,
+	).Replace(text)
 }

@@ -43,17 +43,22 @@
 // [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
 // is lost or unusable. docs/exactly-once.md lists the SQLSTATEs.
 //
-// # Resets and restores
+// # Restores and resets
 //
-// Events that the database has recorded are deduplicated, even after "tenure checkpoint reset". A consumer does not
-// notice that the database was restored from a backup: stop it before the restore, and reset its checkpoints
-// afterwards. docs/exactly-once.md has the steps, also for applying events again.
+// Restore a backup, and the stream fills the gap: consumers notice within seconds that the database has lost events,
+// rewind, and apply them again. Jobs continue from their restored cursors. That needs neither a restart nor a reset,
+// if the tables of the record are restored together with yours, and atomically: as a whole server, or with
+//
+//	pg_restore --clean --if-exists --single-transaction --dbname="$DATABASE_URL" backup.dump
+//
+// Events that the database has recorded are deduplicated, even after "tenure checkpoint reset". docs/exactly-once.md
+// lists what happens after each kind of restore, and how to apply events again.
 //
 // # How it works
 //
-// One run at a time may write the record of a partition or part. It reads the record only when it begins. Each of its
-// transactions starts with a statement that locks a row of the record, provided that the row still belongs to the run.
-// The next run, in any process, first takes over these rows: it waits for the previous run's open transactions, and no
-// later one can commit. A process also begins a new run if the outcome of a COMMIT is unknown, or the server has
-// restarted.
+// One run at a time may write the record of a partition or part. It reads the record when it begins. Each of its
+// transactions starts with a statement that locks a row of the record, provided that the row is as the run last read or
+// wrote it. The next run, in any process, first takes over these rows: it waits for the previous run's open
+// transactions, and no later one can commit. A process also begins a new run if the outcome of a COMMIT is unknown, or
+// the record was restored.
 package exactlyonce

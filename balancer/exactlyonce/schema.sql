@@ -3,12 +3,22 @@
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
 do $tenure$ begin
 	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
-			and to_regclass('tenure_part') is not null then
+			and to_regclass('tenure_part') is not null and to_regclass('tenure_identity') is not null then
+		if not exists (select from tenure_identity) then
+			insert into tenure_identity default values on conflict do nothing;
+		end if;
 		return; -- "create table if not exists" needs the right to create tables even if they exist.
 	end if;
 	perform pg_advisory_xact_lock(7305804402566229605); -- Two services may start at the same time.
 
-	-- A partition of a stream, for one handler. Deleting its row deletes its events from the record.
+	-- One row, which tells a restored record from one that was created anew.
+	create table if not exists tenure_identity (
+		single boolean primary key default true check (single),
+		id uuid not null default gen_random_uuid());
+	insert into tenure_identity default values on conflict do nothing;
+
+	-- A partition of a stream, for one handler. Deleting its row deletes its events from the record, so
+	-- they are applied again.
 	create table if not exists tenure_stream (
 		id bigint generated always as identity primary key,
 		handler text not null,        -- the name that the service has given it
@@ -24,6 +34,7 @@ do $tenure$ begin
 		id bigint generated always as identity primary key,
 		stream_id bigint not null references tenure_stream on delete cascade,
 		run bigint not null,          -- who may write this row
+		version bigint not null default 0, -- how often the run has written it
 		events int8multirange not null) with (fillfactor = 10);
 	create index if not exists tenure_events_stream on tenure_events (stream_id);
 
@@ -34,6 +45,7 @@ do $tenure$ begin
 		consumer_group text not null, -- the job's group
 		part text not null,
 		run bigint not null,
+		steps bigint not null default 0, -- how many are committed
 		position json,                -- the cursor, null before the first step
 		done boolean not null default false,
 		unique (handler, consumer_group, part));

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
+
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/internal/cursor"
 	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // Steps returns a handler for [job.New] that does a part in many transactions, each exactly once. It is [job.Steps]
@@ -23,7 +27,8 @@ import (
 // A part that was given up is retried from its committed cursor whenever a process of the job starts or restarts.
 //
 // name identifies the record in the database, together with the job's group and the part. Keep it across deployments:
-// under another name every part starts over, even if it was done. A part counts as done only if the database says so.
+// under another name every part starts over, even if it was done. A part counts as done only if the database says so:
+// after a restore from a backup it continues from the restored cursor, and after "tenure group delete" it stays done.
 //
 // A shutdown waits for the current step, so keep steps shorter than the drain timeout. Postgres aborts a step that
 // executes no statement for 10 minutes, or for the database's own idle_in_transaction_session_timeout.
@@ -55,9 +60,13 @@ type partLedger[Tx, C any] struct {
 
 // partRun is the right to commit steps of a part. It ends when another run begins, in any process.
 type partRun struct {
-	id     int64     // of the row in :part
-	lock   statement // begins each step
-	cursor string    // in JSON, empty before the first step
+	id     int64 // of the row in :part
+	number int64
+	lock   string // the statement that begins each step
+
+	// The row, as the run has last read or written it.
+	steps  int64
+	cursor string // in JSON, empty before the first step
 	isDone bool
 }
 
@@ -73,6 +82,7 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 			if l.run, by, err = l.beginRun(ctx); err != nil {
 				return by, err
 			}
+			l.explain(ctx)
 		}
 		if l.run.isDone {
 			return byFunction, nil
@@ -86,7 +96,36 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 	if err != nil {
 		return false, "", err
 	}
-	return l.run.isDone, l.run.cursor, nil
+	return l.run.isDone, fmt.Sprintf(stepFormat, l.run.steps) + " " + l.run.cursor, nil
+}
+
+// stepFormat begins the progress in a checkpoint.
+const stepFormat = "step %d:"
+
+// explain logs if the run that has begun does not continue at the checkpoint. Nothing else depends on the checkpoint.
+func (l *partLedger[Tx, C]) explain(ctx context.Context) {
+	owner, call := seam.RunOf(ctx), seam.CallOf(ctx)
+	if owner == nil || call == nil {
+		return
+	}
+	log := owner.Log().With(zap.String("partition", l.part.ID))
+	var steps int64
+	if _, err := fmt.Sscanf(call.Position().Offset(), stepFormat, &steps); err == nil {
+		if steps > l.run.steps {
+			log.Warn("database has lost steps, continuing from its cursor", zap.Int64("steps", steps-l.run.steps))
+		}
+		return
+	}
+	quoted := func(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
+	log = log.With(zap.String("remedy", "to start over, use another group, or delete the results together with the "+
+		"record and run the job again: delete from "+l.db.part+" where handler = "+quoted(l.name)+
+		" and consumer_group = "+quoted(l.part.Group.String())))
+	switch {
+	case l.run.isDone:
+		log.Warn("part is already done in the database, it is not repeated")
+	case l.run.steps > 0:
+		log.Warn("part already has steps in the database, continuing from its cursor")
+	}
 }
 
 // Done reads the record, and does not take it over.
@@ -106,21 +145,20 @@ func (*partLedger[Tx, C]) Close() error { return nil }
 
 // beginRun replaces the previous run, in any process, waits for its transaction, and reads the cursor.
 func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, cause, error) {
-	begun, number := &partRun{}, rand.Int64()
-	var server string
+	begun := &partRun{number: rand.Int64()}
 	locks := l.db.sql(`select xmax from :part where ` + isPart)
 	by, err := l.db.takeOver(ctx, locks, l.key(), func(tx transaction[Tx]) error {
 		return tx.row(ctx, statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
 			on conflict (handler, consumer_group, part) do update set run = excluded.run
-			returning id, coalesce(cast(position as text), ''), done, ` + serverStart),
-			append(l.key(), number)}, &begun.id, &begun.cursor, &begun.isDone, &server)
+			returning id, steps, coalesce(cast(position as text), ''), done`),
+			append(l.key(), begun.number)}, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
 	})
 	if err != nil {
 		return nil, by, fmt.Errorf("take over the part's record: %w", err)
 	}
-	begun.lock = statement{l.db.sql(`select 1 from :part where id = $1 and run = $2 and `) + sameServer(server) + ` and
+	begun.lock = l.db.sql(`select 1 from :part where id = $1 and run = $2 and steps = $3 and
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
-		` + idleLimit + ` for update`, []any{begun.id, number}}
+		` + idleLimit + ` for update`)
 	return begun, byFunction, nil
 }
 
@@ -138,18 +176,19 @@ func (l *partLedger[Tx, C]) transact(ctx context.Context, run *partRun) (outcome
 	}
 	var encoded string
 	var isDone bool
-	outcome, by, err := l.db.call(ctx, run.lock, func(tx transaction[Tx]) (err error) {
+	lock := statement{run.lock, []any{run.id, run.number, run.steps}}
+	outcome, by, err := l.db.call(ctx, lock, func(tx transaction[Tx]) (err error) {
 		if isDone, err = l.step(ctx, tx.tx(), l.part, at); err != nil {
 			return err
 		}
 		if encoded, err = cursor.Encode(at); err != nil && !isDone { // A part that is done needs no cursor.
 			return tenure.Permanent(err)
 		}
-		return tx.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3
-			where id = $1 returning id`), []any{run.id, encoded, isDone}}, new(int64))
+		return tx.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
+			steps = steps + 1 where id = $1 returning id`), []any{run.id, encoded, isDone}}, new(int64))
 	})
 	if outcome == committed {
-		run.cursor, run.isDone = encoded, isDone
+		run.steps, run.cursor, run.isDone = run.steps+1, encoded, isDone
 	}
 	return outcome, by, err
 }

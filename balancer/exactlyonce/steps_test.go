@@ -48,7 +48,7 @@ func (w *world) requireStep(part job.Ledger, wantProgress string) {
 	done, progress, err := part.Step(w.t.Context())
 	require.NoError(w.t, err)
 	require.False(w.t, done)
-	require.Equal(w.t, wantProgress, progress)
+	require.Regexp(w.t, `^step \d+: `+wantProgress+`$`, progress)
 }
 
 func (w *world) finish(part job.Ledger) {

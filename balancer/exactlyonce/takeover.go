@@ -43,12 +43,3 @@ const terminateIdle = `select count(pg_terminate_backend(a.pid))
 	where l.locktype = 'transactionid' and l.mode = 'ExclusiveLock' and l.granted
 		and a.state like 'idle in transaction%' and a.state_change < clock_timestamp() - interval '5 s'
 		and l.transactionid in (`
-
-// A run ends with the server on which it began. After a crash or a failover, Postgres may lack commits that this
-// process has seen succeed. So it must read the record again before it writes there.
-const serverStart = `to_char(pg_postmaster_start_time() at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS.US')`
-
-// sameServer returns the condition that the server is the one with this serverStart.
-func sameServer(start string) string {
-	return `pg_postmaster_start_time() = timestamptz '` + start + `+00'`
-}

@@ -69,8 +69,17 @@ func concurrency() []Defect {
 		{"Each owner may skip as many events in a row again", delivery("failure.go",
 			`	if d.start.SequenceNumber() >= 0 {`, `	if false {`,
 		), Finder{consumer, "TestConsecutiveSkipsAreCountedAcrossRestarts"}},
-		{"A rewind is not stored before the first call", delivery("ledger.go",
+		{"A rewind is not stored before the first call", delivery("rewind.go",
 			`	if from != d.start {`, `	if false {`,
 		), Finder{consumer, "TestALedgerRewinds"}},
+		{"A rewind retries skipped events and undoes resets", delivery("rewind.go",
+			`rest[1:min(len(rest), mostReadAhead)]`, `nil`,
+		), Finder{consumer, "TestARewindKeepsSkipsAndResets"}},
+		{"A record that was created anew counts as restored", delivery("rewind.go",
+			`case hasMark && stored.Record != found.ID:`, `case false:`,
+		), Finder{consumer, "TestAMissingRecordDoesNotRewind"}},
+		{"Each move of a stream that filters leaves a hole in the record", delivery("rewind.go",
+			`d.last = tenure.At(stored.LastEvent)`, `_ = stored`,
+		), Finder{consumer, "TestMovesInGapsLeaveNoHoles"}},
 	}
 }

@@ -1,0 +1,269 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/ahead"
+	marks "github.com/tenure-go/tenure/internal/ledger"
+)
+
+const rewinding = "rewinding"
+
+// consume runs a consumer for long enough to process a stream, and stops it.
+func (db *database) consume(s consumer.Stream[int64], o options) {
+	db.t.Helper()
+	p := db.start(s, db.handler(), o)
+	pass(5 * time.Minute)
+	require.NoError(db.t, p.stop())
+}
+
+// forgetSkipped is "tenure event forget".
+func (w *world) forgetSkipped() {
+	w.t.Helper()
+	records := w.operator()
+	events, err := records.ListSkipped(w.ctx, group)
+	require.NoError(w.t, err)
+	require.NoError(w.t, records.ForgetSkipped(w.ctx, events...))
+}
+
+// The record is behind the checkpoint for many reasons other than a restore.
+func TestOnlyARestoreRewinds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		w.rewrite(9) // The group had another handler.
+		db.reject(19)
+		db.consume(backlog(20), options{SkipAfter: 1})
+		require.Len(t, w.logged("record is empty"), 1)
+		db.reject()
+		db.consume(backlog(20), options{})
+		w.rewrite(29)
+		db.consume(backlog(30), options{})
+		db.consume(backlog(32), options{})
+		require.Equal(t, []int64{10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31}, w.handled())
+		require.Empty(t, w.logged(rewinding))
+		require.Zero(t, db.open)
+	})
+}
+
+// The database is restored while no consumer runs. The rewind is stored before the first call.
+func TestALedgerRewinds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(backlog(10), options{})
+		restore := db.backup()
+		db.reject(20)
+		db.consume(backlog(30, keys(30)), options{Concurrency: 4})
+		require.Equal(t, []ahead.Run{{From: 21, To: 29}}, w.checkpoint().handledAhead())
+
+		restore()
+		db.reject()
+		var first sync.Once
+		db.before = func(call string) error {
+			if call == "Apply" {
+				first.Do(func() {
+					assert.Equal(t, int64(9), w.checkpoint().SequenceNumber)
+					assert.Empty(t, w.checkpoint().Ahead)
+				})
+			}
+			return nil
+		}
+		db.consume(backlog(30), options{})
+		require.Equal(t, upTo(30), db.effects())
+		require.Len(t, w.logged(rewinding), 1)
+		fields := w.logged(rewinding)[0].ContextMap()
+		require.Equal(t, []any{int64(19), int64(9), int64(19)},
+			[]any{fields["checkpoint"], fields["rewound_to"], fields["events"]})
+		mark, _ := marks.Decode(w.checkpoint().Ledger)
+		require.NotZero(t, mark.Rewound, "for the doctor")
+	})
+}
+
+// The database lacks only events that were processed ahead of the checkpoint.
+func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		restore := db.backup()
+		w.rewrite(-1)
+		db.reject(0)
+		db.consume(backlog(10, keys(10)), options{Concurrency: 4})
+		require.Equal(t, []ahead.Run{{From: 1, To: 9}}, w.checkpoint().handledAhead())
+		restore()
+		db.reject()
+		db.consume(backlog(10), options{})
+		require.Equal(t, upTo(10), db.effects())
+	})
+}
+
+// Between the backup and the restore, events are skipped, one of them is applied by a reset, and another reset passes
+// events. The database ends as it was before the restore.
+func TestARewindKeepsSkipsAndResets(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.reject(3, 5, 15)
+		db.consume(backlog(10), options{SkipAfter: 1})
+		restore := db.backup()
+		db.reject(3, 15)
+		w.rewrite(4)
+		db.consume(backlog(20), options{SkipAfter: 1})
+		w.forgetSkipped()
+		db.reject()
+		for _, events := range []int64{5000, 5010} { // At first, nothing follows the reset.
+			if events == 5000 {
+				w.rewrite(4999)
+			}
+			db.consume(backlog(events), options{})
+			want := db.effects()
+			require.Equal(t, upTo(20, 3, 15), want[:18])
+			require.Len(t, want, 18+int(events)-5000)
+			restore()
+			db.consume(backlog(events), options{})
+			require.Equal(t, want, db.effects())
+		}
+	})
+}
+
+// The mark does not list that many skipped events, so the consumer finds them in etcd.
+func TestARewindKeepsManySkips(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		restore := db.backup()
+		db.rejects = func(n int64) bool { return n%2 == 1 }
+		db.consume(backlog(6*marks.MaxHoles), options{SkipAfter: 1})
+		want := db.effects()
+		require.Len(t, want, 3*marks.MaxHoles)
+		require.Less(t, len(w.checkpoint().Ledger), 8*marks.MaxHoles)
+		db.reject()
+		restore()
+		db.consume(backlog(6*marks.MaxHoles), options{})
+		require.Equal(t, want, db.effects())
+	})
+}
+
+// An operator resets the checkpoint after a restore, before a consumer has noticed it.
+func TestAResetHasTheLastWord(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		restore := db.backup()
+		db.consume(backlog(10), options{})
+		restore()
+		w.rewrite(7)
+		db.consume(backlog(10), options{})
+		require.Equal(t, []int64{8, 9}, db.effects())
+	})
+}
+
+// A record with another identity may be new although the effects are there, so a rewind could apply them twice.
+func TestAMissingRecordDoesNotRewind(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(backlog(10), options{})
+		db.id, db.applied = "another", make(map[int64]bool)
+		db.consume(backlog(12), options{})
+		db.consume(backlog(12), options{})
+		require.Equal(t, []int64{10, 11}, db.effects())
+		require.Len(t, w.logged("record is missing"), 1)
+		require.Contains(t, w.logged("record is missing")[0].ContextMap()["remedy"], "tenure checkpoint reset")
+	})
+}
+
+func TestLostEventsThatHaveExpiredAreReported(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		restore := db.backup()
+		db.consume(backlog(10), options{})
+		restore()
+		rest := numbered(7, 8, 9)
+		rest.Expired = 7
+		db.consume(pages(rest), options{})
+		require.Equal(t, []int64{7, 8, 9}, db.effects())
+		require.Equal(t, int64(7), w.logged("have expired")[0].ContextMap()["events"])
+	})
+}
+
+// A stream that filters has checkpoints between its events. A move must not leave a hole in the record.
+func TestMovesInGapsLeaveNoHoles(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		for _, end := range []int64{15, 17, 35, 55} {
+			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+				func(_ context.Context, _ string, after tenure.Position) (page, error) {
+					next := min(after.SequenceNumber()+1, end)
+					if next%10 == 0 {
+						return numbered(next), nil
+					}
+					return page{End: tenure.At(min(next/10*10+9, end))}, nil
+				}), options{})
+		}
+		require.Equal(t, []int64{0, 10, 20, 30, 40, 50}, db.effects())
+		require.Len(t, db.applied, 51)
+	})
+}
+
+// The checkpoint is a cursor without a sequence number, and the rewind needs a list for the skipped event.
+func TestAStreamWithCursorsRewinds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		cursors := consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+			func(_ context.Context, _ string, after tenure.Position) (page, error) {
+				n, _ := strconv.ParseInt(after.Offset(), 10, 64)
+				if n == 12 {
+					return page{}, nil
+				}
+				p := numbered(n, n+1, n+2)
+				p.End = tenure.AtOffset(strconv.FormatInt(n+3, 10))
+				return p, nil
+			})
+		db := newDatabase(w)
+		restore := db.backup()
+		db.reject(7, 11)
+		db.consume(cursors, options{SkipAfter: 1})
+		db.reject()
+		restore()
+		db.consume(cursors, options{})
+		require.Equal(t, upTo(12, 7, 11), db.effects())
+	})
+}
+
+// Backups are restored in any order, also during rewinds, and processes crash. Events that were skipped stay skipped.
+func TestRandomRestores(t *testing.T) {
+	t.Parallel()
+	for _, concurrency := range []int{1, 2, 4} {
+		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
+			const events = 600
+			db, o := newDatabase(w), options{Concurrency: concurrency, SkipAfter: 1, CheckpointCount: 40, ReadAhead: 50}
+			bad := []int64{17, 18, 150, 333, 599}
+			db.rejects = func(n int64) bool { return slices.Contains(bad, n) }
+			restores := []func(){db.backup()}
+			p := w.start(backlog(events, keys(20)), db.handler(), o)
+			for range 30 {
+				pass(time.Duration(w.random.Int64N(int64(4 * time.Second))))
+				switch w.random.IntN(4) {
+				case 0:
+					p.crash()
+					p = w.start(backlog(events, keys(20)), db.handler(), o)
+				case 1:
+					restores[w.random.IntN(len(restores))]()
+				default:
+					restores = append(restores, db.backup())
+				}
+			}
+			pass(time.Minute)
+			db.awaitAll(events, bad...)
+			w.await("all bad events are skipped", func() bool { return w.checkpoint().SequenceNumber == events-1 })
+			db.reject()
+			restores[0]()
+			pass(time.Minute)
+			db.awaitAll(events, bad...)
+		})
+	}
+}

@@ -1,0 +1,175 @@
+// Package ledger has the mark that a checkpoint carries about a consumer's ledger, and computes from it which events a
+// restored ledger has lost. See docs/wire-format.md and decision 62.
+//
+// The version of a record is the set of its events, not a counter. The set only grows, so a record that lacks a part of
+// the mark was restored, whatever has been written to it since. The difference is exactly what must be applied again.
+package ledger
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/ahead"
+)
+
+// Mark describes the record that a checkpoint was written after.
+type Mark struct {
+	// Record is the identity of the record, and Generation that of its events.
+	Record, Generation string
+
+	Applied []Segment
+
+	// LastEvent is the sequence number of the stream's last event up to the checkpoint, whose own number is At. They
+	// differ if a page ends in a gap. Equal numbers say nothing.
+	LastEvent, At int64
+
+	// Rewound is when the partition was last rewound, and Missing when its record was last missing altogether. They are
+	// informational, by the owner's wall clock, and zero for never.
+	Rewound, Missing time.Time
+}
+
+// Segment is a range of sequence numbers that the record has, except for Holes of them.
+type Segment struct {
+	ahead.Run
+
+	Holes int64
+}
+
+// Encode returns the mark as text.
+func (m Mark) Encode() string {
+	fields := []string{"record=" + url.QueryEscape(m.Record)}
+	add := func(name string, numbers ...int64) {
+		text := []byte(name + "=")
+		for _, n := range numbers {
+			text = append(strconv.AppendInt(text, n, 10), ',')
+		}
+		if len(numbers) > 0 {
+			fields = append(fields, string(text[:len(text)-1]))
+		}
+	}
+	if m.Generation != "" {
+		fields = append(fields, "stream="+url.QueryEscape(m.Generation))
+	}
+	applied, last := make([]int64, 0, 3*len(m.Applied)), int64(-1)
+	for _, s := range m.Applied {
+		applied, last = append(applied, s.From-last-1, s.To-s.From+1, s.Holes), s.To
+	}
+	add("applied", applied...)
+	if m.LastEvent != m.At {
+		add("gap", m.LastEvent, m.At)
+	}
+	if !m.Rewound.IsZero() {
+		add("rewound", m.Rewound.Unix())
+	}
+	if !m.Missing.IsZero() {
+		add("missing", m.Missing.Unix())
+	}
+	return strings.Join(fields, " ")
+}
+
+// Decode returns the mark in a text, or the zero value and false if it has none. It ignores unknown fields.
+func Decode(text string) (m Mark, ok bool) {
+	fields := make(map[string]string)
+	for field := range strings.FieldsSeq(text) {
+		name, value, _ := strings.Cut(field, "=")
+		fields[name] = value
+	}
+	_, ok = fields["record"]
+	unescaped := func(name string) string {
+		value, err := url.QueryUnescape(fields[name])
+		ok = ok && err == nil
+		return value
+	}
+	tuples := func(name string, size int) [][]int64 {
+		var numbers []int64
+		for field := range strings.FieldsFuncSeq(fields[name], func(r rune) bool { return r == ',' }) {
+			n, err := strconv.ParseInt(field, 10, 64)
+			numbers, ok = append(numbers, n), ok && err == nil
+		}
+		if ok = ok && len(numbers)%size == 0; !ok {
+			return nil
+		}
+		return slices.Collect(slices.Chunk(numbers, size))
+	}
+	m.Record, m.Generation = unescaped("record"), unescaped("stream")
+	last := int64(-1)
+	for _, n := range tuples("applied", 3) {
+		s := Segment{ahead.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
+		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1] // An overflow fails too.
+		m.Applied, last = append(m.Applied, s), s.To
+	}
+	for _, n := range tuples("gap", 2) {
+		m.LastEvent, m.At = n[0], n[1]
+	}
+	for _, n := range tuples("rewound", 1) {
+		m.Rewound = time.Unix(n[0], 0)
+	}
+	for _, n := range tuples("missing", 1) {
+		m.Missing = time.Unix(n[0], 0)
+	}
+	if !ok {
+		return Mark{}, false
+	}
+	return m, true
+}
+
+// MaxHoles is how many holes a mark lists before the checkpoint's position, and how many after it. The former are
+// skipped events and resets, and most of the latter are events in flight.
+const MaxHoles = 100
+
+// Summarize returns the segments of a record's events. It lists the widest holes, because nothing else in etcd
+// remembers a reset, and of equal ones the latest. The others are only counted.
+func Summarize(applied []ahead.Run, position int64) []Segment {
+	var before, after []int // the indexes of the runs that follow the holes
+	for i := 1; i < len(applied); i++ {
+		if applied[i-1].To < position {
+			before = append(before, i)
+		} else {
+			after = append(after, i)
+		}
+	}
+	width := func(i int) int64 { return applied[i].From - applied[i-1].To - 1 }
+	isCounted := make([]bool, len(applied))
+	for _, holes := range [][]int{before, after} {
+		slices.SortFunc(holes, func(a, b int) int { return cmp.Or(cmp.Compare(width(b), width(a)), b-a) })
+		for _, i := range holes[min(len(holes), MaxHoles):] {
+			isCounted[i] = true
+		}
+	}
+	var segments []Segment
+	for i, r := range applied {
+		if isCounted[i] {
+			last := &segments[len(segments)-1]
+			last.To, last.Holes = r.To, last.Holes+width(i)
+		} else {
+			segments = append(segments, Segment{Run: r})
+		}
+	}
+	return segments
+}
+
+// Lost returns the events of the mark that a record lacks. Where the mark only counts holes, it takes them to be the
+// skipped events, and returns all others. If these are too few, a skipped event was applied later, so it returns all.
+func (m Mark) Lost(applied, skipped []ahead.Run) (lost []ahead.Run) {
+	for _, s := range m.Applied {
+		absent := ahead.Subtract([]ahead.Run{s.Run}, applied)
+		deficit := ahead.Count(absent, s.From-1, s.To) - s.Holes
+		if deficit <= 0 {
+			continue
+		}
+		if rest := ahead.Subtract(absent, skipped); ahead.Count(rest, s.From-1, s.To) >= deficit {
+			absent = rest
+		}
+		lost = append(lost, absent...)
+	}
+	return lost
+}
+
+// CountsHoles reports whether [Mark.Lost] has a use for the skipped events.
+func (m Mark) CountsHoles() bool {
+	return slices.ContainsFunc(m.Applied, func(s Segment) bool { return s.Holes > 0 })
+}
