@@ -37,8 +37,8 @@ position in --to:
 
 docs/positions.md describes the positions of each kind of stream.
 
-Handlers that apply events to Postgres exactly once leave out those that they have applied. To apply them again, see
-docs/exactly-once.md.
+Handlers that apply events to Postgres exactly once leave out those that they have applied. They need no reset after
+a restore of the database, and a reset keeps them from noticing one. See docs/exactly-once.md.
 
 ` + rewriteHelp
 
@@ -331,11 +331,11 @@ func explainRewrite(err error, force bool) error {
 }
 
 // isDone reports whether the partition of a already has this checkpoint. A corrupt one must be replaced, and an owner
-// continues from its own position, and would overwrite an equal one later.
+// continues from its own position, and would overwrite an equal one later. A ledger's mark must be cleared.
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) &&
+		inspect.SamePosition(a, now) && now.Ledger == "" &&
 		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 

@@ -101,7 +101,8 @@ func (v *view) group([]string) error {
 const groupDeleteHelp = `Delete all records of a group: its checkpoints, the list of its partitions, the controls that
 operators have set, and the records of skipped events. Members that join the group later start
 without checkpoints. Other keys below the group's prefix stay, and so do corrupt records: the command
-names them.
+names them. So does what a database has recorded for handlers that apply events or parts exactly once:
+these are not applied again (docs/exactly-once.md).
 
 The command refuses a group that has members or SDK clients, or whose partitions are reserved for a
 member that is away (--grace). Write the name of an event hub's group in full. --dry-run shows what

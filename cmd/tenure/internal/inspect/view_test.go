@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -118,6 +119,23 @@ func TestProgramsShareAGroup(t *testing.T) {
 	require.NotContains(t, found(), "programs")
 	s.Members["b"] = groups.Member{OwnerID: "b", Program: "counts"}
 	require.Contains(t, found(), "members run different programs: counts orders")
+}
+
+// A rewind may be over within seconds, so it is shown for a day.
+func TestARestoreIsShown(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{
+		"0": {Ledger: ledger.Mark{}.Encode()}, "1": {Ledger: ledger.Mark{Rewound: now}.Encode()},
+		"2": {Ledger: ledger.Mark{Missing: now}.Encode()}, "3": {},
+	}}
+	found := func(at time.Time) string {
+		v := New(s)
+		return strings.Join(lists.Map(v.Findings(v, at), func(f Finding) string { return f.What + ";" }), " ")
+	}
+	require.Contains(t, found(now), "were rewound: 1;")
+	require.Contains(t, found(now), "continued at their checkpoints: 2;")
+	require.NotContains(t, found(now.Add(25*time.Hour)), "database")
 }
 
 // A part of a job that takes long may hang. Its owner measures the time.

@@ -1,0 +1,45 @@
+package inspect
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure/internal/ledger"
+)
+
+// restoreShown is for how long findings mention that a consumer's database has changed. A rewind may take only seconds.
+const restoreShown = 24 * time.Hour
+
+// restores returns the findings about databases that did not have what the checkpoints said.
+func (v *View) restores(now time.Time) (all []Finding) {
+	var rewound, missing []string
+	for _, p := range v.Partitions {
+		text := v.Snapshot.Checkpoints[p.ID].Ledger
+		if text == "" {
+			continue
+		}
+		mark, _ := ledger.Decode(text)
+		if now.Sub(mark.Rewound) < restoreShown {
+			rewound = append(rewound, p.ID)
+		}
+		if now.Sub(mark.Missing) < restoreShown {
+			missing = append(missing, p.ID)
+		}
+	}
+	group := v.Summary.Group
+	if len(missing) > 0 {
+		all = append(all, Finding{
+			Warning, group, "the database had no record of earlier events within the last day, and these partitions " +
+				"continued at their checkpoints: " + Some(missing, mostNamed),
+			"That is expected after the handler was renamed. If the database lacks the earlier events: tenure checkpoint " +
+				"reset " + Quoted(group) + " --all --to earliest --force",
+		})
+	}
+	if len(rewound) > 0 {
+		all = append(all, Finding{
+			Note, group, "the database has lost events within the last day, as after a restore, and these partitions " +
+				"were rewound: " + Some(rewound, mostNamed),
+			"Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
+		})
+	}
+	return all
+}
