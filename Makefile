@@ -235,7 +235,7 @@ chaos: ## Let everything fail at random, for DURATION (10m), by SEED if one is g
 		go test -v -count 1 -timeout 12h -run '^(TestChaos|TestKeysStayInOrderInChaos)$$' ./integration
 
 .PHONY: exactly-once
-exactly-once: ## Let processes, Postgres, its primary and COMMITs fail for DURATION (10m), and check that events and a job have their effects once; needs Postgres
+exactly-once: ## Let processes, Postgres, its primary and COMMITs fail and restore backups for DURATION (10m), and check that events and a job have their effects once; needs Postgres
 	TENURE_EXACTLY_ONCE=$(DURATION) go test -v -count 1 -timeout 12h -run '^TestEffectsHappenOnce$$' ./integration/exactlyonce
 
 .PHONY: simulate

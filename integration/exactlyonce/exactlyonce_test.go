@@ -160,7 +160,8 @@ func (d *database) migrate() error {
 }
 
 // Consumers are killed, paused and stopped. Postgres crashes, its primary is switched, tables are locked or missing,
-// and COMMITs or their answers are lost or late. Each event has one effect, and each row of a job is there once.
+// and COMMITs or their answers are lost or late. With durationEnv, the database is also restored, in three ways. Each
+// event has one effect, and each row of a job is there once.
 func TestEffectsHappenOnce(t *testing.T) {
 	var duration time.Duration
 	if given := os.Getenv(durationEnv); given != "" {
@@ -184,8 +185,17 @@ func TestEffectsHappenOnce(t *testing.T) {
 	d.address, address = breakCommits(t)
 	d.leadTo(d.primary)
 	hub := standin.Start(t, standin.Options{Partitions: partitions})
-	rows := int(max(duration, 30*time.Second)/time.Second) * 30
+	rows := 900
+	if duration > 0 {
+		rows = int((duration + 5*time.Minute) / time.Second * 10) // The quota grows by 10 a second.
+	}
+	quota := filepath.Join(t.TempDir(), "quota")
+	require.NoError(t, os.WriteFile(quota, nil, 0o600))
+	if duration == 0 {
+		require.NoError(t, os.Truncate(quota, int64(rows)))
+	}
 	f := &fleet{t: t, env: []string{
+		quotaEnv + "=" + quota,
 		hubEnv + "=" + hub.HubConnectionString(),
 		etcdEnv + "=" + strings.Join(etcdtest.Start(t).Endpoints(), ","),
 		databaseEnv + "=" + pgtest.URL(address, "postgres"),
@@ -211,7 +221,9 @@ func TestEffectsHappenOnce(t *testing.T) {
 			for p := range partitions {
 				hub.Append(strconv.Itoa(p), eventRate/partitions/10)
 			}
-			sent += eventRate / 10
+			if sent += eventRate / 10; duration > 0 {
+				require.NoError(t, os.Truncate(quota, int64(min(rows-1, sent/(eventRate/10)))))
+			}
 		}
 	}
 	wait := func(d time.Duration) func() error {
@@ -247,10 +259,23 @@ func TestEffectsHappenOnce(t *testing.T) {
 			sendDuring(fault)
 			sendDuring(wait(time.Second + time.Duration(random.Int64N(int64(2*time.Second)))))
 		}
+		if duration == 0 {
+			break
+		}
+		restores := d.restores()
+		for _, i := range random.Perm(len(restores)) {
+			sendDuring(func() error { return d.loseCommits(t, restores[i]) })
+			if n := random.IntN(2 * len(f.consumers)); n < len(f.consumers) { // It may be in the middle of a rewind.
+				f.consumers[n].Kill()
+				f.consumers[n].Wait()
+				f.start(n)
+			}
+		}
 		if time.Since(began) >= duration {
 			break
 		}
 	}
+	require.NoError(t, os.Truncate(quota, int64(rows)))
 
 	db := pgtest.Open(t, d.primary.URL("postgres"))
 	last, since := 0, time.Now()

@@ -35,9 +35,11 @@ import (
 )
 
 // These environment variables make the test binary a consumer. rowsEnv is the number of rows of each part of the job.
+// quotaEnv is the path of a file whose size limits them, so that the job lasts as long as the test.
 const (
 	hubEnv, etcdEnv, databaseEnv = "CONSUMER_HUB", "CONSUMER_ETCD", "CONSUMER_DATABASE"
 	nameEnv, driverEnv, rowsEnv  = "CONSUMER_NAME", "CONSUMER_DRIVER", "CONSUMER_ROWS"
+	quotaEnv                     = "CONSUMER_QUOTA"
 )
 
 func TestMain(m *testing.M) {
@@ -92,9 +94,19 @@ const (
 	rowsPerCall = 10
 )
 
-// insertRows inserts the next rows of a part. Each takes 5 ms, so that many transactions are interrupted.
+// insertRows inserts the next rows of a part. Each takes 5 ms, so that many transactions are interrupted. Part
+// n may have n + 1 times the quota, so some parts are done while others continue.
 func insertRows(ctx context.Context, do execute, part job.Part, next *int, rows int) (done bool, err error) {
-	for end := min(*next+rowsPerCall, rows); *next < end; *next++ {
+	quota, err := os.Stat(os.Getenv(quotaEnv))
+	if err != nil {
+		return false, err
+	}
+	n, _ := strconv.Atoi(part.ID) // The test lists them.
+	allowed := min(rows, (n+1)*int(quota.Size()))
+	if *next >= allowed {
+		<-time.After(200 * time.Millisecond)
+	}
+	for end := min(*next+rowsPerCall, allowed); *next < end; *next++ {
 		if err := do(ctx, `insert into rows select $1, $2 from pg_sleep(0.005)`, part.ID, *next); err != nil {
 			return false, err
 		}
@@ -189,7 +201,7 @@ func consumeWith[Tx any](
 		return insertRows(ctx, in(tx), part, next, rows)
 	})
 	j, err := job.New(etcd, tenure.NewGroup("rows", "insert"), balancer.Fixed(ids...), steps,
-		&job.Options{Options: member, MaxAttempts: 1})
+		&job.Options{Options: member, MaxAttempts: 1, Parallelism: parts})
 	if err != nil {
 		return err
 	}
