@@ -223,6 +223,13 @@ func TestBenchmarks(t *testing.T) {
 			page.WriteString(c.run(t, writing).table() + "\n")
 		}
 	})
+	t.Run("gaps", func(t *testing.T) {
+		gaps := int64(500_000)
+		if mode != full {
+			gaps /= 100
+		}
+		page.WriteString(afterGaps(t, gaps).run(t, writing).table() + "\n")
+	})
 	t.Run("scale", func(t *testing.T) {
 		var all []groupCost
 		for _, size := range sizes {

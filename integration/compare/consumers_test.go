@@ -98,11 +98,28 @@ func TestKeysAtATime(t *testing.T) {
 // TestEventsExactlyOnce inserts a row for each event, in transactions of up to 100.
 func TestEventsExactlyOnce(t *testing.T) {
 	const events = 30_000
-	p := newProgram(t, standin.Options{Partitions: readPartitions, Events: events}, 100)
+	applyEvents(t, newProgram(t, standin.Options{Partitions: readPartitions, Events: events}, 100), events)
+}
+
+// TestConcurrentEventsExactlyOnce has 1,000 keys in one partition, and 16 concurrent transactions of one event each.
+func TestConcurrentEventsExactlyOnce(t *testing.T) { applyConcurrently(t, 15_000, 1) }
+
+// TestConcurrentBatchesExactlyOnce is the same with transactions of up to 100 events.
+func TestConcurrentBatchesExactlyOnce(t *testing.T) { applyConcurrently(t, 30_000, 100) }
+
+func applyConcurrently(t *testing.T, events, batch int) {
+	t.Helper()
+	p := newProgram(t, standin.Options{Partitions: 1, Events: events}, batch)
+	p.concurrency, p.key = 16, func(e hubEvent) string { return strconv.FormatInt(e.SequenceNumber*7919%1000, 10) }
+	applyEvents(t, p, events)
+}
+
+func applyEvents(t *testing.T, p program, events int) {
+	t.Helper()
 	server, err := pgtest.New()
 	require.NoError(t, err)
 	defer func() { require.NoError(t, server.Close()) }()
-	pool, err := pgxpool.New(t.Context(), server.URL("postgres"))
+	pool, err := pgxpool.New(t.Context(), server.URL("postgres")+"&pool_max_conns="+strconv.Itoa(max(4, p.concurrency+1)))
 	require.NoError(t, err)
 	defer pool.Close()
 	_, err = pool.Exec(t.Context(), `create table effects (event bigint)`)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -143,6 +145,71 @@ func endless(_ context.Context, _ string, after tenure.Position) (page consumer.
 		page.Events = append(page.Events, consumer.Event[int64]{Value: n, Position: tenure.At(n)})
 	}
 	return page, nil
+}
+
+// afterGaps compares the start of a partition whose sequence numbers have had many gaps with that of a new one.
+func afterGaps(t *testing.T, gaps int64) comparison {
+	t.Helper()
+	server, err := pgtest.New()
+	if errors.Is(err, pgtest.ErrNone) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+	pool, err := pgxpool.New(t.Context(), server.URL("postgres"))
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	db, err := exactlyonce.Pgx(t.Context(), pool)
+	require.NoError(t, err)
+	etcd := etcdtest.Start(t).Client(t)
+
+	// consume applies the even sequence numbers up to last, and returns the time from the claim to the last call.
+	consume := func(t *testing.T, group string, last int64) measures {
+		t.Helper()
+		stream := consumer.Poll(groupOf(group), balancer.Fixed("0"), time.Second,
+			func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], _ error) {
+				for n := (after.SequenceNumber() + 2) / 2 * 2; n <= last && len(page.Events) < 500; n += 2 {
+					page.Events = append(page.Events, consumer.Event[int64]{Value: n, Position: tenure.At(n)})
+				}
+				return page, nil
+			})
+		var claimed atomic.Pointer[time.Time]
+		called := make(chan time.Time, 1)
+		handler := exactlyonce.Events(db, "effects", 100, 0,
+			func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+				_, err := tx.Exec(ctx, `select 1`)
+				if err == nil && events[len(events)-1].Value == last {
+					called <- time.Now()
+				}
+				return err
+			})
+		c, err := consumer.New(etcd, stream, handler, &consumer.Options{Options: balancer.Options{
+			Logger: zap.NewNop(),
+			OnEvent: func(e balancer.Event) {
+				if e.Kind == balancer.EventClaimed {
+					claimed.Store(new(time.Now()))
+				}
+			},
+		}})
+		require.NoError(t, err)
+		stop := inBackground(t, c.Run)
+		at := <-called
+		stop()
+		return measures{"time": at.Sub(*claimed.Load()).Seconds()}
+	}
+	last := 2 * gaps
+	consume(t, "gaps", last)
+	const fresh = "a new partition"
+	return comparison{
+		name: fmt.Sprintf("Exactly once in Postgres, start after %d gaps", gaps),
+		about: "Every second sequence number of the stream is missing. The time is from the claim of the partition until " +
+			"the first statement of its next event has returned. The target is at most 1.5 times that of a new partition.",
+		candidates: []candidate{{"Tenure", func(t *testing.T) measures {
+			last += 2
+			return consume(t, "gaps", last)
+		}}, {fresh, func(t *testing.T) measures { return consume(t, fmt.Sprint("new-", rand.Int64()), 0) }}},
+		rows: []row{{measure: "time", unit: "ms", scale: 1e3, lessIsBetter: true, peer: fresh, target: 1 / 1.5}},
+	}
 }
 
 // comparisonsOfExactlyOnce returns the comparisons that are published.
