@@ -26,11 +26,8 @@ func (h hooks) Flush(context.Context) error          { return h.call("Flush") }
 func (h hooks) Apply(context.Context, []event) error { return h.call("Apply") }
 func (h hooks) Verify(context.Context) error         { return h.call("Verify") }
 func (h hooks) Close() error                         { return h.call("Close") }
-func (hooks) Version() string                        { return "" }
-
-func (h hooks) Resume(context.Context, tenure.Position, string) (tenure.Position, error) {
-	return tenure.Position{}, h.call("Resume")
-}
+func (h hooks) Resume(context.Context, string) error { return h.call("Resume") }
+func (hooks) Record() consumer.Record                { return consumer.Record{} }
 
 func (h hooks) sink() handler {
 	return consumer.Into(func(context.Context, *consumer.Partition) (consumer.Sink[int64], error) {
