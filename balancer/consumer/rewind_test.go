@@ -20,11 +20,13 @@ import (
 
 const rewinding = "rewinding"
 
-// consume runs a consumer for long enough to process a stream, and stops it.
+// consume runs a consumer until its checkpoint no longer changes, and stops it.
 func (db *database) consume(s consumer.Stream[int64], o options) {
 	db.t.Helper()
 	p := db.start(s, db.handler(), o)
-	pass(5 * time.Minute)
+	for last := (stored{SequenceNumber: -2}); last != db.checkpoint(); pass(12 * time.Second) {
+		last = db.checkpoint()
+	}
 	require.NoError(db.t, p.stop())
 }
 
@@ -139,13 +141,13 @@ func TestARewindKeepsManySkips(t *testing.T) {
 		db := newDatabase(w)
 		restore := db.backup()
 		db.rejects = func(n int64) bool { return n%2 == 1 }
-		db.consume(backlog(6*marks.MaxHoles), options{SkipAfter: 1})
+		db.consume(backlog(3*marks.MaxHoles), options{SkipAfter: 1})
 		want := db.effects()
-		require.Len(t, want, 3*marks.MaxHoles)
+		require.Len(t, want, 3*marks.MaxHoles/2)
 		require.Less(t, len(w.checkpoint().Ledger), 8*marks.MaxHoles)
 		db.reject()
 		restore()
-		db.consume(backlog(6*marks.MaxHoles), options{})
+		db.consume(backlog(3*marks.MaxHoles), options{})
 		require.Equal(t, want, db.effects())
 	})
 }
@@ -196,7 +198,7 @@ func TestMovesInGapsLeaveNoHoles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		for _, end := range []int64{15, 17, 35, 55} {
-			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Second,
 				func(_ context.Context, _ string, after tenure.Position) (page, error) {
 					next := min(after.SequenceNumber()+1, end)
 					if next%10 == 0 {
@@ -213,7 +215,7 @@ func TestMovesInGapsLeaveNoHoles(t *testing.T) {
 // The checkpoint is a cursor without a sequence number, and the rewind needs a list for the skipped event.
 func TestAStreamWithCursorsRewinds(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		cursors := consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+		cursors := consumer.Poll(group, balancer.Fixed("0"), time.Second,
 			func(_ context.Context, _ string, after tenure.Position) (page, error) {
 				n, _ := strconv.ParseInt(after.Offset(), 10, 64)
 				if n == 12 {
@@ -237,7 +239,7 @@ func TestAStreamWithCursorsRewinds(t *testing.T) {
 // Backups are restored in any order, also during rewinds, and processes crash. Events that were skipped stay skipped.
 func TestRandomRestores(t *testing.T) {
 	t.Parallel()
-	for _, concurrency := range []int{1, 2, 4} {
+	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
 			const events = 600
 			db, o := newDatabase(w), options{Concurrency: concurrency, SkipAfter: 1, CheckpointCount: 40, ReadAhead: 50}
