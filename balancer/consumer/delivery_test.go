@@ -236,8 +236,10 @@ func TestTheModulesStreamsAndLedgersGetAnEnvironment(t *testing.T) {
 		require.InDelta(t, 6, p.counter(t, "tenure_events_duplicate_total", group.String()), 0)
 		require.Len(t, w.logged("already applied"), 1)
 
+		require.NoError(t, p.Alive(t.Context()))
 		env.Fatal(errBroken)
 		<-p.ended
+		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
 		require.ErrorIs(t, p.err, errBroken)
 		require.EqualValues(t, 1, w.checkpoint().SequenceNumber)
 	})

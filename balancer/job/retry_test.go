@@ -36,6 +36,9 @@ func TestPartFailsPermanently(t *testing.T) {
 		for _, p := range []*process{f.start("a", do("a"), maxAttempts(2)), f.start("b", do("b"), maxAttempts(2))} {
 			require.Equal(t, &Error{Parts: 5, Failed: map[string]string{"3": "broken"}}, p.result())
 			require.EqualError(t, p.err, "1 of 5 parts have failed: 3 (broken)")
+			require.ErrorIs(t, p.Ready(), p.err)
+			require.NotContains(t, p.Ready().Error(), "broken", "probes are often public")
+			require.NoError(t, p.Alive(t.Context()))
 		}
 		require.Equal(t, once("0", "1", "2", "4"), count.all())
 		require.Equal(t, map[string]int{"a": 2, "b": 2}, tried.all(), "another process tries the part before it is given up")
