@@ -58,6 +58,9 @@ fleet:
   # The port on which a Go program serves its own requests, or 0 for none. The pod's IP address and this port become
   # TENURE_ADDRESS, the address at which other processes reach the owner of a partition.
   port: 0
+  # With a port: how long a pod keeps running before it gets SIGTERM, so that Services and load balancers stop sending
+  # it requests first. It requires Kubernetes 1.30. 0 turns it off.
+  preStopSeconds: 5
   # How long the partitions of a pod that crashed stay unhandled. Defaults to 10, or longer if etcd has a long election
   # timeout: tenure doctor shows the value.
   ttlSeconds: null

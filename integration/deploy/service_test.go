@@ -58,6 +58,8 @@ func TestPodsWithAPortHaveAnAddress(t *testing.T) {
 	require.Equal(t, "status.podIP", c.Env[at].ValueFrom.FieldRef.FieldPath)
 	require.Contains(t, c.Env[at:], core.EnvVar{Name: "TENURE_ADDRESS", Value: "[$(POD_IP)]:8080"})
 	require.Contains(t, c.Ports, core.ContainerPort{Name: "app", ContainerPort: 8080})
+	require.EqualValues(t, 5, c.Lifecycle.PreStop.Sleep.Seconds)
+	require.Nil(t, fleetOf(t, serviceValues).Lifecycle)
 
 	objects := chart(t, settings...)
 	at = slices.IndexFunc(objects, func(o object) bool { return o.Kind == "NetworkPolicy" })

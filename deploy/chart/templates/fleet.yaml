@@ -57,7 +57,8 @@ spec:
     spec:
       # Longer than the drain timeout, the TTL and a tenth of the TTL together, so that the pod can revoke its lease.
       {{- $ttl := $f.ttlSeconds | default 10 }}
-      terminationGracePeriodSeconds: {{ add $f.drainTimeoutSeconds $ttl (div $ttl 10) 10 }}
+      {{- $pause := ternary $f.preStopSeconds 0 (not (empty $f.port)) }}
+      terminationGracePeriodSeconds: {{ add $pause $f.drainTimeoutSeconds $ttl (div $ttl 10) 10 }}
       {{- include "tenure.podSpec" $of | nindent 6 }}
       containers:
         - name: consumer
@@ -126,6 +127,12 @@ spec:
             - name: app
               containerPort: {{ . }}
             {{- end }}
+          {{- with $pause }}
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: {{ . }}
+          {{- end }}
           livenessProbe:
             httpGet:
               path: /healthz
