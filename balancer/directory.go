@@ -55,6 +55,9 @@ var (
 	// connection, unless the request is idempotent: the owner may have executed it.
 	ErrNotOwner = errors.New("not the owner of the partition")
 
+	// ErrNotDelivered means that [Directory.Do] has given up, and the request had no effect.
+	ErrNotDelivered = errors.New("request not delivered")
+
 	// ErrUnknownPartition means that the group's members do not list the partition. They add a new partition up to
 	// [Options].SourceInterval after their [Source] has it.
 	ErrUnknownPartition = errors.New("unknown partition")
@@ -111,8 +114,9 @@ const (
 // never pass it on: two processes whose directories disagree would send it back and forth. The owner can be this
 // process, which needs no special case.
 //
-// Do's own errors mean that the request had no effect: [ErrUnknownPartition], once the group's first member has joined;
-// [ErrNoAddress]; [tenure.ErrClosed]; ctx's error, with what Do was waiting for.
+// Do's own errors match [ErrNotDelivered], and their reason: [ErrUnknownPartition], once the group's first member has
+// joined; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, with what Do was waiting for. Any other error is from
+// send, and the request may have had an effect. So ctx's error alone does not mean that it can be repeated.
 func (d *Directory) Do(ctx context.Context, partition string, send func(ctx context.Context, owner Owner) error) error {
 	delay := backoff.New(minResendDelay, maxResendDelay)
 	var waiting error
@@ -166,7 +170,7 @@ func (d *Directory) awaitChange(ctx context.Context, partition string, found gro
 }
 
 func (d *Directory) failure(partition string, err error) error {
-	return fmt.Errorf("balancer: partition %.128q of %v: %w", partition, d.group, err)
+	return fmt.Errorf("balancer: partition %.128q of %v: %w: %w", partition, d.group, ErrNotDelivered, err)
 }
 
 // Close stops the watch, and calls of Do that wait. It does not close the etcd client. Calling it again does nothing.

@@ -139,6 +139,13 @@ func TestDoRepeatsOnlyRequestsWithoutEffect(t *testing.T) {
 		}))
 		require.Equal(t, 1, calls)
 
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NotErrorIs(t, d.Do(ctx, "0", func(ctx context.Context, _ Owner) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}), ErrNotDelivered)
+
 		calls = 0
 		var claimed time.Time
 		require.NoError(t, d.Do(soon(t), "0", func(ctx context.Context, owner Owner) error {
@@ -159,7 +166,9 @@ func TestDoReportsWhyItCannotSend(t *testing.T) {
 		do := func(partition string) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return d.Do(ctx, partition, onlyTo(""))
+			err := d.Do(ctx, partition, onlyTo(""))
+			require.ErrorIs(t, err, ErrNotDelivered)
+			return err
 		}
 		err := do("0")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
