@@ -27,18 +27,26 @@ func callback[T any](ctx context.Context, e *env, name string, f func() (T, erro
 			return err
 		})
 	}()
+	if !e.awaitCallback(ctx, name, returned) {
+		return zero, fmt.Errorf("%s has not returned: %w", name, context.Cause(ctx))
+	}
+	return result, err
+}
+
+// awaitCallback reports whether a callback returns within callbackGrace after ctx is canceled and the member leaves.
+func (e *env) awaitCallback(ctx context.Context, name string, returned <-chan struct{}) bool {
 	for _, canceled := range [...]<-chan struct{}{ctx.Done(), e.ending.Done()} {
 		select {
 		case <-returned:
-			return result, err
+			return true
 		case <-canceled:
 		}
 	}
 	select {
 	case <-returned:
-		return result, err
+		return true
 	case <-time.After(callbackGrace):
 		e.log.Error("callback has not returned after its context was canceled", zap.String("call", name))
-		return zero, fmt.Errorf("%s has not returned: %w", name, context.Cause(ctx))
+		return false
 	}
 }
