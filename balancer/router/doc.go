@@ -15,7 +15,7 @@
 //			mu.Lock()
 //			defer mu.Unlock()
 //			if err := p.Checkpoint(tenure.At(last + 1)); err != nil { // after Mark, a crash would repeat numbers
-//				http.Error(w, "the room has moved", http.StatusServiceUnavailable)
+//				http.Error(w, "the room has moved", http.StatusBadGateway) // the checkpoint may be stored
 //				return
 //			}
 //			last++
@@ -32,8 +32,12 @@
 //	server := &http.Server{Handler: mux}
 //	go server.Serve(listener)
 //
-//	err = member.Run(ctx)                 // on SIGTERM, hands the rooms over
-//	server.Shutdown(context.Background()) // then waits for the requests that it has passed on
+//	err = member.Run(ctx) // on SIGTERM, hands the rooms over
+//	closing, cancel := context.WithTimeout(context.Background(), 10*time.Second) // streams do not end by themselves
+//	defer cancel()
+//	server.Shutdown(closing) // waits for the requests that it has passed on, and rooms.Close aborts the rest
+//
+// Behind a load balancer, delay SIGTERM until that has removed the server, as the chart's fleet.preStopSeconds does.
 //
 // examples/chat in the repository is the whole program. A process that is no member, such as a gateway, only calls
 // Route. For other protocols than HTTP, use [balancer.Directory].
@@ -46,7 +50,8 @@
 //   - After a crash, requests wait until the lease has expired and the partition has a new owner: 11 s with the default
 //     TTL. Those that the dead process had already accepted fail with status 502.
 //   - A request is never passed on a second time. A server that does not serve the partition refuses it, and the first
-//     server tries again.
+//     server tries again. So does a server of another group or prefix that has taken over a dead owner's address.
+//     Deployments that differ only in their etcd are not told apart.
 //
 // # Between servers
 //

@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 )
 
@@ -25,7 +26,7 @@ import (
 // begins to send the body, it knows that the request has no effect. Without that, a connection that a stopping server
 // closes would look like a crash in the middle of the request.
 const (
-	forwardedHeader = "Tenure-Forwarded" // on requests that must not be passed on
+	forwardedHeader = "Tenure-Forwarded" // on requests that must not be passed on: their prefix, group and partition
 	refusedHeader   = "Tenure-Refused"   // on responses to requests that no handler has seen
 
 	// acceptTimeout is how long a receiver has to ask for the body. The kernel of a paused process still accepts
@@ -67,6 +68,9 @@ func parseAddress(address string) (*url.URL, error) {
 	return u, nil
 }
 
+// destination returns the value of forwardedHeader.
+func (r *Router) destination(partition string) string { return r.scope + url.QueryEscape(partition) }
+
 func refuse(w http.ResponseWriter) {
 	w.Header().Set(refusedHeader, "true")
 	http.Error(w, "this server does not serve the partition", http.StatusMisdirectedRequest)
@@ -74,32 +78,32 @@ func refuse(w http.ResponseWriter) {
 
 // forward sends a request to an owner, and copies the response. After an error it has written nothing. waiting limits
 // only the time until the owner accepts the request.
-func (r *Router) forward(
-	waiting context.Context, w http.ResponseWriter, request *http.Request, body []byte, address string,
-) error {
+func (r *Router) forward(waiting context.Context, c call, address string) error {
 	owner, err := parseAddress(address)
 	if err != nil {
 		return err
 	}
 	// The proxy's own context would pass the owner's "100 Continue" on to the client.
-	sending, abort := context.WithCancelCause(request.Context())
+	sending, abort := context.WithCancelCause(c.request.Context())
 	defer abort(nil)
+	defer context.AfterFunc(r.open, func() { abort(tenure.ErrClosed) })()
 	errorLog, _ := zap.NewStdLogAt(r.log, zap.DebugLevel) // The level is valid.
 	proxy := httputil.ReverseProxy{
-		Rewrite: func(p *httputil.ProxyRequest) { rewrite(p, owner) },
+		Rewrite: func(p *httputil.ProxyRequest) { rewrite(p, owner, r.destination(c.partition)) },
 		Transport: roundTripper(func(out *http.Request) (*http.Response, error) {
-			return r.send(waiting, out.WithContext(sending), body, abort)
+			return r.send(waiting, out.WithContext(sending), c.body, abort)
 		}),
 		ModifyResponse: func(response *http.Response) error {
+			c.endWait()
 			for name := range response.Header {
-				w.Header().Del(name) // The middleware of both servers may have set it.
+				c.w.Header().Del(name) // The middleware of both servers may have set it.
 			}
 			return nil
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, failure error) { err = failure },
 		ErrorLog:     errorLog,
 	}
-	proxy.ServeHTTP(w, request)
+	proxy.ServeHTTP(c.w, c.request.WithContext(sending))
 	if err != nil && !errors.Is(err, balancer.ErrNotOwner) {
 		return fmt.Errorf("%w: %s: %w", errNoResponse, address, err)
 	}
@@ -107,10 +111,10 @@ func (r *Router) forward(
 }
 
 // rewrite addresses a request to the owner, as the client has sent it.
-func rewrite(p *httputil.ProxyRequest, owner *url.URL) {
+func rewrite(p *httputil.ProxyRequest, owner *url.URL, destination string) {
 	target, err := url.ParseRequestURI(p.In.RequestURI) // Middleware such as http.StripPrefix changes the URL.
 	if err != nil {
-		target = new(*p.In.URL) // The request is not from a server.
+		target = new(*p.In.URL) // The caller has made the request, with a relative path.
 	}
 	target.Scheme, target.Host = owner.Scheme, owner.Host
 	p.Out.URL = target
@@ -119,7 +123,7 @@ func rewrite(p *httputil.ProxyRequest, owner *url.URL) {
 			p.Out.Header[name] = values
 		}
 	}
-	p.Out.Header.Set(forwardedHeader, "true")
+	p.Out.Header.Set(forwardedHeader, destination)
 }
 
 // send returns the owner's response. Its error matches [balancer.ErrNotOwner] if the request has no effect. abort

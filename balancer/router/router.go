@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/session"
 )
 
 // Options configure a [Router].
@@ -49,7 +52,11 @@ type Router struct {
 	directory *balancer.Directory
 	transport *http.Transport
 	options   Options
+	scope     string // the prefix and the group, see forwardedHeader
 	log       *zap.Logger
+
+	open  context.Context // canceled by Close
+	abort context.CancelFunc
 
 	mu     sync.RWMutex
 	served map[string]*served // by partition
@@ -77,39 +84,57 @@ func Open(ctx context.Context, etcd *clientv3.Client, group tenure.Group, option
 	if err != nil {
 		return nil, err
 	}
-	return &Router{
+	keys, _ := session.KeysFor(etcd, filled.Prefix) // OpenDirectory has validated the arguments.
+	r := &Router{
 		directory: directory, transport: newTransport(filled.TLS), options: filled,
-		log: log.With(zap.Stringer("group", group)), served: make(map[string]*served),
-	}, nil
+		scope: url.QueryEscape(keys.Prefix) + " " + url.QueryEscape(group.String()) + " ",
+		log:   log.With(zap.Stringer("group", group)), served: make(map[string]*served),
+	}
+	r.open, r.abort = context.WithCancel(context.Background())
+	return r, nil
+}
+
+// call is a call of Route.
+type call struct {
+	w         http.ResponseWriter
+	request   *http.Request
+	body      []byte
+	partition string
+	endWait   func() // precedes the response, see suspendWriteTimeout
 }
 
 // Route answers a request with the handler that the partition's owner has passed to [Router.Serve], in this process or
-// in another one. It waits for an owner if necessary. The caller must not have read the request's body, and must write
-// no response.
+// in another one. It waits for an owner if necessary. The caller must write no response, and must not have read the
+// request's body. Route detects that by the request's ContentLength, so of a chunked body it would deliver the rest.
+//
+// A handler of Serve can route a clone of its request, with another URL, to another partition. The clone's context must
+// be derived from the request's. Any other caller that changes the URL must clear RequestURI and include the whole
+// path. Otherwise the owner gets the URL that the client has sent.
+//
+// If the wait takes half of the server's WriteTimeout, that timeout starts again after the wait, and replaces any
+// deadline of the caller. If w does not support [http.ResponseController], the wait ends at that point instead.
 //
 // If no handler answers, Route responds itself:
 //   - 404: the group has no such partition, see [balancer.ErrUnknownPartition].
 //   - 413: the body is larger than [Options].MaxBodyBytes. 400: it could not be read.
-//   - 500: the owner has no address, or the caller has read the body.
+//   - 500: the owner has no address, its server routes the URL to another partition, or the caller has read the body.
 //   - 502: the connection broke after the owner had accepted the request. Only in this case, it may have had an effect.
 //   - 503: no owner accepted it within [Options].MaxWait, or the router is closed.
 func (r *Router) Route(w http.ResponseWriter, request *http.Request, partition string) {
-	isForwarded := request.Header.Get(forwardedHeader) != ""
+	forwarded := request.Header.Get(forwardedHeader)
 	request, body, err := r.receive(w, request)
+	c := call{w: w, request: request, body: body, partition: partition, endWait: func() {}}
 	switch {
 	case err != nil:
-	case r.serveHere(w, request, partition):
-	case isForwarded:
+	case forwarded != "" && !strings.HasPrefix(forwarded, r.scope):
+		refuse(w) // This process has the address of another group's former owner.
+	case forwarded != "" && forwarded != r.destination(partition):
+		err = fmt.Errorf("%w: it is for %.512q", errOtherPartition, forwarded)
+	case r.serveHere(c):
+	case forwarded != "":
 		refuse(w)
 	default:
-		waiting, cancel := context.WithTimeout(request.Context(), r.options.MaxWait)
-		defer cancel()
-		err = r.directory.Do(waiting, partition, func(waiting context.Context, owner balancer.Owner) error {
-			if r.serveHere(w, request, partition) {
-				return nil
-			}
-			return r.forward(waiting, w, request, body, owner.Address)
-		})
+		err = r.deliver(c)
 	}
 	if err == nil {
 		return
@@ -121,7 +146,45 @@ func (r *Router) Route(w http.ResponseWriter, request *http.Request, partition s
 	http.Error(w, text, status)
 }
 
+// deliver waits until an owner accepts a request, in this process or in another one.
+func (r *Router) deliver(c call) error {
+	waiting, cancel := context.WithTimeout(c.request.Context(), r.options.MaxWait)
+	defer cancel()
+	c.endWait = suspendWriteTimeout(c.w, c.request, cancel)
+	defer c.endWait()
+	return r.directory.Do(waiting, c.partition, func(waiting context.Context, owner balancer.Owner) error {
+		if r.serveHere(c) {
+			return nil
+		}
+		return r.forward(waiting, c, owner.Address)
+	})
+}
+
+// suspendWriteTimeout keeps the server's WriteTimeout from expiring until resume is called. Otherwise a request could
+// be executed when its response can no longer be written. It calls giveUp if w does not allow that. A short wait
+// changes nothing, because the caller may have set its own deadline.
+func suspendWriteTimeout(w http.ResponseWriter, request *http.Request, giveUp func()) (resume func()) {
+	server, _ := request.Context().Value(http.ServerContextKey).(*http.Server)
+	if server == nil || server.WriteTimeout <= 0 {
+		return func() {}
+	}
+	response, suspended := http.NewResponseController(w), make(chan struct{})
+	timer := time.AfterFunc(server.WriteTimeout/2, func() { // A deadline that has passed cannot be extended.
+		defer close(suspended)
+		if response.SetWriteDeadline(time.Time{}) != nil {
+			giveUp()
+		}
+	})
+	return sync.OnceFunc(func() {
+		if !timer.Stop() {
+			<-suspended
+			_ = response.SetWriteDeadline(time.Now().Add(server.WriteTimeout)) // It fails only if the first call has.
+		}
+	})
+}
+
 var (
+	errOtherPartition = errors.New("the owner's server routes the request's URL to another partition")
 	errBodyUnreadable = errors.New("the request's body could not be read")
 	errBodyConsumed   = errors.New("the request's body was read before Route was called")
 )
@@ -134,16 +197,40 @@ func (r *Router) receive(w http.ResponseWriter, request *http.Request) (*http.Re
 	switch {
 	case err != nil:
 		return request, nil, fmt.Errorf("%w: %w", errBodyUnreadable, err)
-	case len(body) == 0 && request.ContentLength > 0:
+	case int64(len(body)) < request.ContentLength:
 		return request, nil, errBodyConsumed
 	}
-	request = request.Clone(request.Context())
+	uri := requestURI(request)
+	request = request.Clone(context.WithValue(request.Context(), routedURI{}, request.URL.RequestURI()))
+	request.RequestURI = uri
 	request.Body, request.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	request.TransferEncoding = nil
 	request.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	request.Header.Del(forwardedHeader)
 	request.Header.Del("Expect")
 	return request, body, nil
+}
+
+// routedURI is the key of a context value: the path and query of the URL that a handler of Serve was given.
+type routedURI struct{}
+
+// requestURI returns what leads a request through the owner's middleware to Route. That is what the client has sent,
+// with the changes that a handler of Serve has made to the URL.
+func requestURI(request *http.Request) string {
+	current := request.URL.RequestURI()
+	given, isFromHandler := request.Context().Value(routedURI{}).(string)
+	switch {
+	case request.RequestURI == "":
+		return current
+	case !isFromHandler || given == current:
+		return request.RequestURI
+	}
+	sentPath, _, _ := strings.Cut(request.RequestURI, "?")
+	givenPath, _, _ := strings.Cut(given, "?")
+	if prefix, wasStripped := strings.CutSuffix(sentPath, givenPath); wasStripped {
+		return prefix + current
+	}
+	return current
 }
 
 // responseTo returns the response to a request that has failed. It names no owners and addresses, which are for the
@@ -157,6 +244,8 @@ func responseTo(err error) (status int, text string) {
 		return http.StatusBadRequest, errBodyUnreadable.Error()
 	case errors.Is(err, errBodyConsumed):
 		return http.StatusInternalServerError, errBodyConsumed.Error()
+	case errors.Is(err, errOtherPartition):
+		return http.StatusInternalServerError, errOtherPartition.Error()
 	case errors.Is(err, balancer.ErrUnknownPartition):
 		return http.StatusNotFound, "unknown partition"
 	case errors.Is(err, balancer.ErrNoAddress), errors.Is(err, errBadAddress):
@@ -167,9 +256,11 @@ func responseTo(err error) (status int, text string) {
 	return http.StatusServiceUnavailable, "no owner of the partition has accepted the request"
 }
 
-// Close stops the router's watch, and closes its idle connections. Requests that wait for an owner fail, so shut the
-// HTTP server down first. Close does not close the etcd client. Calling it again does nothing.
+// Close stops the router's watch, and closes its connections. Requests that wait for an owner fail, and those that were
+// passed on are aborted, including streams and WebSockets. So shut the HTTP server down first, with a timeout. Close
+// does not close the etcd client. Calling it again does nothing.
 func (r *Router) Close() {
 	r.directory.Close()
+	r.abort()
 	r.transport.CloseIdleConnections()
 }

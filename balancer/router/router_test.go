@@ -210,7 +210,8 @@ func TestTheWaitDoesNotLimitAnAcceptedRequest(t *testing.T) {
 	})
 	w := httptest.NewRecorder()
 	require.NoError(t, b.directory.Do(waiting, "tea", func(waiting context.Context, owner balancer.Owner) error {
-		return b.forward(waiting, w, httptest.NewRequest(http.MethodPost, "/v1/rooms/tea", nil), []byte("hi"), owner.Address)
+		request := httptest.NewRequest(http.MethodPost, "/v1/rooms/tea", nil)
+		return b.forward(waiting, call{w, request, []byte("hi"), "tea", func() {}}, owner.Address)
 	}))
 	require.Equal(t, "a: hi", w.Body.String())
 }
@@ -239,6 +240,12 @@ func TestRouteRespondsIfNoHandlerDoes(t *testing.T) {
 	w := httptest.NewRecorder()
 	s.start(nil).Route(w, request, request.FormValue("room"))
 	require.Equal(t, errBodyConsumed.Error()+"\n", w.Body.String())
+
+	request, w = httptest.NewRequest(http.MethodPost, "/", strings.NewReader("tea:hello")), httptest.NewRecorder()
+	_, err = io.CopyN(io.Discard, request.Body, 4)
+	require.NoError(t, err)
+	s.start(nil).Route(w, request, "tea")
+	require.Equal(t, errBodyConsumed.Error()+"\n", w.Body.String(), "a part of the body was read")
 
 	_, err = Open(t.Context(), s.etcd, s.group, &Options{MaxWait: -1, MaxBodyBytes: -1})
 	require.ErrorContains(t, err, "Options.MaxWait")
@@ -298,4 +305,111 @@ func TestWebSocketsAndTLS(t *testing.T) {
 	_, text, err := conn.ReadMessage()
 	require.NoError(t, err)
 	require.Equal(t, "hello!", string(text))
+}
+
+func TestCloseAbortsForwardedStreams(t *testing.T) {
+	s := newSite(t)
+	a, b := s.start(nil), s.start(nil)
+	s.claim(a.address)
+	began, ended := make(chan struct{}), make(chan struct{})
+	a.serve(func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).Flush()
+		close(began)
+		<-r.Context().Done()
+		close(ended)
+	})
+	response, err := b.http.Client().Get(b.http.URL + "/v1/rooms/tea")
+	require.NoError(t, err)
+	defer func() { _ = response.Body.Close() }()
+	await(t, began)
+	b.Close()
+	await(t, ended)
+	_, err = io.ReadAll(response.Body)
+	require.Error(t, err, "the client must not take the response for complete")
+}
+
+func TestAHandlerRoutesAChangedRequestToAnotherPartition(t *testing.T) {
+	s := newSite(t)
+	a, b := s.start(nil), s.start(nil)
+	s.claim(a.address)
+	a.serve(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprintln(w, r.URL) })
+	toTea := func(w http.ResponseWriter, r *http.Request) {
+		r = r.Clone(r.Context())
+		r.URL.Path, r.URL.RawQuery = "/rooms/tea", "from=lobby"
+		b.Route(w, r, "tea")
+	}
+	lobby := &served{ctx: t.Context(), owned: t.Context(), handler: http.HandlerFunc(toTea)}
+	require.True(t, b.add("lobby", lobby))
+	require.Equal(t, "200 /rooms/tea?from=lobby", b.post("lobby", "")())
+
+	w := httptest.NewRecorder()
+	toTea(w, httptest.NewRequest(http.MethodPost, "/v1/rooms/lobby", nil))
+	require.Equal(t, errOtherPartition.Error()+"\n", w.Body.String(), "a change before Route may be that of middleware")
+}
+
+func TestAServerOfAnotherDeploymentRefusesARequest(t *testing.T) {
+	for _, differs := range []string{"group", "prefix"} {
+		t.Run(differs, func(t *testing.T) {
+			s := newSite(t)
+			other, options := *s, &Options{Prefix: "/other"}
+			if differs == "group" {
+				other.group.Name, options = "other", nil
+			}
+			stranger, b := other.start(options), s.start(nil)
+			require.True(t, stranger.add("tea", &served{ctx: t.Context(), owned: t.Context(), handler: echo("stranger")}))
+			s.claim(stranger.address)
+			answer := b.post("tea", "hello")
+			await(t, stranger.refused)
+			b.serve(echo("b"))
+			require.Equal(t, "200 b: hello", answer())
+		})
+	}
+}
+
+// timedResponse reports its write deadlines.
+type timedResponse struct {
+	*httptest.ResponseRecorder
+
+	deadlines chan time.Time
+}
+
+func (r timedResponse) SetWriteDeadline(deadline time.Time) error {
+	r.deadlines <- deadline
+	return nil
+}
+
+func TestTheWaitDoesNotUseUpTheWriteTimeout(t *testing.T) {
+	route := func(v *server, w http.ResponseWriter) <-chan struct{} {
+		ctx := context.WithValue(v.t.Context(), http.ServerContextKey, &http.Server{WriteTimeout: time.Millisecond})
+		returned := make(chan struct{})
+		go func() {
+			defer close(returned)
+			v.Route(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/rooms/tea", nil), "tea")
+		}()
+		return returned
+	}
+	for _, name := range []string{"from the owner", "from another server"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			a := s.start(nil)
+			first := a
+			if name != "from the owner" {
+				first = s.start(nil)
+			}
+			w := timedResponse{httptest.NewRecorder(), make(chan time.Time, 2)}
+			returned := route(first, w)
+			require.Zero(t, await(t, w.deadlines))
+			waited := time.Now()
+			require.True(t, a.add("tea", &served{ctx: t.Context(), owned: t.Context(), handler: echo("a")}))
+			s.claim(a.address)
+			await(t, returned)
+			require.True(t, await(t, w.deadlines).After(waited))
+			require.Equal(t, "a: ", w.Body.String())
+		})
+	}
+	t.Run("without access to the deadline", func(t *testing.T) {
+		w := httptest.NewRecorder()
+		await(t, route(newSite(t).start(&Options{MaxWait: time.Hour}), w))
+		require.Equal(t, http.StatusServiceUnavailable, w.Code)
+	})
 }

@@ -84,15 +84,16 @@ func (r *Router) admit(partition string) *served {
 }
 
 // serveHere answers a request if this process serves its partition, and reports whether it does.
-func (r *Router) serveHere(w http.ResponseWriter, request *http.Request, partition string) bool {
-	s := r.admit(partition)
+func (r *Router) serveHere(c call) bool {
+	s := r.admit(c.partition)
 	if s == nil {
 		return false
 	}
 	defer s.requests.Done()
-	ctx, cancel := context.WithCancelCause(request.Context())
+	c.endWait()
+	ctx, cancel := context.WithCancelCause(c.request.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(s.owned, func() { cancel(context.Cause(s.owned)) })()
-	s.handler.ServeHTTP(w, request.WithContext(ctx))
+	s.handler.ServeHTTP(c.w, c.request.WithContext(ctx))
 	return true
 }

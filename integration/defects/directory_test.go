@@ -21,6 +21,9 @@ func directories() []Defect {
 		{"A router sends a request's body before the owner asks for it", []build.Edit{
 			edit(router, "forward.go", `out.Header.Set("Expect", "100-continue")`, ``),
 		}, Finder{router, "TestARequestThatWasNotAcceptedGoesToTheNextOwner"}},
+		{"A router executes a request for another group", []build.Edit{
+			edit(router, "router.go", `url.QueryEscape(group.String())`, `""`),
+		}, Finder{router, "TestAServerOfAnotherDeploymentRefusesARequest"}},
 		{"A partition is released while its requests run", []build.Edit{
 			edit(router, "serve.go", `s.requests.Wait()`, ``),
 		}, Finder{router, "TestADrainWaitsForRequestsAndAdmitsNoOthers"}},
