@@ -89,7 +89,10 @@ func run(ctx context.Context, name, port string) error {
 	})
 	running.Go(func() error {
 		err := member.Run(serving) // It hands the rooms over, while the server still passes requests on.
-		return errors.Join(err, server.Shutdown(context.WithoutCancel(ctx)))
+		// Requests get more time than MaxWait. A stream would never end by itself.
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+		defer cancel()
+		return errors.Join(err, server.Shutdown(closing))
 	})
 	return running.Wait()
 }
@@ -109,7 +112,8 @@ func (r *room) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.partition.Checkpoint(tenure.At(r.last + 1)); err != nil {
-		http.Error(w, "this server has lost the room", http.StatusServiceUnavailable)
+		// The checkpoint may have been stored, and 503 would tell the client that the request had no effect.
+		http.Error(w, "this server has lost the room", http.StatusBadGateway)
 		return
 	}
 	r.last++

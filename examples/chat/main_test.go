@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httptrace"
 	"os"
 	"os/exec"
@@ -21,6 +22,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/balancertest"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -245,4 +248,14 @@ func TestDeploysFailNoRequestAndCrashesRepeatNoNumber(t *testing.T) {
 		}
 	}
 	t.Logf("%d messages; the crash has failed %d requests", len(s.answered), len(s.failures))
+}
+
+func TestAFailedCheckpointDoesNotClaimToHaveNoEffect(t *testing.T) {
+	tea, w := balancertest.NewPartition("tea", nil), httptest.NewRecorder()
+	_ = tea.Run(func(_ context.Context, p *balancer.Partition) error {
+		tea.Lose()
+		(&room{partition: p}).ServeHTTP(w, nil)
+		return nil
+	})
+	require.Equal(t, http.StatusBadGateway, w.Code)
 }
