@@ -45,8 +45,13 @@ type Ledger[T any] interface {
 // Record is what a [Ledger] has recorded for one generation of a partition.
 type Record struct {
 	// ID identifies the destination, and must be the same after a restore from a backup. If it differs from that of the
-	// checkpoint, the record says nothing about earlier events: the consumer logs a warning, and does not rewind.
+	// checkpoint, the record says nothing about earlier events: the consumer logs a warning, and does not rewind. If the
+	// former ID returns, it gets the events that it has lost, and those that were applied elsewhere meanwhile.
 	ID string
+
+	// Name distinguishes several records of a partition in one destination. A change is like one of ID, but a former name
+	// that returns gets no events: their effects are already there.
+	Name string
 
 	// Generation is that of the events.
 	Generation string

@@ -25,7 +25,7 @@ type database struct {
 	before func(call string) error // is called first in each method, if it is not nil
 
 	mu       sync.Mutex
-	id       string
+	id, name string
 	applied  map[int64]bool // by sequence number; false for a gap
 	rejects  func(n int64) bool
 	resumes  int
@@ -59,8 +59,8 @@ func (db *database) reject(bad ...int64) {
 func (db *database) backup() (restore func()) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	applied := maps.Clone(db.applied)
-	return func() { db.change(func() { db.applied = maps.Clone(applied) }) }
+	id, applied := db.id, maps.Clone(db.applied)
+	return func() { db.change(func() { db.id, db.applied = id, maps.Clone(applied) }) }
 }
 
 func (db *database) effects() []int64 {
@@ -138,7 +138,9 @@ func (l *ledger) Apply(ctx context.Context, events []event) error {
 			l.applied[n] = n == e.Value
 		}
 	}
-	l.knows = maps.Clone(l.applied)
+	if l.knows = maps.Clone(l.applied); len(events) > 0 {
+		l.generation = events[0].Position.Generation()
+	}
 	return l.record(ctx, events)
 }
 
@@ -148,7 +150,7 @@ func (l *ledger) Record() consumer.Record {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	record := consumer.Record{ID: l.id, Generation: l.generation}
+	record := consumer.Record{ID: l.id, Name: l.name, Generation: l.generation}
 	for _, r := range ahead.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
 		record.Applied = append(record.Applied, consumer.Range(r))
 	}

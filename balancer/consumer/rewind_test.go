@@ -179,6 +179,96 @@ func TestAMissingRecordDoesNotRewind(t *testing.T) {
 	})
 }
 
+// Consumers start against empty databases before the backup is restored.
+func TestARecordThatReturnsRewinds(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(backlog(6), options{})
+		restore := db.backup()
+		db.reject(8, 11)
+		db.consume(backlog(10), options{SkipAfter: 1})
+		for i, events := range []int64{10, 10, 13, 13, 15, 15} {
+			db.id, db.applied = strconv.Itoa(i), make(map[int64]bool)
+			db.consume(backlog(events), options{SkipAfter: 1})
+		}
+		db.reject()
+		restore()
+		db.consume(backlog(16), options{})
+		require.Equal(t, upTo(16, 8, 11), db.effects())
+		mark, _ := marks.Decode(w.checkpoint().Ledger)
+		require.Zero(t, mark.Missing)
+		require.Empty(t, mark.Former)
+	})
+}
+
+// A rollout moves a partition back and forth between two records, of which the new one started next to the effects.
+func TestAlternatingRecordsRepeatNoEffects(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		id, name string
+		old      []int64
+	}{
+		"another name":     {"shop", "new", []int64{0, 1, 4, 5}},
+		"another database": {"copy", "", upTo(6)},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			old, next := newDatabase(w), newDatabase(w)
+			next.id, next.name = test.id, test.name
+			old.consume(backlog(2), options{})
+			next.consume(backlog(4), options{})
+			old.consume(backlog(6), options{})
+			next.consume(backlog(8), options{})
+			require.Equal(t, test.old, old.effects())
+			require.Equal(t, []int64{2, 3, 6, 7}, next.effects())
+		})
+	}
+}
+
+// taggedCursors returns a stream whose events have a generation, and whose pages end at a cursor without one.
+func taggedCursors(events int64) consumer.Stream[int64] {
+	return consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+		func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
+			n, _ := strconv.ParseInt(after.Offset(), 10, 64)
+			for ; n < events && len(p.Events) < 3; n++ {
+				p.Events = append(p.Events, event{Value: n, Position: tenure.At(n).WithGeneration("first")})
+			}
+			p.End = tenure.AtOffset(strconv.FormatInt(n, 10))
+			return p, nil
+		})
+}
+
+func TestARewindWarnsIfItUndoesAResetToAnOffset(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db, cursors := newDatabase(w), taggedCursors(4)
+		restore := db.backup()
+		db.consume(cursors, options{})
+		records := w.operator()
+		require.NoError(t, records.RewriteCheckpoints(w.ctx, w.snapshot(records),
+			[]tenure.Checkpoint{{Group: group, PartitionID: "0", Position: tenure.AtOffset("4")}}, nil))
+		db.consume(cursors, options{})
+		restore()
+		db.consume(cursors, options{})
+		require.Equal(t, upTo(4), db.effects())
+		require.Len(t, w.logged("undoes a reset"), 1)
+	})
+}
+
+// A rewind and a reset fetch from the beginning, and omit the events up to their position.
+func TestCursorsWithoutTheGenerationRewind(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(taggedCursors(5), options{})
+		restore := db.backup()
+		db.consume(taggedCursors(12), options{})
+		restore()
+		db.consume(taggedCursors(12), options{})
+		require.Equal(t, upTo(12), db.effects())
+		w.rewrite(13)
+		db.consume(taggedCursors(16), options{})
+		require.Equal(t, upTo(16, 12, 13), db.effects())
+	})
+}
+
 func TestLostEventsThatHaveExpiredAreReported(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)

@@ -18,8 +18,8 @@ import (
 
 // Mark describes the record that a checkpoint was written after.
 type Mark struct {
-	// Record is the identity of the record, and Generation that of its events.
-	Record, Generation string
+	// Record is the identity of the destination, Name that of the record in it, and Generation that of its events.
+	Record, Name, Generation string
 
 	Applied []Segment
 
@@ -30,6 +30,10 @@ type Mark struct {
 	// Rewound is when the partition was last rewound, and Missing when its record was last missing altogether. They are
 	// informational, by the owner's wall clock, and zero for never.
 	Rewound, Missing time.Time
+
+	// Former has the last marks of the destinations that this one has replaced, the latest first. A restore may bring one
+	// of them back. They have only Record, Generation and Applied.
+	Former []Mark
 }
 
 // Segment is a range of sequence numbers that the record has, except for Holes of them.
@@ -51,6 +55,9 @@ func (m Mark) Encode() string {
 			fields = append(fields, string(text[:len(text)-1]))
 		}
 	}
+	if m.Name != "" {
+		fields = append(fields, "name="+url.QueryEscape(m.Name))
+	}
 	if m.Generation != "" {
 		fields = append(fields, "stream="+url.QueryEscape(m.Generation))
 	}
@@ -68,11 +75,27 @@ func (m Mark) Encode() string {
 	if !m.Missing.IsZero() {
 		add("missing", m.Missing.Unix())
 	}
+	for _, former := range m.Former {
+		fields = append(fields, "|", former.Encode())
+	}
 	return strings.Join(fields, " ")
 }
 
 // Decode returns the mark in a text, or the zero value and false if it has none. It ignores unknown fields.
-func Decode(text string) (m Mark, ok bool) {
+func Decode(text string) (Mark, bool) {
+	texts := strings.Split(text, "|")
+	m, ok := decodeOne(texts[0])
+	for _, text := range texts[1:] {
+		former, isValid := decodeOne(text)
+		m.Former, ok = append(m.Former, former), ok && isValid
+	}
+	if !ok {
+		return Mark{}, false
+	}
+	return m, true
+}
+
+func decodeOne(text string) (m Mark, ok bool) {
 	fields := make(map[string]string)
 	for field := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(field, "=")
@@ -95,7 +118,7 @@ func Decode(text string) (m Mark, ok bool) {
 		}
 		return slices.Collect(slices.Chunk(numbers, size))
 	}
-	m.Record, m.Generation = unescaped("record"), unescaped("stream")
+	m.Record, m.Name, m.Generation = unescaped("record"), unescaped("name"), unescaped("stream")
 	last := int64(-1)
 	for _, n := range tuples("applied", 3) {
 		s := Segment{ahead.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
@@ -111,10 +134,27 @@ func Decode(text string) (m Mark, ok bool) {
 	for _, n := range tuples("missing", 1) {
 		m.Missing = time.Unix(n[0], 0)
 	}
-	if !ok {
-		return Mark{}, false
+	return m, ok
+}
+
+// MaxFormer is how many replaced destinations a mark remembers.
+const MaxFormer = 3
+
+// Expect returns the marks whose events a record must have: its own, and those of the destinations that have replaced
+// it meanwhile. It returns none if the record is unknown. former is for the record's next marks.
+//
+// A record is never expected to have the events of an earlier one, whose effects may have been copied. Nor those of
+// another name, whose effects are in the same destination.
+func (m Mark) Expect(record, name string) (expected, former []Mark) {
+	if name != m.Name {
+		return nil, nil
 	}
-	return m, true
+	all := append([]Mark{{Record: m.Record, Generation: m.Generation, Applied: m.Applied}}, m.Former...)
+	if i := slices.IndexFunc(all, func(m Mark) bool { return m.Record == record }); i >= 0 {
+		return all[:i+1], all[i+1:]
+	}
+	all = slices.DeleteFunc(all, func(m Mark) bool { return len(m.Applied) == 0 })
+	return nil, all[:min(len(all), MaxFormer)]
 }
 
 // MaxHoles is how many holes a mark lists before the checkpoint's position, and how many after it. The former are

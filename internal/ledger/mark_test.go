@@ -12,11 +12,13 @@ import (
 
 func TestTheTextOfAMark(t *testing.T) {
 	t.Parallel()
-	const text = "record=a+b stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 missing=1777777000"
+	const text = "record=a+b name=c%7Cd stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 " +
+		"missing=1777777000 | record=e applied=0,5,0"
 	want := Mark{
-		Record: "a b", Generation: "12:00", LastEvent: 1000, At: 1010,
+		Record: "a b", Name: "c|d", Generation: "12:00", LastEvent: 1000, At: 1010,
 		Applied: []Segment{{ahead.Run{From: 0, To: 41}, 0}, {ahead.Run{From: 43, To: 1000}, 3}},
 		Rewound: time.Unix(1777777777, 0), Missing: time.Unix(1777777000, 0),
+		Former: []Mark{{Record: "e", Applied: []Segment{{ahead.Run{From: 0, To: 4}, 0}}}},
 	}
 	require.Equal(t, text, want.Encode())
 	got, ok := Decode(text + " future=field")
@@ -26,6 +28,7 @@ func TestTheTextOfAMark(t *testing.T) {
 	for _, invalid := range []string{
 		"", "41", "record=%", "record= applied=0,1", "record= applied=0,0,0", "record= applied=-1,5,0",
 		"record= applied=0,5,5", "record= applied=5,9223372036854775807,0", "record= gap=1", "record= rewound=x",
+		"record= | 41",
 	} {
 		got, ok := Decode(invalid)
 		require.False(t, ok, invalid)
