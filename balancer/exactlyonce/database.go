@@ -166,9 +166,16 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		return fmt.Errorf("create the tables of the record (if this user may not, execute exactlyonce.Schema as one who "+
 			"may, and grant select, insert, update, delete on them): %w", err)
 	}
-	for name, full := range map[string]*string{
-		"tenure_identity": &db.identity, "tenure_stream": &db.stream, "tenure_events": &db.events, "tenure_part": &db.part,
+	for _, table := range []struct {
+		full          *string
+		name, columns string
+	}{
+		{&db.identity, "tenure_identity", "id"},
+		{&db.stream, "tenure_stream", "id, handler, consumer_group, partition, generation, run"},
+		{&db.events, "tenure_events", "id, stream_id, run, version, events"},
+		{&db.part, "tenure_part", "id, handler, consumer_group, part, run, steps, position, done"},
 	} {
+		name, full := table.name, table.full
 		var schema string
 		var may bool
 		find := statement{`select quote_ident(nspname), has_table_privilege(c.oid, 'select')
@@ -181,6 +188,9 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		*full = schema + "." + name
 		if !may {
 			return fmt.Errorf("the user may not use the table %s: grant select, insert, update, delete on %[1]s", *full)
+		}
+		if err := db.driver.exec(ctx, "select "+table.columns+" from "+*full+" limit 0"); err != nil {
+			return fmt.Errorf("check that the table %s has the columns of exactlyonce.Schema: %w", *full, err)
 		}
 	}
 	return nil

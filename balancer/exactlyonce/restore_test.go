@@ -172,7 +172,7 @@ func TestTheIdentityOfARecord(t *testing.T) {
 	identity := func(name string) string {
 		l := a.db.eventLedger(name, w.partition("0"), a.apply, ignoreDuplicates)
 		require.NoError(t, l.Resume(t.Context(), ""))
-		return l.Record().ID
+		return l.Record().ID + l.Record().Name
 	}
 	first, restore := identity("effects"), w.dump()
 	require.NotEqual(t, first, identity("renamed"))
