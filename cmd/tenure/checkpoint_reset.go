@@ -331,11 +331,11 @@ func explainRewrite(err error, force bool) error {
 }
 
 // isDone reports whether the partition of a already has this checkpoint. A corrupt one must be replaced, and an owner
-// continues from its own position, and would overwrite an equal one later. A ledger's mark must be cleared.
+// continues from its own position, and would overwrite an equal one later. A reset clears a ledger's mark.
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && now.Ledger == "" &&
+		inspect.SamePosition(a, now) && a.Ledger == now.Ledger &&
 		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 

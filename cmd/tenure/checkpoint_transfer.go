@@ -190,6 +190,9 @@ standard input if FILE is -. If you name partitions, only these are set. Partiti
 the file keep their checkpoints. If the file has invalid lines, the command lists them and changes
 nothing.
 
+Handlers that apply events to Postgres exactly once still notice a restore of their database if the
+file is an export of the same group. Any other import is like a reset. See docs/exactly-once.md.
+
 If FILE is the URL of a container of Azure Blob storage, the command reads the checkpoints of the
 Event Hubs clients for Go, .NET, Java, JavaScript and Python, and of the current versions of Azure
 Functions and Logstash. It does not change the container. Stop the fleet that uses the container
@@ -276,6 +279,9 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 		defer closeStream(stream)
 	}
 	for i := range wanted {
+		if wanted[i].Group != s.group { // This group's record lacks the other one's events, which would look like a restore.
+			wanted[i].Ledger = ""
+		}
 		wanted[i].Group, wanted[i].OwnerID = s.group, operator() // A partition's history says who has set its checkpoint.
 	}
 	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {

@@ -55,6 +55,24 @@ func TestCheckpointsAreExportedAndImported(t *testing.T) {
 	require.Equal(t, before.Header.Revision, after.Header.Revision)
 }
 
+// A restore of the database is still noticed after an import, but another group has another record.
+func TestAnImportKeepsTheMarkOfALedger(t *testing.T) {
+	t.Parallel()
+	const mark = `"ledger":"record=shop applied=0,42,0"`
+	from, to := see(t), see(t)
+	file := filepath.Join(t.TempDir(), "all.jsonl")
+	from.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":41,`+mark+`}`)
+	from.command("checkpoint", "export", "shop/orders", file).require(t, exitOK)
+	to.command("checkpoint", "import", "shop/orders", file).require(t, exitOK)
+	require.Contains(t, to.command("checkpoint", "import", "shop/orders", file).stdout, "1 unchanged")
+	require.Contains(t, to.command("checkpoint", "export", "shop/orders").stdout, mark)
+
+	to.command("checkpoint", "import", "shop/other", file, "--any-group").require(t, exitOK)
+	other := to.command("checkpoint", "export", "shop/other").stdout
+	require.Contains(t, other, `"sequence_number":41`)
+	require.NotContains(t, other, "ledger")
+}
+
 // An event hub's group moves to an empty etcd as docs/operations.md says, under its short name. Its consumers use the
 // full one, which the file has.
 func TestAHubsGroupMovesUnderItsShortName(t *testing.T) {

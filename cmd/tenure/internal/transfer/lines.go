@@ -29,6 +29,7 @@ type line struct {
 	Stream           string    `json:"stream,omitzero"`
 	Finished         bool      `json:"finished,omitzero"`
 	Ahead            string    `json:"ahead,omitzero"`
+	Ledger           string    `json:"ledger,omitzero"`
 }
 
 // Write writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
@@ -39,7 +40,7 @@ func Write(w io.Writer, s *groups.Snapshot) error {
 		c := s.Checkpoints[id]
 		if err := json.MarshalEncode(encoder, line{
 			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime,
-			c.Position.Generation(), c.Finished, c.Ahead,
+			c.Position.Generation(), c.Finished, c.Ahead, c.Ledger,
 		}); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
@@ -105,7 +106,7 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	}
 	c := hubrules.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
 		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID,
-		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead,
+		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead, Ledger: l.Ledger,
 	}, l.SequenceNumber, l.Offset))
 	if !record.HasPosition(c) {
 		return tenure.Checkpoint{}, errors.New("it has neither sequence_number nor offset")
