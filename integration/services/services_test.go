@@ -165,13 +165,20 @@ func TestExamples(t *testing.T) {
 		printed.await(t, func(lines []string) bool { return slices.Contains(lines, "order 0 of partition 0") })
 		second := start()
 		first.Kill()
-		awaitOrders(400)
-		finish(t, second)
+		// The first process may leave gaps, because it handles events concurrently. After a slow start, there are 400
+		// orders before the second one has filled them.
 		var orders, different, expected int
-		require.NoError(t, database.QueryRowContext(t.Context(), `select count(*), count(distinct (partition, number)),
-			(select sum(last + 1) from (select max(number) as last from orders group by partition) as ends) from orders`).
-			Scan(&orders, &different, &expected))
-		require.Equal(t, expected, orders, "none is missing")
+		count := func() error {
+			return database.QueryRowContext(t.Context(), `select count(*), count(distinct (partition, number)),
+				(select sum(last + 1) from (select max(number) as last from orders group by partition) as ends) from orders`).
+				Scan(&orders, &different, &expected)
+		}
+		require.NoError(t, count())
+		awaitOrders(max(400, expected+100))
+		require.Eventually(t, func() bool { return count() == nil && different == expected }, patience,
+			50*time.Millisecond, "none is missing")
+		finish(t, second)
+		require.NoError(t, count())
 		require.Equal(t, different, orders, "none is there twice")
 	})
 
