@@ -13,7 +13,7 @@ const make = (name, attributes = {}, ...children) => {
 
 const setText = (element, text) => { if (element.textContent !== text) element.textContent = text; };
 // breakable returns the nodes of a name that breaks only after its punctuation.
-const breakable = (name, after = /(?<=[-./_])/) => name.split(after).flatMap((part) => [part, make("wbr")]);
+const breakable = (name, after = /(?<=[-./_])/) => name.split(after).flatMap((part, i) => (i ? [make("wbr"), part] : part));
 const setName = (element, name) => { if (element.textContent !== name) element.replaceChildren(...breakable(name)); };
 // prose returns the nodes of a text that never breaks inside a flag or a short name.
 const prose = (text) => text.split(/((?<!\S)(?:--?\w|…)\S*)/).flatMap((part, i) =>
@@ -65,7 +65,7 @@ const withSwatch = (cell, owner, text) => {
   cell.dataset.owner = owner;
   const swatch = make("span", { class: "swatch" });
   swatch.style.background = colourOf(owner);
-  const name = make("span", { title: owner, class: text.length > 16 ? "long" : "" });
+  const name = make("span", { title: owner, class: text.length > 14 ? "long" : "" });
   setName(name, text);
   cell.replaceChildren(...(owner ? [swatch] : []), name);
 };
@@ -186,7 +186,7 @@ const members = new Table($("#members"), [
   { title: "Member", class: "owner", text: ownerText, fill: (cell, m) => withSwatch(cell, m.owner_id, nameOf(m.owner_id)) },
   { title: "Partitions", number: true, by: (m) => m.partitions.length, text: (m) => count(m.partitions.length) },
   load,
-  { title: "Since", number: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
+  { title: "Since", number: true, wide: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
   { title: "State", text: (m) => m.state, fill: (cell, m) => {
     const drained = /drain|cordoned/.test(m.state), can = user && changeable && !["client", "away"].includes(m.state);
     const key = `${m.state}/${can}`;
