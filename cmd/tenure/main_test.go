@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -66,8 +67,11 @@ func command(t *testing.T, environment map[string]string, args ...string) result
 	})
 	require.NotContains(t, stderr.String(), "c2VjcmV0", "a key was shown")
 	require.NotContains(t, stderr.String(), "open-sesame", "a password was shown")
-	return result{status, stdout.String(), stderr.String()}
+	return result{status, stdout.String(), slowEtcd.ReplaceAllString(stderr.String(), "")}
 }
+
+// slowEtcd matches the warning that etcd is slow to respond, which any command may log on a busy machine.
+var slowEtcd = regexp.MustCompile(`(?m)^.*etcd does not answer yet.*\n`)
 
 func (r result) require(t *testing.T, status int, words ...string) {
 	t.Helper()

@@ -101,9 +101,6 @@ func (s *seen) command(args ...string) result {
 
 var times = regexp.MustCompile(`"20\d\d-\d\d-\d\dT[^"]+"`)
 
-// slowEtcd is the warning that etcd takes long to answer, as on a busy machine.
-var slowEtcd = regexp.MustCompile(`(?m)^.*etcd does not answer yet.*\n`)
-
 // The texts for people and the JSON for scripts.
 func TestAFleetIsSeen(t *testing.T) {
 	t.Parallel()
@@ -127,7 +124,7 @@ func TestAFleetIsSeen(t *testing.T) {
 	} {
 		r := s.command(strings.Fields(args)...)
 		r.require(t, exitOK)
-		require.Empty(t, slowEtcd.ReplaceAllString(r.stderr, ""), args)
+		require.Empty(t, r.stderr, args)
 		golden.Require(t, name, times.ReplaceAllString(r.stdout, `"TIME"`))
 	}
 }
