@@ -308,6 +308,7 @@ func TestAnswersEnd(t *testing.T) {
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; done; exec 3>&-
 		while read line <&4; do echo "$line"; done; echo end`)
 	require.NoError(t, w.result())
+	w.awaitLine("end")
 	require.Equal(t, []string{"0 | durable 1\n", "0 | durable 2\n", "0 | durable 3\n", "0 | end\n"}, w.printed.lines())
 }
 
