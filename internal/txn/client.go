@@ -162,6 +162,9 @@ func retry[T any](
 	wait, first := NewBackoff(), time.Now()
 	for timeout := c.timeout() + patience; ; timeout += timeout / 2 {
 		response, err := attempt(ctx, c, min(timeout, MaxAttemptTimeout), request)
+		if err == nil && time.Since(first) >= warnInterval {
+			c.recovered()
+		}
 		if err == nil || errors.Is(err, errClientClosed) {
 			return response, err
 		}
@@ -232,6 +235,14 @@ func (c *Client) warnIfFailing(failing time.Duration, err error) {
 	if due {
 		c.log.Warn("requests to etcd fail (will retry)", zap.Duration("for", failing), zap.Error(err))
 	}
+}
+
+// recovered clears the failure when a request succeeds that had been failing. Other requests prove nothing: an etcd
+// that is out of space still serves reads.
+func (c *Client) recovered() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failure = nil
 }
 
 // Err returns why some requests have failed for several seconds, or nil. Each is repeated until it succeeds or is given
