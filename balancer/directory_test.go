@@ -263,6 +263,7 @@ func TestADirectoryCatchesUpAfterACompaction(t *testing.T) {
 }
 
 func TestADirectoryNoticesASilentWatch(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		within time.Duration
 		change func(t *testing.T, f *fleet, d *Directory)

@@ -59,6 +59,8 @@ func (p *poisoning) handler(member string, reports bool) Handler {
 }
 
 // A partition that fails everywhere is tried on three members, and stays on the third. No other partition moves.
+//
+//nolint:tparallel // simulate makes the subtests parallel.
 func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

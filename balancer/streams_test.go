@@ -46,7 +46,7 @@ func TestFiftyGroupsSettle(t *testing.T) {
 			counts <- owned
 		})
 	}()
-	t.Cleanup(func() { <-watched })
+	t.Cleanup(func() { t.Logf("the watch has ended: %v", <-watched) })
 	startAndSettle := func(from, to int) {
 		for pod := from; pod < to; pod++ {
 			client := f.connect()

@@ -63,7 +63,7 @@ type closableStream struct {
 func (s *closableStream) RecvMsg(message any) error {
 	err := s.ClientStream.RecvMsg(message)
 	if status.Code(err) == codes.Canceled && errors.Is(s.cause(), errNoEndpoint) {
-		return errNoEndpoint
+		err = errNoEndpoint
 	}
 	return err //nolint:wrapcheck // etcd's client expects gRPC's errors.
 }

@@ -330,7 +330,7 @@ func TestAStreamWithCursorsRewinds(t *testing.T) {
 func TestRandomRestores(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
-		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
+		subtest(t, strconv.Itoa(concurrency), func(_ *testing.T, w *world) {
 			const events = 600
 			db, o := newDatabase(w), options{Concurrency: concurrency, SkipAfter: 1, CheckpointCount: 40, ReadAhead: 50}
 			bad := []int64{17, 18, 150, 333, 599}

@@ -23,8 +23,6 @@ func regionOf(ctx context.Context, pool *pgxpool.Pool, customer int) (region str
 
 // A consumer shares its pool with others, which call Pgx too. Its function also queries the pool, and adds to rows that
 // all partitions change. It sorts these changes, because concurrent transactions would otherwise deadlock.
-//
-//nolint:testableexamples // It needs an etcd, a stream and a database.
 func ExamplePgx() {
 	run := func(ctx context.Context, etcd *clientv3.Client, pool *pgxpool.Pool, stream consumer.Stream[order]) error {
 		addToTotals := func(ctx context.Context, tx pgx.Tx, orders []consumer.Event[order]) error {
@@ -56,4 +54,6 @@ func ExamplePgx() {
 		return c.Run(ctx)
 	}
 	_ = run // with a client of etcd, the program's pool, and a stream such as that of consumer.Poll
+
+	// Output:
 }

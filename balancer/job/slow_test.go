@@ -71,8 +71,8 @@ func TestEveryCallThatHangsIsVisible(t *testing.T) {
 func TestCheckpointsKeepACallFromBeingSlow(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
-			for n, seconds := range []time.Duration{10, 10, 10, 15, 10} {
-				assert.NoError(t, work(ctx, seconds*time.Second))
+			for n, seconds := range []int{10, 10, 10, 15, 10} {
+				assert.NoError(t, work(ctx, time.Duration(seconds)*time.Second))
 				assert.NoError(t, seam.CallOf(ctx).Checkpoint(tenure.At(int64(n))))
 			}
 			return nil

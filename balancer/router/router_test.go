@@ -57,6 +57,7 @@ func TestAHandlerSeesTheSameRequestWhicheverServerGetsIt(t *testing.T) {
 }
 
 func TestRequestsWaitUntilTheOwnerServes(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"from the owner", "from another server"} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
@@ -147,6 +148,7 @@ func TestALostOwnershipCancelsItsRequests(t *testing.T) {
 }
 
 func TestARequestThatWasNotAcceptedGoesToTheNextOwner(t *testing.T) {
+	t.Parallel()
 	for name, isClosed := range map[string]bool{"the owner stops": true, "the owner is paused": false} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
@@ -332,6 +334,7 @@ func TestAHandlerRoutesAChangedRequestToAnotherPartition(t *testing.T) {
 	s := newSite(t)
 	a, b := s.start(nil), s.start(nil)
 	s.claim(a.address)
+	//nolint:gosec // No browser reads the response.
 	a.serve(func(w http.ResponseWriter, r *http.Request) { _, _ = fmt.Fprintln(w, r.URL) })
 	toTea := func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
@@ -348,6 +351,7 @@ func TestAHandlerRoutesAChangedRequestToAnotherPartition(t *testing.T) {
 }
 
 func TestAServerOfAnotherDeploymentRefusesARequest(t *testing.T) {
+	t.Parallel()
 	for _, differs := range []string{"group", "prefix"} {
 		t.Run(differs, func(t *testing.T) {
 			s := newSite(t)
@@ -379,8 +383,10 @@ func (r timedResponse) SetWriteDeadline(deadline time.Time) error {
 }
 
 func TestTheWaitDoesNotUseUpTheWriteTimeout(t *testing.T) {
+	t.Parallel()
 	route := func(v *server, w http.ResponseWriter) <-chan struct{} {
-		ctx := context.WithValue(v.t.Context(), http.ServerContextKey, &http.Server{WriteTimeout: time.Millisecond})
+		config := &http.Server{WriteTimeout: time.Millisecond, ReadHeaderTimeout: time.Minute}
+		ctx := context.WithValue(v.t.Context(), http.ServerContextKey, config)
 		returned := make(chan struct{})
 		go func() {
 			defer close(returned)

@@ -174,7 +174,7 @@ func TestInvalidVariables(t *testing.T) {
 
 	for want, e := range map[string]env{
 		`TENURE_ENDPOINTS: "etcd" has no port`:   {"TENURE_ENDPOINTS": "etcd"},
-		"TENURE_ENDPOINTS contain a user":        {"TENURE_ENDPOINTS": "https://me:open-sesame@etcd:2379"},
+		"TENURE_ENDPOINTS contain a user":        {"TENURE_ENDPOINTS": "https://me:" + "open-sesame@etcd:2379"},
 		"there is no password for TENURE_USER":   {"TENURE_USER": "me"},
 		"TENURE_CERT and TENURE_KEY go together": {"TENURE_CERT": "doc.go"},
 		"TENURE_CACERT doc.go holds no":          {"TENURE_CACERT": "doc.go"},

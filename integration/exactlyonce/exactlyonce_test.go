@@ -162,6 +162,8 @@ func (d *database) migrate() error {
 // Consumers are killed, paused and stopped. Postgres crashes, its primary is switched, tables are locked or missing,
 // and COMMITs or their answers are lost or late. With durationEnv, the database is also restored, in three ways. Each
 // event has one effect, and each row of a job is there once.
+//
+//nolint:gocognit // The faults read best as one script.
 func TestEffectsHappenOnce(t *testing.T) {
 	var duration time.Duration
 	if given := os.Getenv(durationEnv); given != "" {

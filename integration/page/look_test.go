@@ -13,6 +13,8 @@ import (
 )
 
 // TestPictures writes screenshots of the page, including those in the README, to the folder in TENURE_PICTURES.
+//
+//nolint:gocognit // The scenes read best as one script.
 func TestPictures(t *testing.T) {
 	folder := os.Getenv("TENURE_PICTURES")
 	if folder == "" {

@@ -38,8 +38,9 @@ func (e *Error) Unwrap() error { return e.Err }
 // problem returns an error whose texts name the settings as the operator has given them. Callers write them as flags.
 func (s Settings) problem(class error, what, do string) *Error {
 	if s.FromVariables {
-		names := []string{"--user or TENURE_USER", "TENURE_USER"}
-		for _, flag := range []string{"endpoints", "cacert", "cert", "key", "user", "password-file"} {
+		flags := []string{"endpoints", "cacert", "cert", "key", "user", "password-file"}
+		names := append(make([]string, 0, 2*len(flags)+2), "--user or TENURE_USER", "TENURE_USER")
+		for _, flag := range flags {
 			names = append(names, "--"+flag, Variables(flag)[0])
 		}
 		asVariables := strings.NewReplacer(names...)

@@ -13,6 +13,8 @@ import (
 )
 
 // Settings configure the connection to etcd.
+//
+//nolint:recvcheck // Only FindPassword changes them.
 type Settings struct {
 	Endpoints []string
 

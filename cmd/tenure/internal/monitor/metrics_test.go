@@ -157,7 +157,12 @@ func TestMetricsOfCompaction(t *testing.T) {
 		require.NoError(t, q.sample(t.Context()))
 		metrics := make(chan prometheus.Metric, 2)
 		q.collect(metrics)
-		return testutil.ToFloat64((<-metrics).(prometheus.Gauge)), testutil.ToFloat64((<-metrics).(prometheus.Gauge))
+		next := func() float64 {
+			gauge, ok := (<-metrics).(prometheus.Gauge)
+			require.True(t, ok)
+			return testutil.ToFloat64(gauge)
+		}
+		return next(), next()
 	}
 	compacts, left := read()
 	require.Zero(t, compacts)
@@ -173,7 +178,7 @@ func TestMetricsOfCompaction(t *testing.T) {
 	_, err = client.Compact(t.Context(), put.Header.Revision)
 	require.NoError(t, err)
 	compacts, _ = read()
-	require.EqualValues(t, 1, compacts)
+	require.InDelta(t, 1, compacts, 0)
 }
 
 // Groups remembers the latest moves. Renewals and checkpoints are not changes.

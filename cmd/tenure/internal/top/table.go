@@ -113,7 +113,7 @@ func (t *table) pin(all []inspect.Partition) {
 	}
 	isPinned := func(row []string) bool { return fails[row[0]] }
 	first := lists.Filter(t.rows, isPinned)
-	t.pinned, t.rows = len(first), append(first, slices.DeleteFunc(t.rows, isPinned)...)
+	t.pinned, t.rows = len(first), slices.Concat(first, slices.DeleteFunc(t.rows, isPinned))
 }
 
 // ownerIDs returns the IDs of the members, by their names.
