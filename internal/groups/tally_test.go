@@ -39,6 +39,7 @@ func TestPlannersTakeTurns(t *testing.T) {
 	key := put("live", `{"pods":{"a":2},"failing":1}`, granted.ID)
 	put("copied", `{"pods":{"a":3}}`, clientv3.NoLease)
 	put("corrupt", `{"pods":{"a":-1}}`, granted.ID)
+	put("negative", `{"pods":{"a":1},"failing":-1}`, granted.ID)
 	own := Tally{Pods: map[string]int{"a": 1}}
 	plan := Plan{Assignments: byOwner{"a": assignTo("0")}, Tally: &own, Turn: p.Tallies().Revision}
 	require.ErrorIs(t, p.Assign(ctx, plan), ErrOutOfTurn)
@@ -50,6 +51,11 @@ func TestPlannersTakeTurns(t *testing.T) {
 	require.Equal(t, own, p.Tallies().Own)
 	put("live", `{"pods":{"a":0}}`, granted.ID)
 	require.NoError(t, p.Assign(ctx, Plan{Assignments: byOwner{"a": assignTo()}, Tally: &own}))
+
+	// This is how etcd answers the second copy of a write whose response was lost.
+	p.fence--
+	require.ErrorIs(t, p.Assign(ctx, Plan{Tally: &Tally{Pods: map[string]int{"a": 2}}}), ErrNotPlanner)
+	require.Zero(t, p.Tallies().Own, "the stored tally is unknown")
 }
 
 // A copy from another etcd has the tally without its lease. It goes with the group, and so does the turnover.
