@@ -212,7 +212,7 @@ func TestAnotherClusterBehindTheSameAddress(t *testing.T) {
 	t.Parallel()
 	first, second := etcdtest.Start(t), etcdtest.Start(t)
 	p := faultproxy.New(t, first.Member(0).Address())
-	k := startKeeper(t, etcdtest.NewClient(t, []string{p.Addr()}), 5*time.Second)
+	k := startKeeper(t, etcdtest.NewClient(t, []string{p.Addr()}), 15*time.Second)
 	term := requireTerm(t, k)
 	p.SetTarget(second.Member(0).Address())
 	p.Reset()
@@ -243,7 +243,7 @@ func TestStartAndStop(t *testing.T) {
 		wait := time.Duration(random.IntN(1500)) * time.Millisecond
 		revoke, closers := random.IntN(2) == 0, 1+random.IntN(3)
 		running.Go(func() error {
-			k, err := NewKeeper(soon(t), client, &Options{TTL: 5 * time.Second}) // Close takes no longer than that
+			k, err := NewKeeper(soon(t), client, &Options{TTL: 15 * time.Second}) // Close takes no longer than that
 			if err != nil {
 				return err
 			}

@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -105,7 +106,11 @@ func TestRenewalsDoNotLogIn(t *testing.T) {
 // its usual cost of passwords, so that all wait for a login.
 func TestAClientLogsInOnce(t *testing.T) {
 	t.Parallel()
-	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })
+	cluster := etcdtest.Start(t, func(cfg *embed.Config) {
+		if !testenv.UnderRace { // The race detector makes even the lowest cost slow enough.
+			cfg.BcryptCost = embed.NewConfig().BcryptCost
+		}
+	})
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
 	client, logins := loggingIn(t, cluster.Endpoints(), lease.DialOptions())
 	term := keep(t, client, 20*time.Second)
