@@ -314,8 +314,10 @@ func TestConcurrentCheckpoints(t *testing.T) {
 	var responses []<-chan reply
 	for n := range int64(2 * maxCalls) {
 		partition := []string{"0", "1"}[n%2]
-		responses = append(responses,
-			c.begin(methodUpdate, object{"checkpoint": named(partition, object{"sequence_number": n})}))
+		responses = append(responses, c.begin(methodUpdate, object{
+			"checkpoint": named(partition, object{"sequence_number": n}),
+			"timeout_ms": maxTimeout.Milliseconds(), // The last call waits for a thousand others.
+		}))
 	}
 	for _, response := range responses {
 		require.Nil(t, c.await(response).Error)
