@@ -65,5 +65,5 @@ func (s *closableStream) RecvMsg(message any) error {
 	if status.Code(err) == codes.Canceled && errors.Is(s.cause(), errNoEndpoint) {
 		err = errNoEndpoint
 	}
-	return err //nolint:wrapcheck // etcd's client expects gRPC's errors.
+	return err
 }

@@ -122,8 +122,10 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 				defer wake()
 				go func() {
 					returned <- db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-						if hasBegun && !assert.NoError(t, insert(ctx, do, nil)) {
-							return nil
+						if hasBegun {
+							if err := insert(ctx, do, nil); err != nil {
+								t.Error(err)
+							}
 						}
 						cancel()
 						<-hangs
