@@ -44,6 +44,8 @@ test: ## Run the tests that need only Go (a few minutes)
 # Building these takes minutes the first time, and tests with time limits cannot run beside that. "go list -export" compiles
 # packages and links nothing.
 .PHONY: test-tools
+# With a larger heap, compilers and linters spend less time on garbage collection.
+test-tools lint: export GOGC := 300
 test-tools: build ## Build what "make ci" needs first: the command, other versions of etcd, and libraries for the race detector
 	for module in etcd35 etcd36 kine; do (cd integration/servers/$$module && go list -export . >/dev/null) || exit 1; done
 	cd integration/servers/etcdutl && go list -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
