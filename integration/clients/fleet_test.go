@@ -100,6 +100,11 @@ func TestOutages(t *testing.T) {
 	s.awaitAll()
 	s.awaitShares(even)
 
+	t.Cleanup(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		t.Logf("partitions that snake has not closed: %v", snake.reads)
+	})
 	cluster.Member(0).Stop()
 	// The Python client closes its partitions when the store says that it owns none.
 	s.await("snake has closed all partitions", func() bool { return len(snake.reads) == 0 })
