@@ -105,6 +105,12 @@ func TestOutages(t *testing.T) {
 		defer s.mu.Unlock()
 		t.Logf("partitions that snake has not closed: %v", snake.reads)
 	})
+	// Only the partitions that it reads now count. The Python client does not report a closed partition if closing its
+	// receiver fails, and partitions have moved before.
+	s.mu.Lock()
+	clear(snake.reads)
+	s.mu.Unlock()
+	s.await("snake reads its partitions", func() bool { return len(snake.reads) >= even["python"] })
 	cluster.Member(0).Stop()
 	// The Python client closes its partitions when the store says that it owns none.
 	s.await("snake has closed all partitions", func() bool { return len(snake.reads) == 0 })
