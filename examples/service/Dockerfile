@@ -5,9 +5,10 @@
 # In Tenure's own repository, add: -f examples/service/Dockerfile --build-arg PACKAGE=./examples/service
 FROM golang:1.26-bookworm AS build
 ARG PACKAGE=.
+ENV GOCACHE=/cache
 WORKDIR /src
 COPY . .
-RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/cache \
     CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /service "$PACKAGE"
 
 FROM gcr.io/distroless/static-debian12:nonroot@sha256:afa5c872c891853ca7fcf1f12c3edb23f7eeef36189728842dd51042ff57f7ab
