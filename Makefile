@@ -255,6 +255,6 @@ defects: ## Put each of the seeded defects into the code and see that it is foun
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
 
 .PHONY: ci
-ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (10 to 12 min on two cores, twice that the first time)
+ci: ## Do what continuous integration does after `go test ./...`: lint, vulnerabilities, other systems, all tests (15 to 30 min on two cores, and more the first time)
 	@began=$$(date +%s); $(MAKE) test-all MEANWHILE='lint vulnerabilities build-others' && \
 		printf -- '--- make ci: done in %d s\n' "$$(($$(date +%s) - began))"
