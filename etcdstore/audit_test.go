@@ -169,8 +169,8 @@ func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 	require.NoError(t, won[0].Err())
 }
 
-// An owner releases its partition while an earlier checkpoint is in flight, and its context ends before the last one
-// is sent. The store releases the partition all the same.
+// An owner releases its partition while an earlier checkpoint is in flight, and its context is canceled before the last
+// one is sent. The store releases the partition all the same.
 func TestAReleaseOutlivesItsContext(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {

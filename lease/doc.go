@@ -60,8 +60,8 @@ call. To create your own, start with this configuration:
 		Logger: zap.NewNop(),
 	})
 
-Other clients work, too. Without [DialOptions], a client with a password logs in two or three times instead of once,
-and a restart of an etcd with one member can take longer than a lease is trusted.
+Other clients work, too. Without [DialOptions], a client with a password authenticates two or three times instead of
+once, and a restart of an etcd with one member can take longer than a lease is trusted.
 
 # Keepers
 

@@ -213,8 +213,8 @@ const (
 
 // WatchGroups calls changed with snapshots of all groups under the store's prefix, even if there are none. Then it
 // calls changed with the groups that have changed, at most ten times a second. A deleted group is reported once more,
-// without records. The snapshots have checkpoints, and may be [Snapshot].Foreign. WatchGroups returns when ctx ends or
-// the store is closed.
+// without records. The snapshots have checkpoints, and may be [Snapshot].Foreign. WatchGroups returns when ctx is
+// canceled or the store is closed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) error {

@@ -209,7 +209,7 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 type content struct {
 	Etcd       time.Time   `json:"etcd,omitzero"`        // when etcd last answered, if it does not answer now
 	Banner     *findingRow `json:"banner,omitempty"`     // what is wrong with etcd
-	Logins     bool        `json:"logins,omitempty"`     // operators can log in
+	Logins     bool        `json:"logins,omitempty"`     // operators can authenticate
 	Changeable bool        `json:"changeable,omitempty"` // they can make changes
 	Groups     []groupRow  `json:"groups,omitempty"`
 
