@@ -87,7 +87,7 @@ linters:
             - "**/balancer/eventhubs/*.go"
             - "**/etcdstore/checkpointstore/*.go"
             - "**/internal/hubclient/*.go"
-            - "**/internal/hubclient/legible/*.go"
+            - "**/internal/hubclient/amqpcompat/*.go"
             - "!$test"
           allow:
             - $gostd

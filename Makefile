@@ -56,7 +56,7 @@ test-tools: build ## Build what "make ci" needs first: the command, other versio
 # tests, and the results are cached.
 SEQUENTIAL := . ./balancer/consumer/internal/schedule ./cmd/tenure/internal/auth ./cmd/tenure/internal/lines \
 	./cmd/tenure/internal/screen ./cmd/tenure/internal/transfer ./docs ./internal/etcderr ./internal/identity \
-	./internal/plan ./internal/record ./internal/tidy ./balancer/internal/failure
+	./internal/plan ./internal/record ./internal/trim ./balancer/internal/failure
 
 # The tests of these only start programs, which are built without the race detector.
 PROGRAMS := ./integration/blobs ./integration/clients ./integration/cluster ./integration/page ./integration/release \
@@ -162,7 +162,7 @@ snapshot: ## Make a release's archives, checksums, SBOMs, man pages and completi
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
 
 # A package's targets, each for FUZZTIME.
-FUZZED := . ./internal/hubclient/legible ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
+FUZZED := . ./internal/hubclient/amqpcompat ./internal/groups ./internal/record ./cmd/tenure/internal/serve \
 	./cmd/tenure/internal/lines ./cmd/tenure/internal/supervise ./cmd/tenure/internal/transfer
 
 .PHONY: fuzz

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // auditsPerTTL is how many times per lease TTL a member audits its lease while that is likely to find something: in a
@@ -27,7 +27,7 @@ type auditor struct {
 }
 
 func newAuditor(e *env) *auditor {
-	access.Session(e.store).AuditsOnRequest = true
+	storeaccess.Session(e.store).AuditsOnRequest = true
 	return &auditor{env: e}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // callbackGrace is how long a callback has to return after its context was canceled.
@@ -17,7 +17,7 @@ const callbackGrace = time.Second
 // The function gets ctx. If it ignores that, callback keeps waiting while the member runs, so that such calls do not
 // pile up. A member that is leaving waits only for callbackGrace.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
-	defer e.timeCall(seam.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
+	defer e.timeCall(memberctx.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
 	var result, zero T
 	err, returned := errGoexit, make(chan struct{})
 	go func() { // Member.Run does not wait for callbacks that never return.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // Two members of one process would each get half of the partitions. That is an error, unless the program has chosen
@@ -59,7 +59,7 @@ func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 		m := f.make("", Fixed(f.ids...), idleHandler)
 		other := m.processInfo()
 		other.OwnerID, other.Instance, other.Process, other.Lacks = "other", "other", "other", f.ids
-		_, err := groups.New(access.Session(f.make("other", Fixed(), idleHandler).client.Store)).Join(soon(t), f.group, other)
+		_, err := groups.New(storeaccess.Session(f.make("other", Fixed(), idleHandler).client.Store)).Join(soon(t), f.group, other)
 		require.NoError(t, err)
 		m.run()
 		f.awaitOwned(m.OwnerID(), 1)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -46,14 +46,14 @@ func (p *poisoning) handler(member string, reports bool) Handler {
 				return errBroken
 			}
 			// Like a consumer with slow retries. The previous owner's exclusion would have ended before this one begins.
-			seam.RunOf(ctx).Report(seam.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
+			memberctx.RunOf(ctx).Report(memberctx.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
 			select {
 			case <-time.After(20 * time.Second):
 			case <-ctx.Done():
 				return nil
 			}
 		}
-		seam.RunOf(ctx).Report(seam.Trouble{})
+		memberctx.RunOf(ctx).Report(memberctx.Trouble{})
 		return idleHandler(ctx, partition)
 	}
 }

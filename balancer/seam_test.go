@@ -11,16 +11,16 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // startClient starts a member for a client that retries its own work, and returns the runs of its handler.
-func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan seam.Run) {
+func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan memberctx.Run) {
 	f.t.Helper()
-	runs := make(chan seam.Run, 10)
+	runs := make(chan memberctx.Run, 10)
 	m := f.make(id, Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
-		runs <- seam.RunOf(ctx)
+		runs <- memberctx.RunOf(ctx)
 		return idleHandler(ctx, p)
 	}, change...)
 	m.client.ReportsTrouble = true
@@ -28,8 +28,8 @@ func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <
 	return m, runs
 }
 
-func progressAt(n int64) func() seam.Progress {
-	return func() seam.Progress { return seam.Progress{Position: tenure.At(n)} }
+func progressAt(n int64) func() memberctx.Progress {
+	return func() memberctx.Progress { return memberctx.Progress{Position: tenure.At(n)} }
 }
 
 // A member that a source or a handler starts must not get the store of this one.
@@ -37,13 +37,13 @@ func TestWhatContextsCarry(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		handled := make(chan struct{})
 		f.make("a", func(ctx context.Context) ([]string, error) {
-			assert.Zero(t, seam.ClientOf(ctx))
-			assert.NotNil(t, seam.RecordsOf(ctx))
+			assert.Zero(t, memberctx.ClientOf(ctx))
+			assert.NotNil(t, memberctx.RecordsOf(ctx))
 			return f.ids, nil
 		}, func(ctx context.Context, p *Partition) error {
-			assert.Zero(t, seam.ClientOf(ctx))
-			assert.NotNil(t, seam.RunOf(ctx))
-			assert.Same(t, seam.RunOf(ctx), seam.RunOf(p.Owned()))
+			assert.Zero(t, memberctx.ClientOf(ctx))
+			assert.NotNil(t, memberctx.RunOf(ctx))
+			assert.Same(t, memberctx.RunOf(ctx), memberctx.RunOf(p.Owned()))
 			close(handled)
 			return idleHandler(ctx, p)
 		}).run()
@@ -54,9 +54,9 @@ func TestWhatContextsCarry(t *testing.T) {
 func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
-		progress := seam.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
+		progress := memberctx.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
 		a, runs := f.startClient("a")
-		(<-runs).Mark(func() seam.Progress { return progress })
+		(<-runs).Mark(func() memberctx.Progress { return progress })
 		a.leave()
 		_, runs = f.startClient("b")
 		start, err := (<-runs).Start()
@@ -89,22 +89,22 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone := func() {
 			f.await("no event is published", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
 		}
-		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		first := awaitEvent(7)
-		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		<-time.After(time.Second)
 		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
 
-		r.Report(seam.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
+		r.Report(memberctx.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
 		second := awaitEvent(8)
 		require.Equal(t, "800", second.Offset)
 		require.True(t, second.Since.After(first.Since))
 
-		r.Report(seam.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
+		r.Report(memberctx.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
 		require.Equal(t, 1, awaitEvent(9).Count)
 
-		r.Report(seam.Trouble{})
-		end := r.Time(seam.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
+		r.Report(memberctx.Trouble{})
+		end := r.Time(memberctx.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
 		long := awaitEvent(10)
 		require.Equal(t, groups.Failure{
 			PartitionID: "0", OwnerID: "a", Since: long.Since, Seconds: 3200, SequenceNumber: new(int64(10)),
@@ -113,7 +113,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone()
 
 		// The next run succeeds at its first attempt, so it reports nothing.
-		r.Report(seam.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
+		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
 		awaitEvent(11)
 		r.Abort(tenure.ErrCheckpointConflict)
 		(<-runs).Mark(progressAt(11))
@@ -127,14 +127,14 @@ func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
-		r.Report(seam.Trouble{Failures: 1, Err: errBroken})
+		r.Report(memberctx.Trouble{Failures: 1, Err: errBroken})
 		require.NoError(t, r.Checkpoint(progressAt(1)), "as for a skipped event")
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 		require.ErrorIs(t, a.Ready(), errBroken)
 		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
 		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
-		r.Report(seam.Trouble{Failures: 5, Err: errBroken, Move: true})
+		r.Report(memberctx.Trouble{Failures: 5, Err: errBroken, Move: true})
 		f.awaitOwned("b", 1)
 	})
 }
@@ -178,8 +178,8 @@ func TestFinishDuringAnOutage(t *testing.T) {
 		m := f.makeWith(client, "a", Fixed(f.ids...), func(ctx context.Context, _ *Partition) error {
 			runs++
 			link.Cut(etcdsim.ToServer)
-			seam.RunOf(ctx).Mark(progressAt(7))
-			seam.RunOf(ctx).Finish()
+			memberctx.RunOf(ctx).Mark(progressAt(7))
+			memberctx.RunOf(ctx).Finish()
 			return nil
 		})
 		m.client.Exhausted = func(context.Context, *groups.Store) (bool, error) { return true, nil }

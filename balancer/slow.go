@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // The member times the program's calls in one way, whatever the kind of handler. It logs those that are slow, and
@@ -15,11 +15,11 @@ import (
 
 // timeCall logs a call when it has become slow, and each time that its duration has doubled, until stop is called. It
 // then passes that duration to slow. stop waits for slow, and reports whether it was called.
-func (e *env) timeCall(call seam.Timed, partition string, slow func(took time.Duration)) (stop func() (wasSlow bool)) {
+func (e *env) timeCall(call memberctx.Timed, partition string, slow func(took time.Duration)) (stop func() (wasSlow bool)) {
 	var mu sync.Mutex
 	var timer *time.Timer
 	var stopped, isSlow bool
-	took := seam.SlowAfter(e.options.DrainTimeout)
+	took := memberctx.SlowAfter(e.options.DrainTimeout)
 	mu.Lock()
 	defer mu.Unlock()
 	timer = time.AfterFunc(took-time.Since(call.Began), func() {
@@ -45,7 +45,7 @@ func (e *env) timeCall(call seam.Timed, partition string, slow func(took time.Du
 	}
 }
 
-func (e *env) logSlowCall(call seam.Timed, partition string, took time.Duration) {
+func (e *env) logSlowCall(call memberctx.Timed, partition string, took time.Duration) {
 	fields := positionFields(call.Event)
 	if partition != "" {
 		fields = append(fields, zap.String("partition", partition))
@@ -62,11 +62,11 @@ func (e *env) logSlowCall(call seam.Timed, partition string, took time.Duration)
 // slowCalls are the slow calls of one run. There can be several, such as a flush during a skip.
 type slowCalls struct {
 	mu   sync.Mutex
-	took map[*seam.Timed]time.Duration
+	took map[*memberctx.Timed]time.Duration
 }
 
 // set records how long a call has taken, or with 0 that it has returned.
-func (all *slowCalls) set(call *seam.Timed, took time.Duration) {
+func (all *slowCalls) set(call *memberctx.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if took == 0 {
@@ -74,13 +74,13 @@ func (all *slowCalls) set(call *seam.Timed, took time.Duration) {
 		return
 	}
 	if all.took == nil {
-		all.took = make(map[*seam.Timed]time.Duration)
+		all.took = make(map[*memberctx.Timed]time.Duration)
 	}
 	all.took[call] = took
 }
 
 // oldest returns zero values if no call is slow.
-func (all *slowCalls) oldest() (oldest seam.Timed, took time.Duration) {
+func (all *slowCalls) oldest() (oldest memberctx.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for call, duration := range all.took {
@@ -91,8 +91,8 @@ func (all *slowCalls) oldest() (oldest seam.Timed, took time.Duration) {
 	return oldest, took
 }
 
-// Time implements [seam.Run]. The loop must not call end, which posts to it.
-func (r *handlerRun) Time(call seam.Timed) (end func()) {
+// Time implements [memberctx.Run]. The loop must not call end, which posts to it.
+func (r *handlerRun) Time(call memberctx.Timed) (end func()) {
 	set := func(took time.Duration) {
 		r.slow.set(&call, took)
 		r.env.post(r.slowChanged)
@@ -107,7 +107,7 @@ func (r *handlerRun) Time(call seam.Timed) (end func()) {
 
 // timeOverdue times a handler that ignores its canceled context, until it returns. Meanwhile no other one can start.
 func (r *handlerRun) timeOverdue() {
-	defer r.Time(seam.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
+	defer r.Time(memberctx.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
 	select {
 	case <-r.returned:
 	case <-r.env.lifetime.Done():
@@ -131,7 +131,7 @@ func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 	}
 	r.env.goroutines.Go(func() {
 		defer r.timesBacklog.Store(false)
-		defer r.Time(seam.Timed{Purpose: "make progress while events are waiting", Began: since})()
+		defer r.Time(memberctx.Timed{Purpose: "make progress while events are waiting", Began: since})()
 		for waits() {
 			if backoff.Sleep(r.Owned(), time.Second) != nil {
 				return

@@ -115,7 +115,7 @@ func TestRunDoesNotWaitForCallbacksThatHang(t *testing.T) {
 				m.end()
 				select {
 				case <-m.done:
-				case <-time.After(m.options.DrainTimeout + stopGrace(f.ttl) + 100*time.Millisecond): // for etcd
+				case <-time.After(m.options.DrainTimeout + stopTimeout(f.ttl) + 100*time.Millisecond): // for etcd
 					require.Fail(t, "Run has not returned")
 				}
 				f.awaitEmpty()

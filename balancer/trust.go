@@ -8,13 +8,13 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// trust is a period in which the lease can be trusted for long enough to handle events. Its context ends a stop grace
+// trust is a period in which the lease can be trusted for long enough to handle events. Its context ends a stop timeout
 // before the trust in the lease term does, so that a handler that respects its context has returned by then. If the
 // lease is renewed after that but before the term ends, another period begins.
 type trust struct {
 	term      *lease.Term
 	remaining func() time.Duration // how long the term can be trusted
-	grace     time.Duration        // the stop grace: how long a handler has to return
+	grace     time.Duration        // the stop timeout: how long a handler has to return
 
 	ctx context.Context // ends with ErrTrustEnded
 	end context.CancelCauseFunc
@@ -22,13 +22,15 @@ type trust struct {
 	termCtx context.Context // ends with the term
 }
 
-// The stop grace is TTL/stopGracePart, but at least the time that a process needs to react.
+// The stop timeout is TTL/stopTimeoutPart, but at least the time that a process needs to react.
 const (
-	stopGracePart    = 10
-	minimumStopGrace = 200 * time.Millisecond
+	stopTimeoutPart    = 10
+	minimumStopTimeout = 200 * time.Millisecond
 )
 
-func stopGrace(ttl time.Duration) time.Duration { return max(ttl/stopGracePart, minimumStopGrace) }
+func stopTimeout(ttl time.Duration) time.Duration {
+	return max(ttl/stopTimeoutPart, minimumStopTimeout)
+}
 
 // lapsed checks the clock, because timers fire late after the process was suspended.
 func (t *trust) lapsed() bool { return t.remaining() <= t.grace }
@@ -56,7 +58,7 @@ func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*t
 func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)) {
 	termCtx, endTerm := context.WithCancelCause(ctx)
 	defer endTerm(ErrTrustEnded)
-	grace := stopGrace(term.TTL())
+	grace := stopTimeout(term.TTL())
 	for {
 		// Require twice the grace, so that handlers are not started for a period that ends at once.
 		wait := func() time.Duration { return min(2*grace-term.Remaining(), grace/4) }

@@ -6,17 +6,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // The aliases keep the embedded fields unexported.
 type (
-	storeHandle = access.StoreHandle
-	claimHandle = access.ClaimHandle
+	storeHandle = storeaccess.StoreHandle
+	claimHandle = storeaccess.ClaimHandle
 )
 
-// fullClaim implements [access.FullClaim].
+// fullClaim implements [storeaccess.FullClaim].
 type fullClaim struct{ *Claim }
 
 func (o fullClaim) Start() (tenure.Checkpoint, bool, error) {
@@ -34,15 +34,15 @@ func (o fullClaim) Release(ctx context.Context, last *tenure.Checkpoint, ops ...
 	return o.release(ctx, last, ops)
 }
 
-func (o fullClaim) WrittenSince(earlier access.FullClaim) access.Writer {
+func (o fullClaim) WrittenSince(earlier storeaccess.FullClaim) storeaccess.Writer {
 	revision, _ := record.ParseETag(earlier.Record().ETag)
 	switch {
 	case o.startIsOwn || o.Expected() == earlier.Expected():
-		return access.WrittenByReader
+		return storeaccess.WrittenByReader
 	case o.replaced == revision: // so the partition had no owner in between
-		return access.WrittenByTool
+		return storeaccess.WrittenByTool
 	default:
-		return access.WrittenByOwner
+		return storeaccess.WrittenByOwner
 	}
 }
 

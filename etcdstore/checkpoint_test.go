@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -326,7 +326,7 @@ func TestTheClientsContextEndsFirst(t *testing.T) {
 	o := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(1))[0]
 	sigterm()
 	last := at(1)
-	require.NoError(t, access.Claim(o).Release(harness.Context(t), &last))
+	require.NoError(t, storeaccess.Claim(o).Release(harness.Context(t), &last))
 }
 
 // A program closes its etcd client before the store. What is under way is answered, and Close does not wait for more.

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -464,7 +464,7 @@ func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
 		store: s, record: c.wanted, key: c.key, revision: a.won, term: term,
 		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(), replaced: a.replaced,
 	}
-	o.claimHandle = access.NewClaimHandle(fullClaim{o})
+	o.claimHandle = storeaccess.NewClaimHandle(fullClaim{o})
 	o.ctx, o.end = context.WithCancelCause(s.during(term))
 	if a.checkpoint == nil {
 		return o

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -312,7 +312,7 @@ func (h *history) checkStarts(written []*checkpointCall) {
 				want = &c.number
 			}
 		}
-		start, _, _ := access.Claim(o).Start()
+		start, _, _ := storeaccess.Claim(o).Start()
 		require.Equal(h, want, record.NullableNumber(start.Position), "the start of %+v", o.record)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -117,7 +117,7 @@ func (o *Claim) release(ctx context.Context, last *tenure.Checkpoint, ops []clie
 		}
 		return o.store.Release(ctx, o)
 	}
-	ctx, cancel := linger.Context(ctx)
+	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	err := o.write(ctx, *last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {

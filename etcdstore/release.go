@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -13,7 +13,7 @@ import (
 // owners by now, or that the owner has claimed again. It does not wait for those whose release with a last
 // checkpoint is still in flight.
 func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
-	ctx, cancel := linger.Context(ctx)
+	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {

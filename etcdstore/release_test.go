@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -55,7 +55,7 @@ func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
 func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ timeout, want time.Duration }{
-		{-time.Second, linger.Limit}, {time.Second, time.Second},
+		{-time.Second, cleanupctx.Limit}, {time.Second, time.Second},
 	} {
 		for _, release := range releases {
 			t.Run(test.timeout.String()+", "+release.name, func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 					}()
 					calls.Wait()
 					require.NoError(t, err)
-					start, _, _ := access.Claim(t.own(s, "bob")).Start()
+					start, _, _ := storeaccess.Claim(t.own(s, "bob")).Start()
 					require.EqualValues(t, 99, start.Position.SequenceNumber())
 				})
 			})

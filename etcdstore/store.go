@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/access"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -140,7 +140,7 @@ func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 
 // open initializes the state that stores do not share, and attaches the store to its keeper.
 func (s *Store) open() error {
-	s.storeHandle = access.NewStoreHandle(s.session)
+	s.storeHandle = storeaccess.NewStoreHandle(s.session)
 	s.writing, s.known = semaphore.NewWeighted(math.MaxInt64), make(map[string]*known)
 	if s.session.Keeper == nil {
 		return nil
@@ -160,7 +160,7 @@ func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
 		return s.session.Keeper.Close(ctx) // It calls stop.
 	}
-	ctx, cancel := linger.Context(ctx)
+	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	s.stop(ctx)
 	return nil

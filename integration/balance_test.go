@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
@@ -177,7 +177,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 	late := 0
 	c.await("an event begins without trust", func() bool {
 		late = 0
-		for _, tenures := range proof.TenuresOf(c.reports) {
+		for _, tenures := range checker.TenuresOf(c.reports) {
 			for _, tenure := range tenures {
 				late += len(tenure.Untrusted())
 			}
@@ -188,9 +188,9 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 	for _, process := range c.members {
 		process.Kill() // waits for its reports
 	}
-	_, violations := proof.Check(c.run())
-	require.NotEmpty(t, violations.Of(proof.Trusted))
-	for _, check := range []string{proof.OneOwner, proof.Fenced, proof.Covered, proof.Forward, proof.Acknowledged} {
+	_, violations := checker.Check(c.run())
+	require.NotEmpty(t, violations.Of(checker.Trusted))
+	for _, check := range []string{checker.OneOwner, checker.Fenced, checker.Covered, checker.Forward, checker.Acknowledged} {
 		require.Empty(t, violations.Of(check), "%v", violations)
 	}
 }

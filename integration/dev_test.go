@@ -9,7 +9,7 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // Two consumers start with --dev and the same folder, and share the partitions without any other setup.
@@ -25,7 +25,7 @@ func TestConsumersShareADevEtcd(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, server.Close())
 	})
-	stream := hub{standin.Start(t, standin.Options{Partitions: 4, AppendRate: 200})}
+	stream := hub{hubsim.Start(t, hubsim.Options{Partitions: 4, AppendRate: 200})}
 	f := newFleet(t, stream, nil, "--dev", "--dev-dir", folder, "--dev-linger", "1s")
 	f.start("a")
 	f.awaitShared("a")

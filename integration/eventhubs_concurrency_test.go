@@ -25,8 +25,8 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/standin"
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
@@ -87,7 +87,7 @@ type keyTest struct {
 func newKeyTest(t *testing.T, partitions, events int) *keyTest {
 	t.Helper()
 	return &keyTest{
-		hubTest: newHubTest(t, standin.Options{Partitions: partitions, Events: events, BodySize: 100}),
+		hubTest: newHubTest(t, hubsim.Options{Partitions: partitions, Events: events, BodySize: 100}),
 		failing: t.TempDir(), last: make(map[string]map[int64]int64),
 	}
 }

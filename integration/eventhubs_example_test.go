@@ -16,13 +16,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
 func TestExampleProgram(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 200})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	program := filepath.Join(t.TempDir(), "example")
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", program,
 		"github.com/tenure-go/tenure/examples/printing")

@@ -22,8 +22,8 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/integration/internal/proof"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/checker"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -40,7 +40,7 @@ func TestLinkLossRepeatsNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const partitions = 4
-			s := newHubTest(t, standin.Options{Partitions: partitions, AppendRate: 1000})
+			s := newHubTest(t, hubsim.Options{Partitions: partitions, AppendRate: 1000})
 			p := program{retries: &retries}
 			p.options.CheckpointInterval, p.options.CheckpointCount = time.Hour, 1_000_000
 			a := s.join("a", p)
@@ -121,7 +121,7 @@ func (f *failureRecorder) await(t *testing.T, wanted error) error {
 // at the latest event and had no checkpoint of a handled event.
 func TestHandlerFailureLosesNothing(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 5})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 5})
 	failed := newFailureRecorder()
 	var fails atomic.Bool
 	fails.Store(true)
@@ -160,8 +160,8 @@ func awaitCheckpoint(t *testing.T, s *hubTest, partition string, sequence int64)
 	defer cancel()
 	client := etcdtest.NewClient(t, s.etcd)
 	for response := range client.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(1)) {
-		for _, c := range proof.Changes(response.Events) {
-			if c.Kind == proof.Checkpoint && c.Partition == partition && c.SequenceNumber == sequence {
+		for _, c := range checker.Changes(response.Events) {
+			if c.Kind == checker.Checkpoint && c.Partition == partition && c.SequenceNumber == sequence {
 				return
 			}
 		}
@@ -172,7 +172,7 @@ func awaitCheckpoint(t *testing.T, s *hubTest, partition string, sequence int64)
 // A partition starts at the latest event only once. Events that arrive while no consumer runs are read later.
 func TestTheLatestPositionIsRemembered(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2})
+	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("1", 10) // partition 0 stays empty
 	a := s.join("a", program{latest: true})
 	awaitCheckpoint(t, s, "0", -1)
@@ -192,7 +192,7 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 // partition and the solution, and the solution works. Other partitions are read.
 func TestRefusedCheckpoint(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	require.NoError(t, openStore(t, s).SetCheckpoint(t.Context(), tenure.Checkpoint{
 		Group: hubrules.Fold(s.group()), PartitionID: "1", Position: tenure.AtOffset("99999"),
 	}))
@@ -217,7 +217,7 @@ func TestRefusedCheckpoint(t *testing.T) {
 // program has stopped.
 func TestAnotherReceiverTakesTheLink(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	failed := newFailureRecorder()
 	a := s.join("a", program{options: consumer.Options{
 		Options: balancer.Options{CheckpointInterval: time.Hour, OnEvent: failed.record},
@@ -240,7 +240,7 @@ func TestAnotherReceiverTakesTheLink(t *testing.T) {
 // A plain handler opens the stream itself, and writes each checkpoint and its own count in one transaction.
 func TestAStreamWithoutAConsumer(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 200})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	join := func(name string) (stop func()) {
 		stream := s.openStream(s.hub.HubConnectionString(), eventhubs.Options{})
 		count := func(ctx context.Context, p *balancer.Partition) error {
@@ -296,7 +296,7 @@ func TestAStreamWithoutAConsumer(t *testing.T) {
 // A consumer is disconnected from etcd, but not from Event Hubs. It stops before another one starts.
 func TestConsumerStopsWhenItLosesEtcd(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
 	a := s.join("a", program{endpoints: []string{"http://" + proxy.Addr()}})
 	s.awaitShares(map[string]int{"a": 4})
@@ -335,7 +335,7 @@ func (s *hubTest) requireMaxMoves(limit int) {
 // consumer ends.
 func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	road := faultproxy.New(t, s.hub.Address())
 	road.Cut()
 	at := func(address string) *eventhubs.Stream {
@@ -358,7 +358,7 @@ func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 // The consumer group does not exist. The consumer exits with an error instead of retrying forever.
 func TestAConsumerGroupThatDoesNotExist(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Groups: []string{"billing"}})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Groups: []string{"billing"}})
 	consumer := s.startConsume("--group", "orders/biling")
 	_, err := consumer.next()
 	require.ErrorIs(t, err, io.EOF)
@@ -371,7 +371,7 @@ func TestAConsumerGroupThatDoesNotExist(t *testing.T) {
 // consumer opens a new link, gets the event, and logs the reason.
 func TestASilentLinkIsOpenedAgain(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	core, logs := observer.New(zap.WarnLevel)
 	p := program{log: core}
 	p.stream.StartPositions.Default = azeventhubs.StartPosition{SequenceNumber: new(int64(0)), Inclusive: true}

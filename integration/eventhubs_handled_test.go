@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -32,7 +32,7 @@ func sleepHandler(d time.Duration) func(context.Context, hubEvent) error {
 // timeout, and continues after the last handled event.
 func TestAPlannedMoveWaitsForASlowHandler(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 2000})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 2000})
 	slow := program{handle: sleepHandler(50 * time.Millisecond)}
 	slow.options.DrainTimeout = 3 * time.Second
 	a := s.join("a", slow)
@@ -59,7 +59,7 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newHubTest(t, standin.Options{Partitions: 1, Events: 1000})
+			s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1000})
 			release := make(chan struct{})
 			var busy program
 			busy.handle = func(ctx context.Context, event hubEvent) error {
@@ -85,7 +85,7 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 // A handler does not finish an event although its partition must move. The next owner starts with that event.
 func TestAnInterruptedDrainRepeatsOnlyItsCall(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 200})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 200})
 	core, logs := observer.New(zap.WarnLevel)
 	stuck := program{log: core, ends: balancer.ErrDrainTimeout}
 	stuck.handle = func(ctx context.Context, event hubEvent) error {
@@ -111,7 +111,7 @@ func TestAnInterruptedDrainRepeatsOnlyItsCall(t *testing.T) {
 // The handler hangs in one partition, and another partition has no events. Only the first one has stalled.
 func TestAPartitionWithoutEventsHasNotStalled(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2})
+	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("0", 1)
 	failed := make(chan balancer.Event, 10)
 	hangs := program{handle: func(ctx context.Context, _ hubEvent) error {
@@ -137,7 +137,7 @@ func TestAPartitionWithoutEventsHasNotStalled(t *testing.T) {
 func TestLargeBatchesAreFull(t *testing.T) {
 	t.Parallel()
 	const size, events = 3000, 9000
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: events})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: events})
 	ctx, stop := context.WithTimeout(t.Context(), awaitTimeout)
 	defer stop()
 	largest := 0

@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // A key is regenerated while partitions are read, and the file with the connection string gets the new key later. The
 // consumer continues where it was.
 func TestAReplacedKeyIsReadFromItsFile(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	file := filepath.Join(t.TempDir(), "connection-string")
 	write := func(key string) {
 		t.Helper()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // Events are large, and their handler is slow. The consumer requests only as many events as fit into BufferBytes.
@@ -19,7 +19,7 @@ func TestMemoryIsBoundedByBytes(t *testing.T) {
 		buffer     = 1 << 20
 		maxEvents  = buffer/size + partitions // Each partition may exceed the limit by one event.
 	)
-	s := newHubTest(t, standin.Options{Partitions: partitions, Events: partitions * events, BodySize: size})
+	s := newHubTest(t, hubsim.Options{Partitions: partitions, Events: partitions * events, BodySize: size})
 	p := program{handle: sleepHandler(5 * time.Millisecond)}
 	p.options.BufferBytes = buffer
 	a := s.join("a", p)

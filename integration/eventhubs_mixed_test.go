@@ -15,7 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -102,7 +102,7 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 // and use their owner level. Later they use a higher one.
 func TestConsumersReplaceProcessors(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	x, y := s.startProcessor("x"), s.startProcessor("y")
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
@@ -146,7 +146,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 // checkpoints, and the store rejects the late ones of the first. Later the first one gets partitions again.
 func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
 	x, y := s.startProcessor("x", "http://"+proxy.Addr()), s.startProcessor("y")
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
@@ -165,7 +165,7 @@ func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 // handlers, and no event is lost.
 func TestAProcessorJoinsConsumers(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 4, AppendRate: 400})
+	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	a := s.join("a", program{})
 	s.awaitShares(map[string]int{"a": 4})
 	x := s.startProcessor("x")

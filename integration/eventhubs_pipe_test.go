@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -22,7 +22,7 @@ import (
 // before the last event that the program handled, instead of at the first one.
 func TestASlowReaderOfAPipeIsCheckpointed(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 2000})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2000})
 	store, err := groupstest.New(etcdtest.NewClient(t, s.etcd), nil, nil)
 	require.NoError(t, err)
 	covered := func() int64 {

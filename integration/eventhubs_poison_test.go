@@ -13,7 +13,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
@@ -21,7 +21,7 @@ import (
 // attempts and keeps records of them. All other events are handled.
 func TestPoisonedEventsAreSkipped(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 60})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 60})
 	p := program{handle: func(_ context.Context, event hubEvent) error {
 		switch event.SequenceNumber {
 		case 20:
@@ -77,7 +77,7 @@ func (s *hubTest) requireAllExcept(missing ...int64) {
 // With SkipUndecodable, the consumer skips an event that it cannot decode.
 func TestUndecodableEventsAreSkipped(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, namelessEvent, jsonEvent)
 	p := program{}
 	p.stream.SkipUndecodable = true
@@ -103,7 +103,7 @@ func failAtFour(_ context.Context, event hubEvent) error {
 // member handles the partition.
 func TestSkippedEventsAreReplayed(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	p := program{handle: failAtFour}
 	p.options.SkipAfter = 1
 	a := s.join("a", p)
@@ -143,7 +143,7 @@ func TestAnEventIsSkippedByHand(t *testing.T) {
 	for _, concurrency := range []int{1, 4} {
 		t.Run(strconv.Itoa(concurrency), func(t *testing.T) {
 			t.Parallel()
-			s := newHubTest(t, standin.Options{Partitions: 1, Events: 20})
+			s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 20})
 			p := program{handle: failAtFour}
 			p.options.Concurrency = concurrency
 			p.stream.Key = func(event *azeventhubs.ReceivedEventData) string {

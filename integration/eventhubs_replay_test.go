@@ -11,7 +11,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubrules"
@@ -20,7 +20,7 @@ import (
 // skippedHub is an event hub whose events 3, 4 and 5 were skipped.
 func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 	t.Helper()
-	s = newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	s = newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	store, group := openStore(t, s), hubrules.Fold(s.group())
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))
 	properties, err := s.client("reader", azeventhubs.RetryOptions{}).GetEventHubProperties(t.Context(), nil)

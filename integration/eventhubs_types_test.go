@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // Encoded events of clients in other languages. The SDK for Go cannot send all of them.
@@ -53,7 +53,7 @@ func (s *hubTest) sendRaw(events ...string) {
 // with such values as text.
 func TestEventsOfOtherLanguagesArrive(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, numberEvent, jsonEvent, decimalEvent, charEvent, jsonEvent)
 	var a program
 	a.handle = func(_ context.Context, event hubEvent) error {
@@ -85,7 +85,7 @@ func TestEventsOfOtherLanguagesArrive(t *testing.T) {
 // the solution.
 func TestAnUndecodableEventBlocksItsPartition(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, jsonEvent, namelessEvent, jsonEvent)
 	failed := newFailureRecorder()
 	p := program{}

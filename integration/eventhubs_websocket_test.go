@@ -12,14 +12,14 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
 // A client reads a hub through a web socket.
 func TestAHubIsReadOverWebSockets(t *testing.T) {
 	t.Parallel()
-	hub := standin.Start(t, standin.Options{Partitions: 1, Events: 1000})
+	hub := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 1000})
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		bridge(t, w, r, hub.Address())
 	}))

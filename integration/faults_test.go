@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -246,7 +246,7 @@ func clientFaults() []fault {
 					return err
 				}
 				// The handlers continue until the member notices it. Without a response, the request may arrive later.
-				id, span := clientv3.LeaseID(got.Kvs[0].Lease), proof.Interval{From: member.Now(), To: math.MaxInt64}
+				id, span := clientv3.LeaseID(got.Kvs[0].Lease), checker.Interval{From: member.Now(), To: math.MaxInt64}
 				if _, err = w.client.Revoke(ctx, id); err == nil {
 					span.To = member.Now()
 				} else {
@@ -362,7 +362,7 @@ func (w *testbed) cutPeer(cut func(*faultproxy.Proxy), peer *faultproxy.Proxy) {
 
 // noteLeaderResumed records that a paused leader resumes.
 func (w *testbed) noteLeaderResumed() {
-	w.leaderResumed = append(w.leaderResumed, proof.Interval{From: member.Now(), To: member.Now()})
+	w.leaderResumed = append(w.leaderResumed, checker.Interval{From: member.Now(), To: member.Now()})
 }
 
 // confirmRevocations repeats revocations that got no response. After that, no delayed copy can have an effect.

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -200,13 +200,13 @@ func (f *testFleet) Exited(consumer string, status int) {
 
 // followRecords records owners and checkpoints until the test ends.
 func (f *testFleet) followRecords() {
-	recorder := proof.Record(f.client, "", member.Now, func(changes []proof.Change) {
+	recorder := checker.Record(f.client, "", member.Now, func(changes []checker.Change) {
 		f.update(func() {
 			for _, c := range changes {
 				switch c.Kind {
-				case proof.Ownership:
+				case checker.Ownership:
 					f.owner[c.Partition] = c.OwnerID
-				case proof.Checkpoint:
+				case checker.Checkpoint:
 					f.checkpointed[consumerPartition{f.owner[c.Partition], c.Partition}] = true
 				}
 			}

@@ -16,10 +16,10 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
-	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -92,7 +92,7 @@ func (p *consumeProcess) prints(sequenceNumber int64) {
 // "tenure peek" prints the selected events of an event hub, without etcd.
 func TestPeekAtAHub(t *testing.T) {
 	t.Parallel()
-	s := &hubTest{t: t, hub: standin.Start(t, standin.Options{Partitions: 3})}
+	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 3})}
 	s.hub.Append("0", 3)
 	s.hub.Append("1", 1)
 	for flags, want := range map[string]string{
@@ -115,7 +115,7 @@ func TestPeekAtAHub(t *testing.T) {
 // With --from latest, the command prints each new event once, even across a lost connection.
 func TestPeekFollowsAHub(t *testing.T) {
 	t.Parallel()
-	s := &hubTest{t: t, hub: standin.Start(t, standin.Options{Partitions: 1, Events: 5})}
+	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 5})}
 	binary := tenureBinary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
@@ -144,7 +144,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 // Commands that look at a stream leave its consumers alone. If they would need a link that has an owner, they say so.
 func TestOnlyForceTakesLinks(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	a := s.join("a", program{})
 	s.awaitAll()
 	store, group := openStore(t, s), hubrules.Fold(s.group())
@@ -186,7 +186,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 // --force cannot change the checkpoints of an SDK's processor, so it must not take its links either.
 func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 10})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	s.startProcessor("processor")
 	s.awaitAll()
 	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0", "--force", "--to", "sequence:3",
@@ -199,7 +199,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 // is still open. Only --exclusive disconnects others.
 func TestConsumeTakesNoLinks(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	s.openReader(nil)
 	paused := s.startConsume()
 	paused.prints(0)
@@ -222,9 +222,9 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 // With --share-group, the command takes over from another program that is paused, although its link has an owner level.
 func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1, Events: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	store, group := openStore(t, s), hubrules.Fold(s.group())
-	other := groups.New(access.Session(s.store()))
+	other := groups.New(storeaccess.Session(s.store()))
 	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
@@ -106,7 +106,7 @@ func TestAnOwnerIDInUseIsRefused(t *testing.T) {
 // newModerateHub returns a hub with a moderate rate, so that a small machine has time for the measurement.
 func newModerateHub(t *testing.T) hub {
 	t.Helper()
-	return hub{standin.Start(t, standin.Options{Partitions: 16, AppendRate: 800})}
+	return hub{hubsim.Start(t, hubsim.Options{Partitions: 16, AppendRate: 800})}
 }
 
 // eachStream runs a test with an event hub and with files.

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -33,12 +33,12 @@ type processGroup struct {
 	title   string        // for file names
 	client  *clientv3.Client
 	prefix  string // of the group's keys
-	etcd    *proof.Recorder
+	etcd    *checker.Recorder
 	members map[string]*member.Process
 
 	// The members' reports, and the owners of the partitions.
 	leaving map[string]bool // These may exit.
-	killed  map[string][]proof.Interval
+	killed  map[string][]checker.Interval
 	reports map[string][]member.Report
 	handler map[string]string        // member whose handler started last, by partition
 	owner   map[string]string        // by partition, in etcd
@@ -60,7 +60,7 @@ func newRecordedGroup(
 ) *processGroup {
 	t.Helper()
 	c := newGroup(t, client, endpoints, group, partitions, change...)
-	c.etcd = proof.Record(client, c.prefix, member.Now, c.follow)
+	c.etcd = checker.Record(client, c.prefix, member.Now, c.follow)
 	t.Cleanup(c.etcd.Stop)
 	return c
 }
@@ -87,7 +87,7 @@ func newGroup(
 		prefix:  "/tenure/v1/" + group + "/",
 		members: make(map[string]*member.Process),
 		leaving: make(map[string]bool),
-		killed:  make(map[string][]proof.Interval),
+		killed:  make(map[string][]checker.Interval),
 		reports: make(map[string][]member.Report),
 		handler: make(map[string]string),
 		owner:   make(map[string]string),
@@ -154,7 +154,7 @@ func (c *processGroup) signal(name string, signal syscall.Signal) time.Duration 
 	require.NoError(c.t, c.members[name].Signal(signal))
 	sent := member.Now()
 	if signal == syscall.SIGKILL {
-		c.killed[name] = append(c.killed[name], proof.Interval{From: began, To: sent})
+		c.killed[name] = append(c.killed[name], checker.Interval{From: began, To: sent})
 	}
 	return sent
 }
@@ -181,10 +181,10 @@ func hasExited(process *member.Process) bool {
 }
 
 // follow records the owners.
-func (c *processGroup) follow(changes []proof.Change) {
+func (c *processGroup) follow(changes []checker.Change) {
 	c.update(func() {
 		for _, change := range changes {
-			if change.Kind == proof.Ownership && change.Group == c.prefix {
+			if change.Kind == checker.Ownership && change.Group == c.prefix {
 				c.owner[change.Partition], c.since[change.Partition] = change.OwnerID, change.Received
 			}
 		}
@@ -192,14 +192,14 @@ func (c *processGroup) follow(changes []proof.Change) {
 }
 
 // run returns the record of the group up to now.
-func (c *processGroup) run() proof.Run {
+func (c *processGroup) run() checker.Run {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), awaitTimeout)
 	defer cancel()
 	now, err := c.client.Put(ctx, c.prefix+"~", "") // The record is complete when it contains this change.
 	require.NoError(c.t, err)
 	require.NoError(c.t, c.etcd.Await(ctx, now.Header.Revision))
-	run := proof.Run{
+	run := checker.Run{
 		Partitions: harness.Partitions(c.config.Partitions), Reports: make(map[string][]member.Report), Killed: c.killed,
 	}
 	run.Changes, run.Gaps = c.etcd.Changes(c.prefix)
@@ -213,9 +213,9 @@ func (c *processGroup) run() proof.Run {
 
 // requireGuarantees checks the guarantees that hold in each run in which handlers respect their contexts. Call it when
 // all members have exited, the last ones without an error.
-func (c *processGroup) requireGuarantees() proof.Stats {
+func (c *processGroup) requireGuarantees() checker.Stats {
 	c.t.Helper()
-	stats, violations := proof.Check(c.run())
+	stats, violations := checker.Check(c.run())
 	require.Empty(c.t, violations, "%v", violations)
 	require.Positive(c.t, stats.Checkpoints)
 	return stats

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/integration/internal/proof"
+	"github.com/tenure-go/tenure/integration/internal/checker"
 )
 
 // written is a checkpoint in etcd's history.
@@ -31,16 +31,16 @@ func (f *testFleet) checkpoints() map[string][]written {
 	history := make(map[string][]written)
 	for response := range f.client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
 		require.NoError(f.t, response.Err())
-		for _, c := range proof.Changes(response.Events) {
+		for _, c := range checker.Changes(response.Events) {
 			switch {
 			case c.Revision == now.Header.Revision:
 				return history
-			case c.Kind == proof.Ownership:
+			case c.Kind == checker.Ownership:
 				owner[c.Partition] = c.OwnerID
 				if all := history[c.Partition]; len(all) > 0 && all[len(all)-1].revision == c.Revision {
 					all[len(all)-1].release = true
 				}
-			case c.Kind == proof.Checkpoint:
+			case c.Kind == checker.Checkpoint:
 				require.False(f.t, c.Deleted, "the checkpoint of partition %s was deleted", c.Partition)
 				if c.WriteID == latest[c.Partition] {
 					continue // This is a second copy of the same write.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 )
 
 // runReport is a report of a run with faults.
@@ -24,7 +24,7 @@ type runReport struct {
 	counts     map[string]int // of faults, by name
 	recoveries []time.Duration
 	summary    []string
-	violations proof.Violations
+	violations checker.Violations
 }
 
 type reportEntry struct {
@@ -48,7 +48,7 @@ func (s *runReport) summarizef(format string, args ...any) {
 const reportEnv = "TENURE_CHAOS_REPORTS"
 
 // write writes the report to a file. If reports are disabled, it logs the report of a test that has failed.
-func (s *runReport) write(t *testing.T, name string, changes []proof.Change) {
+func (s *runReport) write(t *testing.T, name string, changes []checker.Change) {
 	t.Helper()
 	var text strings.Builder
 	s.print(&text, changes)
@@ -66,7 +66,7 @@ func (s *runReport) write(t *testing.T, name string, changes []proof.Change) {
 	t.Logf("the report is %s", path)
 }
 
-func (s *runReport) print(to *strings.Builder, changes []proof.Change) {
+func (s *runReport) print(to *strings.Builder, changes []checker.Change) {
 	heading := func(text string) { fmt.Fprintf(to, "\n%s\n%s\n", text, strings.Repeat("-", len(text))) }
 	fmt.Fprintf(to, "%s\n%s\n", s.title, strings.Repeat("=", len(s.title)))
 	for _, line := range s.summary {
@@ -101,7 +101,7 @@ const columns = 100
 
 // printOwners prints a line for each partition, with a letter for its owner at each moment. A short interruption of an
 // ownership is not visible.
-func (s *runReport) printOwners(to *strings.Builder, changes []proof.Change) {
+func (s *runReport) printOwners(to *strings.Builder, changes []checker.Change) {
 	type change struct {
 		at    time.Duration
 		owner string
@@ -111,7 +111,7 @@ func (s *runReport) printOwners(to *strings.Builder, changes []proof.Change) {
 	end := time.Duration(0)
 	for _, c := range changes {
 		end = max(end, c.Received-s.began)
-		if c.Kind != proof.Ownership {
+		if c.Kind != checker.Ownership {
 			continue
 		}
 		owners[c.Partition] = append(owners[c.Partition], change{c.Received - s.began, c.OwnerID})

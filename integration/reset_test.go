@@ -14,24 +14,24 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/integration/internal/standin"
-	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
 // continue there.
 func TestAResetToATimeOfAHub(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2})
+	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	store := s.store()
 	group := hubrules.Fold(s.group())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(access.Session(store)).AddPartitions(ctx, group, []string{"0", "1"}))
+	require.NoError(t, groups.New(storeaccess.Session(store)).AddPartitions(ctx, group, []string{"0", "1"}))
 	s.hub.Append("0", 5)
 	between := <-time.After(20 * time.Millisecond) // Events have timestamps in milliseconds.
 	<-time.After(20 * time.Millisecond)
@@ -81,9 +81,9 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 // The SDK's processor starts at the position that the operator has set.
 func TestAProcessorStartsAfterAReset(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 20})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	group := hubrules.Fold(s.group())
-	require.NoError(t, groups.New(access.Session(s.store())).AddPartitions(t.Context(), group, []string{"0", "1"}))
+	require.NoError(t, groups.New(storeaccess.Session(s.store())).AddPartitions(t.Context(), group, []string{"0", "1"}))
 	for id, to := range map[string]string{"0": "earliest", "1": "sequence:4"} {
 		_, err := s.command("checkpoint", "reset", group.String(), id, "--to", to, "--source", "eventhubs")
 		require.NoError(t, err)
@@ -99,7 +99,7 @@ func TestAProcessorStartsAfterAReset(t *testing.T) {
 // partition's end, it belongs to a former hub, and nothing is added.
 func TestAnImportCompletesCheckpoints(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 3, Events: 30})
+	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
 	store := s.store()
 	group := hubrules.Fold(s.group())
 	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "import", group.String(), "-",
@@ -137,12 +137,12 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 // "tenure checkpoint reset" also works for files. Their lines have no time.
 func TestAResetToTheEndOfFiles(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 1})
+	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	store := s.store()
 	group := tenure.NewGroup("orders", t.Name())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(access.Session(store)).AddPartitions(ctx, group, []string{"a", "empty"}))
+	require.NoError(t, groups.New(storeaccess.Session(store)).AddPartitions(ctx, group, []string{"a", "empty"}))
 	folder := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("one\ntwo\nthr"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "empty"), nil, 0o600))
@@ -169,7 +169,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 // events since that time again.
 func TestAResetWhileAMemberRuns(t *testing.T) {
 	t.Parallel()
-	s := newHubTest(t, standin.Options{Partitions: 2, Events: 40})
+	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})
 	s.awaitAll()
 	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", hubrules.Fold(s.group()).String(),

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -51,7 +51,7 @@ func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	c.client = etcd.Client(t)
 	now, err := c.client.Get(t.Context(), c.prefix)
 	require.NoError(t, err)
-	c.etcd = proof.RecordFrom(c.client, c.prefix, now.Header.Revision, member.Now, c.follow)
+	c.etcd = checker.RecordFrom(c.client, c.prefix, now.Header.Revision, member.Now, c.follow)
 	t.Cleanup(c.etcd.Stop)
 	c.awaitHandled()
 	leases := func() (held [2]int64) {
@@ -70,8 +70,8 @@ func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	c.await("the new member has partitions", func() bool { return c.shares()["d"] > 0 })
 	c.awaitHandled()
 	c.leave("a", "b", "d")
-	stats, violations := proof.Check(c.run())
-	for _, check := range []string{proof.NoOverlap, proof.Trusted, proof.InOrder, proof.NothingLost, proof.Handled} {
+	stats, violations := checker.Check(c.run())
+	for _, check := range []string{checker.NoOverlap, checker.Trusted, checker.InOrder, checker.NothingLost, checker.Handled} {
 		require.Empty(t, violations.Of(check), "%v", violations)
 	}
 	require.Positive(t, stats.Repeated, "events after the snapshot are handled again")

@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -58,7 +58,7 @@ func TestSkewedKeys(t *testing.T) {
 type skewTest struct {
 	t         *testing.T
 	by        balancer.Balance
-	hub       *standin.Server
+	hub       *hubsim.Server
 	endpoints []string
 
 	shares            [skewedPartitions]float64
@@ -68,7 +68,7 @@ type skewTest struct {
 func newSkewTest(t *testing.T, by balancer.Balance) *skewTest {
 	t.Helper()
 	s := &skewTest{
-		t: t, by: by, hub: standin.Start(t, standin.Options{Partitions: skewedPartitions}),
+		t: t, by: by, hub: hubsim.Start(t, hubsim.Options{Partitions: skewedPartitions}),
 		endpoints: etcdtest.Start(t).Endpoints(),
 	}
 	const keys = 10_000

@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 )
 
 // spaceAlarm controls etcd's alarm that it is out of space. A request to enable the alarm may arrive after a later one
@@ -23,7 +23,7 @@ type spaceAlarm struct {
 
 	mu      sync.Mutex
 	enabled bool
-	spans   []proof.Interval // when the alarm may have been on
+	spans   []checker.Interval // when the alarm may have been on
 }
 
 // newSpaceAlarm returns an alarm that is off, and keeps it off until it is enabled or the test ends.
@@ -52,7 +52,7 @@ func (a *spaceAlarm) enable(ctx context.Context) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.enabled = true
-	a.spans = append(a.spans, proof.Interval{From: member.Now(), To: math.MaxInt64})
+	a.spans = append(a.spans, checker.Interval{From: member.Now(), To: math.MaxInt64})
 	_, err := pb.NewMaintenanceClient(a.client.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{
 		Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1,
 	})
@@ -84,7 +84,7 @@ func (a *spaceAlarm) clear(ctx context.Context) error {
 }
 
 // intervals returns when the alarm may have been on.
-func (a *spaceAlarm) intervals() []proof.Interval {
+func (a *spaceAlarm) intervals() []checker.Interval {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Clone(a.spans)

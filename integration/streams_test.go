@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 // stream is the source of a fleet's events.
@@ -30,7 +30,7 @@ type stream interface {
 }
 
 // hub is an event hub.
-type hub struct{ *standin.Server }
+type hub struct{ *hubsim.Server }
 
 func (h hub) flags() []string          { return []string{"--group", h.Hub() + "/$Default"} }
 func (h hub) connectionString() string { return h.HubConnectionString() }

@@ -20,8 +20,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -43,16 +43,16 @@ type testbed struct {
 
 	space         *spaceAlarm
 	started       int
-	left          map[string]bool             // with SIGTERM
-	stopped       map[string]bool             // with any signal
-	unsupported   func(fault string) bool     // faults that this etcd does not support
-	firstMember   string                      // runs from the beginning to the end
-	active        map[string]*activeFault     // by subject
-	offline       map[string]bool             // processes that a fault prevents from working
-	revoked       map[string][]proof.Interval // leases that the operator revoked, by member
-	unconfirmed   []clientv3.LeaseID          // revocations without a response
-	leaderResumed []proof.Interval            // when paused leaders of etcd resumed
-	peersCutSince time.Duration               // when a link between etcd's members was cut
+	left          map[string]bool               // with SIGTERM
+	stopped       map[string]bool               // with any signal
+	unsupported   func(fault string) bool       // faults that this etcd does not support
+	firstMember   string                        // runs from the beginning to the end
+	active        map[string]*activeFault       // by subject
+	offline       map[string]bool               // processes that a fault prevents from working
+	revoked       map[string][]checker.Interval // leases that the operator revoked, by member
+	unconfirmed   []clientv3.LeaseID            // revocations without a response
+	leaderResumed []checker.Interval            // when paused leaders of etcd resumed
+	peersCutSince time.Duration                 // when a link between etcd's members was cut
 }
 
 // activeFault is a fault that has not been healed yet.
@@ -86,7 +86,7 @@ func newTestbedOn(t *testing.T, seed uint64, start func(...etcdtest.Option) *etc
 		stopped: make(map[string]bool), left: make(map[string]bool), offline: make(map[string]bool),
 		active:      make(map[string]*activeFault),
 		unsupported: func(string) bool { return false },
-		revoked:     make(map[string][]proof.Interval), peersCutSince: math.MaxInt64,
+		revoked:     make(map[string][]checker.Interval), peersCutSince: math.MaxInt64,
 	}
 	w.etcd = start(etcdtest.Defaults, func(cfg *embed.Config) {
 		cfg.TickMs, cfg.ElectionMs = 50, 500
@@ -112,7 +112,7 @@ func newTestbedOn(t *testing.T, seed uint64, start func(...etcdtest.Option) *etc
 	w.calls = newGroup(t, client, endpoints, "local/calls/"+name, callerPartitions, func(config *member.Config) {
 		config.Callers, config.CallPause = 3, 20*time.Millisecond
 	})
-	w.processGroup.etcd = proof.Record(client, "", member.Now, func(changes []proof.Change) {
+	w.processGroup.etcd = checker.Record(client, "", member.Now, func(changes []checker.Change) {
 		w.follow(changes)
 		w.calls.follow(changes)
 	})
@@ -240,7 +240,7 @@ func (w *testbed) healAll() {
 	})
 	took := member.Now() - healed
 	if took > recovery+max(0, w.lastRestart(names)-healed) {
-		w.report.violations = append(w.report.violations, proof.Violation{Check: proof.Recovered, Text: took.String()})
+		w.report.violations = append(w.report.violations, checker.Violation{Check: checker.Recovered, Text: took.String()})
 	}
 	w.report.recoveries = append(w.report.recoveries, took)
 	w.awaitShared(names...)
@@ -300,14 +300,14 @@ func (w *testbed) resources(name string) (latest member.Report) {
 // firstMember.
 func (w *testbed) finish(first member.Report) {
 	w.t.Helper()
-	var found proof.Violations
+	var found checker.Violations
 	found = append(found, w.checkIdle()...)
 	last := w.resources(w.firstMember)
 	w.report.summarizef("%s: %d goroutines and %d KiB at the start, %d and %d KiB at the end", w.firstMember,
 		first.Goroutines, first.Heap>>10, last.Goroutines, last.Heap>>10)
 	const moreGoroutines, moreHeap = 20, 8 << 20
 	if last.Goroutines > first.Goroutines+moreGoroutines || last.Heap > first.Heap+moreHeap {
-		found = append(found, proof.Violation{Check: proof.Leaks, Text: w.report.summary[len(w.report.summary)-1]})
+		found = append(found, checker.Violation{Check: checker.Leaks, Text: w.report.summary[len(w.report.summary)-1]})
 	}
 	callers := w.running(w.calls)
 	for _, name := range callers {
@@ -320,8 +320,8 @@ func (w *testbed) finish(first member.Report) {
 	run, calls := w.run(), w.calls.run()
 	run.TTL, run.Revoked, run.LeaderResumed, run.Left = ttl, w.revoked, w.leaderResumed, w.left
 	run.NoSpace = w.space.intervals()
-	stats, violations := proof.Check(run)
-	callStats, more := proof.CheckCalls(calls)
+	stats, violations := checker.Check(run)
+	callStats, more := checker.CheckCalls(calls)
 	w.report.violations = slices.Concat(w.report.violations, found, violations, more)
 	w.report.summarizef(
 		"%d events, %d of them handled again; %d checkpoints in etcd, %d acknowledged, %d rejected, %d unknown",
@@ -351,7 +351,7 @@ func (w *testbed) writeReport() {
 }
 
 // checkIdle stops all streams and calls, and checks that etcd is then idle and callers own nothing.
-func (w *testbed) checkIdle() (found proof.Violations) {
+func (w *testbed) checkIdle() (found checker.Violations) {
 	w.t.Helper()
 	for _, name := range w.running(w.calls) {
 		w.process(name).Send(member.StopEvents)
@@ -366,23 +366,23 @@ func (w *testbed) checkIdle() (found proof.Violations) {
 			})
 		})
 	}
-	w.calls.await(proof.Unclaimed, func() bool { return len(w.calls.shares()) == 0 })
+	w.calls.await(checker.Unclaimed, func() bool { return len(w.calls.shares()) == 0 })
 	sleep(w.t, 5*time.Second) // The last marks are stored within the default CheckpointInterval.
 	// A member may publish the state of a handler half a minute late. Wait only for such changes.
-	isFailure := func(c proof.Change) bool { return c.Kind == proof.Failure }
+	isFailure := func(c checker.Change) bool { return c.Kind == checker.Failure }
 	for deadline := member.Now() + awaitTimeout; ; {
 		changes := w.changesWhileIdle()
 		if len(changes) == 0 {
 			return found
 		}
 		if len(slices.DeleteFunc(slices.Clone(changes), isFailure)) > 0 || member.Now() > deadline {
-			return append(found, proof.Violation{Check: proof.Idle, Text: fmt.Sprintf("within %v: %+v", 2*ttl, changes)})
+			return append(found, checker.Violation{Check: checker.Idle, Text: fmt.Sprintf("within %v: %+v", 2*ttl, changes)})
 		}
 	}
 }
 
 // changesWhileIdle returns the changes in etcd within twice the TTL, after the last checkpoints.
-func (w *testbed) changesWhileIdle() []proof.Change {
+func (w *testbed) changesWhileIdle() []checker.Change {
 	w.t.Helper()
 	// Members would delete their exclusions after a minute, and failure records when the handlers have worked for a while.
 	w.deleteRecords("control/exclude/")

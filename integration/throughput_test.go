@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 // Four consumers share 16 partitions and print 200,000 events. 40,000 of them arrive during the test.
 func TestFourConsumersPrintEveryEvent(t *testing.T) {
 	const goal = 200_000
-	stream := hub{standin.Start(t, standin.Options{Partitions: 16, Events: 160_000, AppendRate: 4_000})}
+	stream := hub{hubsim.Start(t, hubsim.Options{Partitions: 16, Events: 160_000, AppendRate: 4_000})}
 	f := newFleet(t, stream, etcdtest.Start(t).Endpoints())
 	began := time.Now()
 	f.start("a", "b", "c", "d")

@@ -192,7 +192,7 @@ revokes the old lease. When [Keeper.Term] returns a term, reclaiming is complete
 Not guaranteed:
 
   - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may end such a lease when
-    it resumes (docs/proof.md in the repository). The next renewal ends the term. Watch the keys that matter.
+    it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
   - That your code notices in time. A process can be paused for any duration between checking Err and acting on it.
     Protect writes that must not happen after ownership is lost with a fence: a comparison in the same etcd transaction.
   - Anything about a lease that another client revokes, or a virtual machine that hides its pauses from every clock.

@@ -12,8 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdauth"
 	"github.com/tenure-go/tenure/internal/etcderr"
-	"github.com/tenure-go/tenure/internal/login"
 )
 
 // etcd sends the keeper's requests and classifies their errors. Tests of the time logic use a fake.
@@ -60,7 +60,7 @@ type requests struct {
 func newRequests(client *clientv3.Client) *requests {
 	s := share(client)
 	return &requests{
-		shared: s, leases: pb.NewLeaseClient(s.conn), keys: login.KV(client, s.conn), logsIn: login.HasPassword(client),
+		shared: s, leases: pb.NewLeaseClient(s.conn), keys: etcdauth.KV(client, s.conn), logsIn: etcdauth.HasPassword(client),
 	}
 }
 

@@ -14,9 +14,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/etcderr"
-	"github.com/tenure-go/tenure/internal/linger"
 )
 
 // Backoff between attempts to grant a lease.
@@ -188,7 +188,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // deletes the keys after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
 // always honored.
 func (k *Keeper) Close(ctx context.Context) error {
-	late, cancel := linger.Context(ctx)
+	late, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	if ctx.Err() != nil {
 		ctx = late // Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.

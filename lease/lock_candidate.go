@@ -18,12 +18,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/clientdefaults"
+	"github.com/tenure-go/tenure/internal/etcdauth"
 	"github.com/tenure-go/tenure/internal/etcderr"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/liveness"
-	"github.com/tenure-go/tenure/internal/login"
 	"github.com/tenure-go/tenure/internal/loglimit"
-	"github.com/tenure-go/tenure/internal/preset"
 )
 
 const (
@@ -83,8 +83,8 @@ func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *cand
 	if options != nil {
 		c.options = *options
 	}
-	c.options.Holder = cmp.Or(c.options.Holder, preset.Of(etcd).OwnerID)
-	c.keys, c.log = login.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
+	c.options.Holder = cmp.Or(c.options.Holder, clientdefaults.Of(etcd).OwnerID)
+	c.keys, c.log = etcdauth.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
 }
 
@@ -257,9 +257,9 @@ func (c *candidate) awaitChange(ctx context.Context, v version, since int64) boo
 
 // watch reports whether a key changed after a revision, before the watch ended.
 func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
-	ctx, cancel := context.WithTimeout(ctx, login.MaxWatchDuration)
+	ctx, cancel := context.WithTimeout(ctx, etcdauth.MaxWatchDuration)
 	defer cancel()
-	for response := range login.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
+	for response := range etcdauth.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
 		if len(response.Events) > 0 {
 			return true
 		}

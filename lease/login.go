@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
-	"github.com/tenure-go/tenure/internal/login"
+	"github.com/tenure-go/tenure/internal/etcdauth"
 )
 
 // The delay between attempts to connect, and the shortest timeout of an attempt.
@@ -29,7 +29,7 @@ const (
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay
-	logins := &login.Logins{}
+	logins := &etcdauth.Logins{}
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
 		grpc.WithChainUnaryInterceptor(logins.InterceptRequest),

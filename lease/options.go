@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/loglimit"
-	"github.com/tenure-go/tenure/internal/preset"
 )
 
 const (
@@ -49,7 +49,7 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	if o != nil {
 		filled = *o
 	}
-	presets := preset.Of(client)
+	presets := clientdefaults.Of(client)
 	filled.TTL = cmp.Or(filled.TTL, presets.LeaseTTL)
 	if filled.ReadKey == "" && presets.Prefix != "" {
 		filled.ReadKey = presets.Prefix + "/"

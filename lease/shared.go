@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/internal/login"
+	"github.com/tenure-go/tenure/internal/etcdauth"
 )
 
 // maxIdleStreams limits the keepalive streams that a client keeps open between renewals, however many leases it has.
@@ -57,7 +57,7 @@ func share(client *clientv3.Client) *shared {
 	defer clients.Unlock()
 	s := clients.shared[client]
 	if s == nil {
-		s = &shared{client: client, conn: login.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
+		s = &shared{client: client, conn: etcdauth.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
 		clients.shared[client] = s
 	}
 	s.users++

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // startAdded makes the partitions that were added to a stream since the group started begin at their first event. It
@@ -17,7 +17,7 @@ func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, i
 	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
 		return ids, nil
 	}
-	records := seam.RecordsOf(ctx)
+	records := memberctx.RecordsOf(ctx)
 	known, err := records.ListPartitions(ctx, group)
 	if err != nil || len(known) == 0 {
 		return ids, err

@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Each event takes 200 ms and must not be repeated. However long a process has run, it stops after the current one.
@@ -193,7 +193,7 @@ func TestTheCommandCanLimitBatches(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var sizes []int
 		var limit atomic.Int64
-		w.ctx = seam.WithBatchLimit(w.ctx, func(string) int { return int(limit.Load()) })
+		w.ctx = memberctx.WithBatchLimit(w.ctx, func(string) int { return int(limit.Load()) })
 		w.start(backlog(100), consumer.Batch(40, time.Second, func(ctx context.Context, events []event) error {
 			sizes = append(sizes, len(events))
 			limit.Store(int64(4 * len(events)))
@@ -222,13 +222,13 @@ func TestAHandlerMayModifyItsBatch(t *testing.T) {
 
 func TestTheModulesStreamsAndLedgersGetAnEnvironment(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		var env seam.Env
+		var env memberctx.Env
 		s := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
-			env = seam.EnvOf(ctx)
+			env = memberctx.EnvOf(ctx)
 			return backlog(2).open(ctx, id, after)
 		}}
 		p := w.start(s, consumer.Batch(1, 0, func(ctx context.Context, events []event) error {
-			seam.EnvOf(ctx).Duplicates(3, 0, 9)
+			memberctx.EnvOf(ctx).Duplicates(3, 0, 9)
 			return w.record(ctx, events)
 		}), options{})
 		w.awaitHandled(2)

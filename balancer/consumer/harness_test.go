@@ -20,10 +20,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/seqset"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -249,8 +249,8 @@ func (w *world) checkpointOf(partition string) stored {
 
 func (w *world) checkpoint() stored { return w.checkpointOf("0") }
 
-func (c stored) handledAhead() []ahead.Run {
-	runs, _, _ := ahead.Decode(c.Ahead, &c.SequenceNumber)
+func (c stored) handledAhead() []seqset.Run {
+	runs, _, _ := seqset.Decode(c.Ahead, &c.SequenceNumber)
 	return runs
 }
 
@@ -273,12 +273,12 @@ func (w *world) snapshot(records *groups.Store) *groups.Snapshot {
 }
 
 // rewrite replaces the checkpoint, as "tenure checkpoint reset --force" and "tenure event skip" do.
-func (w *world) rewrite(sequenceNumber int64, handled ...ahead.Run) {
+func (w *world) rewrite(sequenceNumber int64, handled ...seqset.Run) {
 	w.t.Helper()
 	records := w.operator()
 	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{{
 		Group: group, PartitionID: "0", Position: tenure.At(sequenceNumber),
-		Ahead: ahead.Encode(sequenceNumber, 0, handled),
+		Ahead: seqset.Encode(sequenceNumber, 0, handled),
 	}}, &groups.RewriteOptions{TakeAway: true}))
 }
 

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
@@ -81,7 +81,7 @@ func WithLedger[T any](
 const maxLedgerChanges = 5
 
 // intoLedgers delivers the partition's events to one ledger after the other, for as long as they report changes.
-func (o *ownership[T]) intoLedgers(start seam.Progress) error {
+func (o *ownership[T]) intoLedgers(start memberctx.Progress) error {
 	pause := backoff.New(100*time.Millisecond, 10*time.Second)
 	for changes := 1; ; changes++ {
 		d := o.newDelivery(start)

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // database has the effects of events, and their record. It can be restored from a backup.
@@ -151,7 +151,7 @@ func (l *ledger) Record() consumer.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	record := consumer.Record{ID: l.id, Name: l.name, Generation: l.generation}
-	for _, r := range ahead.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
+	for _, r := range seqset.Add(nil, slices.Sorted(maps.Keys(l.knows))...) {
 		record.Applied = append(record.Applied, consumer.Range(r))
 	}
 	return record

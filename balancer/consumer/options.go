@@ -9,8 +9,8 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // Options configure a consumer.
@@ -95,8 +95,8 @@ func (o *Options) withDefaults(batchSize int, isSink bool, problems *record.Prob
 	filled.CheckpointCount = cmp.Or(filled.CheckpointCount, max(1000, batchSize, 4*inCalls))
 	filled.ReadAhead = cmp.Or(filled.ReadAhead, max(1000, batchSize, filled.Concurrency, min(2*inCalls, mostReadAhead)))
 	filled.BufferBytes = cmp.Or(filled.BufferBytes, 64<<20)
-	filled.CheckpointInterval = cmp.Or(filled.CheckpointInterval, seam.DefaultCheckpointInterval)
-	filled.DrainTimeout = cmp.Or(filled.DrainTimeout, seam.DefaultDrainTimeout)
+	filled.CheckpointInterval = cmp.Or(filled.CheckpointInterval, memberctx.DefaultCheckpointInterval)
+	filled.DrainTimeout = cmp.Or(filled.DrainTimeout, memberctx.DefaultDrainTimeout)
 	filled.Logger = loglimit.New(filled.Logger)
 	return filled
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
@@ -78,7 +78,7 @@ func (e *effects) cover(c stored) {
 	defer e.mu.Unlock()
 	runs := c.handledAhead()
 	for n := range e.applied {
-		e.covered[n] = e.covered[n] || n <= c.SequenceNumber || ahead.Has(runs, n)
+		e.covered[n] = e.covered[n] || n <= c.SequenceNumber || seqset.Has(runs, n)
 	}
 }
 

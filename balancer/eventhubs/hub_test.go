@@ -10,7 +10,7 @@ import (
 
 // startHub runs a fake hub with three events, for the example.
 func startHub() (connectionString string, stop func()) {
-	hub := exec.Command("go", "run", "github.com/tenure-go/tenure/integration/internal/standin/serve", "-events", "3")
+	hub := exec.Command("go", "run", "github.com/tenure-go/tenure/integration/internal/hubsim/serve", "-events", "3")
 	hub.Stderr = os.Stderr
 	stdin, err := hub.StdinPipe()
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/refusal"
 )
 
 const (
@@ -53,7 +53,7 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
 	r.env.Log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
-	l.accepted = time.AfterFunc(hubclient.LinkOpens, func() { refusal.Of(ctx).Accepted(l.purpose) })
+	l.accepted = time.AfterFunc(hubclient.LinkOpens, func() { authfail.Of(ctx).Accepted(l.purpose) })
 	return l, nil
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/hubclient/legible"
+	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // gapPause is how long to ignore gaps after one that was not caused by expired events. A compacted hub has many.
@@ -26,7 +26,7 @@ type page = consumer.Page[*azeventhubs.ReceivedEventData]
 type reader struct {
 	*Stream
 
-	env       seam.Env
+	env       memberctx.Env
 	partition *consumer.Partition
 
 	generation string
@@ -171,7 +171,7 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 		Value: received, Size: sizeOf(received),
 		Position: tenure.At(received.SequenceNumber).WithOffset(received.Offset).WithGeneration(r.generation),
 	}
-	switch reason := legible.Undecodable(received.SystemProperties); {
+	switch reason := amqpcompat.Undecodable(received.SystemProperties); {
 	case reason != "" && r.options.SkipUndecodable:
 		event.Err = tenure.Permanent(fmt.Errorf("%w: %s", ErrUndecodable, reason))
 	case reason != "":

@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Batches that change shared rows in the order of their events nearly always deadlock, and so do their retries. Each
@@ -32,7 +32,7 @@ func (db *Database[Tx]) takesTurns() bool {
 
 // beginTurns is called with the last of a call's deadlocks.
 func (db *Database[Tx]) beginTurns(ctx context.Context, deadlock error) {
-	if run := seam.RunOf(ctx); run != nil && !db.takesTurns() {
+	if run := memberctx.RunOf(ctx); run != nil && !db.takesTurns() {
 		run.Log().Warn("transactions keep deadlocking, running them one at a time", zap.Error(deadlock),
 			zap.String("remedy", "change rows that several calls share in the same order, such as sorted by their key"))
 	}

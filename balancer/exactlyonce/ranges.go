@@ -7,16 +7,16 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // merge returns the union of sorted, disjoint ranges, which it changes, and further ones.
-func merge(ranges []ahead.Run, more ...ahead.Run) []ahead.Run {
+func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
 	for _, r := range more {
 		first := sort.Search(len(ranges), func(i int) bool { return ranges[i].To >= r.From-1 })
 		end := first
 		for ; end < len(ranges) && ranges[end].From-1 <= r.To; end++ {
-			r = ahead.Run{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
+			r = seqset.Run{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
 		}
 		ranges = slices.Replace(ranges, first, end, r)
 	}
@@ -24,7 +24,7 @@ func merge(ranges []ahead.Run, more ...ahead.Run) []ahead.Run {
 }
 
 // multirange returns ranges of events as Postgres reads them, such as "{[1,3],[7,7]}".
-func multirange(ranges []ahead.Run) string {
+func multirange(ranges []seqset.Run) string {
 	text := append(make([]byte, 0, 2+24*len(ranges)), '{')
 	for i, r := range ranges {
 		if i > 0 {
@@ -37,13 +37,13 @@ func multirange(ranges []ahead.Run) string {
 }
 
 // parseMultirange returns the ranges of a multirange as Postgres writes it, such as "{[1,4),[7,8)}".
-func parseMultirange(text string) ([]ahead.Run, error) {
-	var ranges []ahead.Run
+func parseMultirange(text string) ([]seqset.Run, error) {
+	var ranges []seqset.Run
 	for part := range strings.SplitSeq(strings.Trim(text, "{}"), "),") {
 		if part == "" {
 			continue
 		}
-		var r ahead.Run
+		var r seqset.Run
 		if _, err := fmt.Sscanf(strings.TrimSuffix(part, ")"), "[%d,%d", &r.From, &r.To); err != nil {
 			return nil, fmt.Errorf("read the record of events: unexpected range %q", part)
 		}

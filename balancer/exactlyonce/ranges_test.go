@@ -6,21 +6,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 func TestMergeIsTheUnion(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var merged, want []ahead.Run
+		var merged, want []seqset.Run
 		for range 12 {
 			from := random.Int64N(50)
-			r := ahead.Run{From: from, To: from + random.Int64N(6)}
+			r := seqset.Run{From: from, To: from + random.Int64N(6)}
 			merged = merge(merged, r)
 			for event := r.From; event <= r.To; event++ {
-				if !ahead.Has(want, event) {
-					want = ahead.Add(want, event)
+				if !seqset.Has(want, event) {
+					want = seqset.Add(want, event)
 				}
 			}
 			require.Equal(t, want, merged)

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // recordKey identifies the record of a partition's events.
@@ -39,7 +39,7 @@ type run struct {
 // transactions need not wait for each other.
 type row struct {
 	id, version int64
-	covers      []ahead.Run // the events that the row has
+	covers      []seqset.Run // the events that the row has
 }
 
 const (
@@ -158,10 +158,10 @@ func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ cause
 //
 // Concurrent calls leave holes in each other's rows. From time to time, the statement fills them with the applied
 // events. It then also requires the rows that have these, because nothing must be written from memory alone.
-func (r *run) write(to *row, spans, applied []ahead.Run) (statement, []ahead.Run) {
+func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.Run) {
 	covers := merge(slices.Clone(to.covers), spans...)
 	if len(covers) > minSaving {
-		if filled := ahead.Fill(covers, applied); len(covers)-len(filled) >= minSaving {
+		if filled := seqset.Fill(covers, applied); len(covers)-len(filled) >= minSaving {
 			ids, versions := r.versions(filled[0].From)
 			return statement{r.fill, []any{r.number, to.id, to.version, multirange(filled), ids, versions}}, filled
 		}
@@ -170,9 +170,9 @@ func (r *run) write(to *row, spans, applied []ahead.Run) (statement, []ahead.Run
 }
 
 // takeRow returns a row that no transaction uses, for a batch of some events, or errReplaced.
-func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []ahead.Run, events int) (*row, cause, error) {
+func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Run, events int) (*row, cause, error) {
 	hasRoom := func(r *row) bool {
-		return len(r.covers) <= maxRanges+events || len(ahead.Fill(r.covers, applied)) <= maxRanges+events
+		return len(r.covers) <= maxRanges+events || len(seqset.Fill(r.covers, applied)) <= maxRanges+events
 	}
 	for n := len(of.free); n > 0; n-- {
 		taken := of.free[n-1]

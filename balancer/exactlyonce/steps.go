@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/internal/cursor"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Steps returns a handler for [job.New] that does a part in many transactions, each exactly once. It is [job.Steps]
@@ -104,7 +104,7 @@ const stepFormat = "step %d:"
 
 // explain logs if the run that has begun does not continue at the checkpoint. Nothing else depends on the checkpoint.
 func (l *partLedger[Tx, C]) explain(ctx context.Context) {
-	owner, call := seam.RunOf(ctx), seam.CallOf(ctx)
+	owner, call := memberctx.RunOf(ctx), memberctx.CallOf(ctx)
 	if owner == nil || call == nil {
 		return
 	}

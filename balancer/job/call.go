@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
@@ -21,7 +21,7 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 		return to, false, context.Cause(owned)
 	}
 	err = r.watch(goCall(func() (err error) {
-		to, done, err = step(seam.WithCall(owned, r), r.part, r.Position())
+		to, done, err = step(memberctx.WithCall(owned, r), r.part, r.Position())
 		return err
 	}))
 	if owned.Err() != nil {
@@ -49,7 +49,7 @@ func goCall(f func() error) <-chan error {
 // watch waits for the result of a call. It has the member time the call, and ends the run at the stall limit. Both
 // start over when the call stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
-	end, stall := r.run.Time(seam.Timed{Began: time.Now()}), r.stallTimer()
+	end, stall := r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
 	for {
 		select {
 		case err := <-result:
@@ -57,7 +57,7 @@ func (r *partRun) watch(result <-chan error) error {
 			return err
 		case <-r.progressed:
 			end()
-			end, stall = r.run.Time(seam.Timed{Began: time.Now()}), r.stallTimer()
+			end, stall = r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
 		case <-stall:
 			r.countStall()
 			r.run.Abort(balancer.ErrStalled)
@@ -73,7 +73,7 @@ func (r *partRun) stallTimer() <-chan time.Time {
 }
 
 // report replaces what the member knows about the part's failures.
-func (r *partRun) report(trouble seam.Trouble) {
+func (r *partRun) report(trouble memberctx.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.troubled || trouble.Failures > 0 {
@@ -82,31 +82,31 @@ func (r *partRun) report(trouble seam.Trouble) {
 	r.troubled = trouble.Failures > 0
 }
 
-// Draining implements [seam.Call].
+// Draining implements [memberctx.Call].
 func (r *partRun) Draining() <-chan struct{} { return r.draining }
 
-// Position implements [seam.Call].
+// Position implements [memberctx.Call].
 func (r *partRun) Position() tenure.Position {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.at
 }
 
-// Mark implements [seam.Call].
+// Mark implements [memberctx.Call].
 func (r *partRun) Mark(at tenure.Position) {
 	r.mu.Lock()
 	r.at = at
 	r.mu.Unlock()
 	r.resetAttempts()
-	r.run.Mark(func() seam.Progress { return seam.Progress{Position: at} })
+	r.run.Mark(func() memberctx.Progress { return memberctx.Progress{Position: at} })
 }
 
-// Checkpoint implements [seam.Call].
+// Checkpoint implements [memberctx.Call].
 func (r *partRun) Checkpoint(at tenure.Position) error {
 	if at != r.Position() { // A worker that repeats its position before each failure makes no progress.
 		r.Mark(at)
 	}
-	if err := r.run.Checkpoint(func() seam.Progress { return seam.Progress{Position: at} }); err != nil {
+	if err := r.run.Checkpoint(func() memberctx.Progress { return memberctx.Progress{Position: at} }); err != nil {
 		return err
 	}
 	select {

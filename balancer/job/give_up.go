@@ -11,14 +11,14 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // hopeless is an owned part that this process does not try again.
 type hopeless struct {
-	run       seam.Run
+	run       memberctx.Run
 	lastError string
 	permanent bool // the handler has said that no other machine would succeed
 	recorded  bool // etcd has the part as given up, or is about to
@@ -32,7 +32,7 @@ const maxErrorText = 500
 func (r *partRun) giveUp(ctx context.Context, err error) {
 	class, _ := retry.ClassOf(err)
 	h := hopeless{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
-	trouble := seam.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
+	trouble := memberctx.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
 	r.run.Report(trouble)
 	r.job.mu.Lock()
 	r.job.hopeless[r.part.ID] = h

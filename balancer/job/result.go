@@ -14,7 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/leasettl"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Error lists the parts that were given up. All other parts are done; running the job again retries the failed ones.
@@ -157,7 +157,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	}
 	defer records.Close()
 	// Operators allow a shutdown the drain timeout and the TTL, which the member may have used up while etcd was away.
-	allowed := cmp.Or(j.options.DrainTimeout, seam.DefaultDrainTimeout) +
+	allowed := cmp.Or(j.options.DrainTimeout, memberctx.DefaultDrainTimeout) +
 		cmp.Or(j.options.LeaseTTL, leasettl.MinDefault)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(lastLookTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
@@ -185,7 +185,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 
 // concludeAfterStop does what the member does before a job ends.
 func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
-	ids, err := j.list(seam.WithRecords(ctx, records))
+	ids, err := j.list(memberctx.WithRecords(ctx, records))
 	if err != nil || slices.Contains(ids, "") {
 		return err
 	}

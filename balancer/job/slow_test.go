@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // hooks is the ledger of a part with one step. It calls hook with the name of each method.
@@ -33,7 +33,7 @@ func (h hooks) Close() error {
 	return nil
 }
 
-// Whichever call hangs, it is logged, and a shutdown waits only for the drain timeout and the stop grace. It is
+// Whichever call hangs, it is logged, and a shutdown waits only for the drain timeout and the stop timeout. It is
 // published too, unless the process does not own the part.
 func TestEveryCallThatHangsIsVisible(t *testing.T) {
 	t.Parallel()
@@ -73,7 +73,7 @@ func TestCheckpointsKeepACallFromBeingSlow(t *testing.T) {
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			for n, seconds := range []int{10, 10, 10, 15, 10} {
 				assert.NoError(t, work(ctx, time.Duration(seconds)*time.Second))
-				assert.NoError(t, seam.CallOf(ctx).Checkpoint(tenure.At(int64(n))))
+				assert.NoError(t, memberctx.CallOf(ctx).Checkpoint(tenure.At(int64(n))))
 			}
 			return nil
 		}))

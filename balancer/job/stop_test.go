@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -97,8 +97,8 @@ func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
 		f.clock = func() time.Duration { return now() + time.Duration(ahead.Load()) }
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			if calls.Add(1) == 1 {
-				const stopGrace = time.Second // a tenth of the TTL
-				ahead.Add(int64(seam.RunOf(ctx).Remaining() - stopGrace*9/10))
+				const stopTimeout = time.Second // a tenth of the TTL
+				ahead.Add(int64(memberctx.RunOf(ctx).Remaining() - stopTimeout*9/10))
 			}
 			return nil
 		}))
@@ -133,20 +133,20 @@ func TestCallStopsMidway(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		begun := make(chan struct{})
 		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
-			call := seam.CallOf(ctx)
+			call := memberctx.CallOf(ctx)
 			//nolint:testifylint // require must not be called outside the test's goroutine.
 			assert.NoError(t, call.Checkpoint(tenure.At(3)))
 			close(begun)
 			<-call.Draining()
 			call.Mark(tenure.At(41))
-			return seam.ErrStopped
+			return memberctx.ErrStopped
 		}), maxAttempts(1))
 		<-begun
 		first.stop()
 		require.EqualError(t, first.result(), "stopped before the job was done, 1 of 1 parts left (0)")
 		require.Zero(t, first.logged("part failed"))
 		require.NoError(t, f.start("b", Whole(func(ctx context.Context, _ Part) error {
-			assert.Equal(t, tenure.At(41), seam.CallOf(ctx).Position())
+			assert.Equal(t, tenure.At(41), memberctx.CallOf(ctx).Position())
 			return nil
 		})).result())
 	})
@@ -157,7 +157,7 @@ func TestCheckpointsDuringACall(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
-			call, n := seam.CallOf(ctx), calls.add(part.ID)
+			call, n := memberctx.CallOf(ctx), calls.add(part.ID)
 			at := tenure.At(7)
 			if part.ID == "1" {
 				at = tenure.At(call.Position().SequenceNumber() + 1)

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // served is a call of Serve.
@@ -36,7 +36,7 @@ func (s *served) isOpen() bool { return s != nil && s.owned.Err() == nil && s.ct
 // serving the partition.
 func (r *Router) Serve(ctx context.Context, p *balancer.Partition, handler http.Handler) error {
 	s := &served{ctx: ctx, owned: p.Owned(), handler: handler}
-	if run := seam.RunOf(s.owned); run != nil { // Partitions of package balancertest have no member.
+	if run := memberctx.RunOf(s.owned); run != nil { // Partitions of package balancertest have no member.
 		if _, err := parseAddress(run.Ownership().Address); err != nil {
 			return fmt.Errorf("router: %w", err)
 		}

@@ -26,7 +26,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -63,7 +63,7 @@ func TestFailuresAreConfidential(t *testing.T) {
 				return err
 			}
 		}
-		seam.RunOf(ctx).Report(seam.Trouble{Failures: 2, Err: planted, Event: tenure.At(7)}) // as a consumer does
+		memberctx.RunOf(ctx).Report(memberctx.Trouble{Failures: 2, Err: planted, Event: tenure.At(7)}) // as a consumer does
 		return idle(ctx, p)
 	})
 	s.join("offset", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
@@ -175,7 +175,7 @@ func (s *survey) join(
 	t.Cleanup(server.Close)
 	server.SetSource(a.ofMember(flags, store, group, member))
 	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
-		_ = member.Run(seam.WithClient(ctx, seam.Client{Store: store}))
+		_ = member.Run(memberctx.WithClient(ctx, memberctx.Client{Store: store}))
 	}))
 	s.members[name] = append(s.members[name], server.URL())
 	return log

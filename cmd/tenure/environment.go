@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tenure-go/tenure/internal/connect"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // lookupEnv is [os.LookupEnv].
@@ -78,12 +78,12 @@ func (a *app) tidyFlags(flags *pflag.FlagSet) error {
 		case !flag.Changed || flag.Name == "reason" || flag.Name == "user": // These may have any characters.
 			return
 		case flag.Value.Type() == "string":
-			text = tidy.Space(text)
+			text = trim.Space(text)
 			_ = flag.Value.Set(text) // Any text is valid.
 		case flag.Value.Type() != "list":
 			return
 		}
-		p.wantf(!tidy.HasQuotes(text), "%s has quotation marks around its value; leave them out",
+		p.wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; leave them out",
 			cmp.Or(a.variables[flag.Name], "--"+flag.Name))
 	})
 	return p.err()

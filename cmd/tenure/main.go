@@ -21,8 +21,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/blocking"
-	"github.com/tenure-go/tenure/internal/refusal"
 )
 
 // Exit statuses that the help text lists. Package problem has the others.
@@ -60,7 +60,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 	a := &app{stdout: stdout, stderr: stderr, lookup: lookup, log: zap.NewNop()}
 	root := a.rootCommand()
 	root.SetArgs(args)
-	err := root.ExecuteContext(refusal.With(ctx, new(refusal.Log)))
+	err := root.ExecuteContext(authfail.With(ctx, new(authfail.Log)))
 	switch {
 	case err == nil:
 		return exitOK

@@ -9,9 +9,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
-	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // parallelRequests is the number of partitions for which a command asks a stream at the same time.
@@ -76,7 +76,7 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	lags := make(map[string]*int64)
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
 		c := s.Checkpoints[id]
-		processed, _, _ := ahead.Decode(c.Ahead, record.NullableNumber(c.Position)) // The record was validated.
+		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position)) // The record was validated.
 		lag, err := from.Lag(ctx, id, c.Position, processed)
 		mu.Lock()
 		defer mu.Unlock()

@@ -23,9 +23,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/tenure-go/tenure/internal/testkit/brokengroups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/golden"
-	"github.com/tenure-go/tenure/internal/testkit/troubles"
 )
 
 // terminal is a terminal that runs a command.
@@ -235,10 +235,10 @@ func (x *terminal) says(texts ...string) {
 func TestAllScreensSayWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })
-	troubles.Put(t, etcd.Client(t))
+	brokengroups.Put(t, etcd.Client(t))
 	endpoints := strings.Join(etcd.Endpoints(), ",")
 	doctor := strings.Join(strings.Fields(command(t, nil, "doctor", "--endpoints", endpoints).stdout), " ")
-	for _, trouble := range troubles.All() {
+	for _, trouble := range brokengroups.All() {
 		require.Contains(t, doctor, trouble.Cause)
 		require.Contains(t, doctor, trouble.Next)
 		for _, args := range []string{"partition list", "group show", "top"} {
@@ -248,7 +248,7 @@ func TestAllScreensSayWhatIsWrong(t *testing.T) {
 	}
 	etcd.FillUp(t)
 	const cause, next = "etcd is out of space (NOSPACE alarm) and accepts no writes", "etcdctl compact "
-	group := troubles.All()[0].Group
+	group := brokengroups.All()[0].Group
 	for _, args := range [][]string{{"group", "list"}, {"partition", "list", group}, {"top", group}} {
 		onTerminal(t, append(args, "--endpoints", endpoints)...).says(cause, next)
 	}

@@ -37,7 +37,7 @@ spec:
         app.kubernetes.io/name: invoices
     spec:
       restartPolicy: Never
-      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
+      # Longer than --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:

@@ -39,7 +39,7 @@ spec:
       labels:
         app.kubernetes.io/name: billing
     spec:
-      # Longer than --drain-timeout, the stop grace (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
+      # Longer than --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:

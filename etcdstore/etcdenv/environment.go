@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/connect"
-	"github.com/tenure-go/tenure/internal/preset"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 const (
@@ -46,7 +46,7 @@ func (e *environment) connection() connect.Settings {
 }
 
 // presets returns the defaults that the client carries.
-func (e *environment) presets() preset.Values {
+func (e *environment) presets() clientdefaults.Values {
 	prefix := e.text("prefix")
 	keys, err := record.NewKeys(prefix)
 	e.problems.Check(err == nil, "", prefix, "a prefix such as "+record.DefaultPrefix)
@@ -56,7 +56,7 @@ func (e *environment) presets() preset.Values {
 	if host, port, err := net.SplitHostPort(address); err == nil && net.ParseIP(host) != nil {
 		address = net.JoinHostPort(host, port)
 	}
-	return preset.Values{
+	return clientdefaults.Values{
 		Prefix: keys.Prefix, OwnerID: e.text("owner-id"), Address: address, LeaseTTL: ttl,
 		DrainTimeout: e.duration("drain-timeout"),
 	}
@@ -66,7 +66,7 @@ func (e *environment) presets() preset.Values {
 func (e *environment) text(flag string) string {
 	name, value := e.lookup.Find(flag)
 	e.problems.At(name)
-	if tidy.HasQuotes(value) { // A shell removes them, but a manifest or a file with variables may keep them.
+	if trim.HasQuotes(value) { // A shell removes them, but a manifest or a file with variables may keep them.
 		e.problems.Add("", hidden, "a value without quotation marks around it")
 		return ""
 	}

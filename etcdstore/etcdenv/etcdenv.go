@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/authfail"
+	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/loglimit"
-	"github.com/tenure-go/tenure/internal/preset"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/refusal"
 )
 
 // Options configure [Connect].
@@ -54,9 +54,9 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
-	refusals := new(refusal.Log) // The monitor of the connection writes it, and the members' liveness checks read it.
-	settings.Prefix, settings.Values = presets.Prefix, refusal.With(preset.With(context.Background(), presets), refusals)
-	connection, err := connect.Open(refusal.With(ctx, refusals), settings, loglimit.New(filled.Logger))
+	refusals := new(authfail.Log) // The monitor of the connection writes it, and the members' liveness checks read it.
+	settings.Prefix, settings.Values = presets.Prefix, authfail.With(clientdefaults.With(context.Background(), presets), refusals)
+	connection, err := connect.Open(authfail.With(ctx, refusals), settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
 	}
@@ -91,7 +91,7 @@ type Settings struct {
 // SettingsOf returns the settings that [Connect] has read for a client, for example to put the key of a lock below the
 // prefix. For any other client, it returns the defaults.
 func SettingsOf(client *clientv3.Client) Settings {
-	settings := Settings(preset.Of(client))
+	settings := Settings(clientdefaults.Of(client))
 	settings.Prefix = cmp.Or(settings.Prefix, record.DefaultPrefix)
 	return settings
 }

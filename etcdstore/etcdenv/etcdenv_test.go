@@ -27,7 +27,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -269,9 +269,9 @@ func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 	require.NoError(t, member.Alive(t.Context()))
 	expired := errors.New("the certificate has expired")
 	synctest.Test(t, func(*testing.T) {
-		refusal.Of(etcd.Ctx()).Refused("TLS", expired)
-		<-time.After(refusal.Limit)
-		refusal.Of(etcd.Ctx()).Refused("TLS", expired)
+		authfail.Of(etcd.Ctx()).Refused("TLS", expired)
+		<-time.After(authfail.Limit)
+		authfail.Of(etcd.Ctx()).Refused("TLS", expired)
 	})
 	require.ErrorIs(t, member.Alive(t.Context()), expired)
 }

@@ -20,7 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -32,7 +32,7 @@ const awaitTimeout = 90 * time.Second
 // hubTest has a hub, an etcd, and consumers in several languages, and records the events that they handle.
 type hubTest struct {
 	t       *testing.T
-	hub     *standin.Server
+	hub     *hubsim.Server
 	cert    string
 	etcd    string
 	tenure  string
@@ -63,14 +63,14 @@ type message struct {
 	Closed         bool   `json:"closed"`
 }
 
-func newHubTest(t *testing.T, etcd string, records *groupstest.Store, options standin.Options) *hubTest {
+func newHubTest(t *testing.T, etcd string, records *groupstest.Store, options hubsim.Options) *hubTest {
 	t.Helper()
 	folder := t.TempDir()
 	_, err := transport.SelfCert(zap.NewNop(), folder, []string{"127.0.0.1:0"}, 1)
 	require.NoError(t, err)
 	options.Cert, options.Key = filepath.Join(folder, "cert.pem"), filepath.Join(folder, "key.pem")
 	s := &hubTest{
-		t: t, hub: standin.Start(t, options), cert: options.Cert, etcd: etcd, tenure: tenuretest.Command(t), store: records,
+		t: t, hub: hubsim.Start(t, options), cert: options.Cert, etcd: etcd, tenure: tenuretest.Command(t), store: records,
 		interval: time.Second, from: "-1",
 		handled: make(map[string]map[int64]int), messages: make(map[*consumer][]message),
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -52,7 +52,7 @@ func TestLanguagesShareAGroup(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
 	require.NoError(t, err)
-	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, standin.Options{Partitions: 12, AppendRate: 120})
+	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 12, AppendRate: 120})
 
 	gopher, node, snake := s.tenureConsume("go"), s.javascript("node"), s.pythonAsyncio("snake")
 	s.awaitShares(map[string]int{"go": 4, "javascript": 4, "python": 4})
@@ -89,7 +89,7 @@ func TestOutages(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
 	require.NoError(t, err)
-	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, standin.Options{Partitions: 4, AppendRate: 40})
+	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 4, AppendRate: 40})
 	node, snake := s.javascript("node"), s.pythonAsyncio("snake")
 	even := map[string]int{"javascript": 2, "python": 2}
 	s.awaitShares(even)

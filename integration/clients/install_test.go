@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -150,7 +150,7 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 	t.Helper()
 	t.Run(page+" "+language, func(t *testing.T) {
 		t.Parallel()
-		s := newHubTest(t, "", nil, standin.Options{Hub: language, Partitions: len(want), Events: len(want)})
+		s := newHubTest(t, "", nil, hubsim.Options{Hub: language, Partitions: len(want), Events: len(want)})
 		program := strings.NewReplacer(`endpoints: ['localhost:2379']`, `args: ['--dev']`,
 			`endpoints=["localhost:2379"]`, `args=["--dev"]`, `checkpoint_store=store)`,
 			fmt.Sprintf(`checkpoint_store=store, connection_verify=%q)`, s.cert), "/tmp/hub.pem", s.cert).Replace(program)

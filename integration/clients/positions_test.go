@@ -11,7 +11,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -22,7 +22,7 @@ func TestClientsStartAtTheNewPosition(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
 	require.NoError(t, err)
-	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, standin.Options{Partitions: 4, Events: 40})
+	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 4, Events: 40})
 	s.from = "@latest" // A client that ignores a checkpoint gets no event.
 	require.NoError(t, records.AddPartitions(t.Context(), s.group(), []string{"0", "1", "2", "3"}))
 	between := <-time.After(20 * time.Millisecond) // Events have timestamps in milliseconds.
@@ -79,7 +79,7 @@ func TestAnOwnedPartitionIsReadAgain(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
 	require.NoError(t, err)
-	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, standin.Options{Partitions: 2, AppendRate: 20})
+	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 2, AppendRate: 20})
 	s.expiration = time.Hour
 	node := s.javascript("node")
 	s.awaitMessage(node, "that its handler failed", func(m message) bool { return m.Failed != "" })

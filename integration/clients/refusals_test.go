@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -158,7 +158,7 @@ func TestFailedCallsLoseNoEvent(t *testing.T) {
 	} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			s := newHubTest(t, endpoints, nil, standin.Options{
+			s := newHubTest(t, endpoints, nil, hubsim.Options{
 				Hub: strings.ReplaceAll(language, " ", "-"), Partitions: partitions, Events: 4 * partitions,
 			})
 			r := &errorProxy{service: serve(t, s.tenure, endpoints), calls: make(map[string]int)}

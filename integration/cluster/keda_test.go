@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 var picture = flag.String("picture", "", "file for the picture of a fleet that KEDA scales")
@@ -73,7 +73,7 @@ autoscaling:
 type scaling struct {
 	*cluster
 
-	hub     *standin.Server
+	hub     *hubsim.Server
 	group   string
 	began   time.Time
 	rate    int // events per second that arrive
@@ -91,8 +91,8 @@ type sample struct {
 func startScaling(c *cluster) *scaling {
 	c.Helper()
 	c.sh("kubectl apply --server-side --force-conflicts -f " + filepath.Join(c.state, "../images/keda.yaml"))
-	hub := standin.Options{Host: os.Getenv("TENURE_CLUSTER_GATEWAY"), Port: 5671, Partitions: 8}
-	s := &scaling{cluster: c, hub: standin.Start(c.T, hub)}
+	hub := hubsim.Options{Host: os.Getenv("TENURE_CLUSTER_GATEWAY"), Port: 5671, Partitions: 8}
+	s := &scaling{cluster: c, hub: hubsim.Start(c.T, hub)}
 	s.group = s.hub.Address() + "/" + s.hub.Hub() + "/printer"
 	values := fmt.Sprintf(printerValues, s.group)
 	require.NoError(c, os.WriteFile(filepath.Join(c.folder, "printer.yaml"), []byte(values), 0o600))

@@ -320,7 +320,7 @@ case $1 in
 	# The cluster has no route to where the command's own modules and packages are.
 	command -v npm > /dev/null || command -v micromamba > /dev/null || packages nodejs npm
 	node_at_least 20 "$folder/node"
-	(cd "$repository" && go mod download && npm ci --silent --prefix integration/standin)
+	(cd "$repository" && go mod download && npm ci --silent --prefix integration/hubsim)
 	rm -rf "$state"
 	# The kubelet changes these for the whole machine, and leaves control groups.
 	settings=$(sysctl vm.overcommit_memory vm.panic_on_oom kernel.panic{,_on_oops} kernel.keys.root_max{keys,bytes})

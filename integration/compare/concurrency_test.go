@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
 const aboutConcurrency = "One partition has events of 1,000 keys in random order. With a concurrency of 16, the " +
@@ -24,7 +24,7 @@ const (
 // concurrency compares several calls of the handler in one partition with one at a time.
 func (w *environment) concurrency(t *testing.T, events int) []comparison {
 	t.Helper()
-	r := &reading{world: w, hub: standin.Start(t, standin.Options{Partitions: 1, Events: events, BodySize: bodyOfRead})}
+	r := &reading{world: w, hub: hubsim.Start(t, hubsim.Options{Partitions: 1, Events: events, BodySize: bodyOfRead})}
 	calls := func(concurrency int, work time.Duration) candidate {
 		return candidate{"Concurrency " + strconv.Itoa(concurrency), func(t *testing.T) measures {
 			return r.handled(t, concurrency, work, events)

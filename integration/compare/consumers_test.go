@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -40,12 +40,12 @@ type program struct {
 	skipAfter   int
 }
 
-func newProgram(t *testing.T, hub standin.Options, batch int) program {
+func newProgram(t *testing.T, hub hubsim.Options, batch int) program {
 	t.Helper()
 	commandToMeasure(t) // skips
 	hub.BodySize = bodyOfRead
 	return program{
-		etcd: newApart(t).client, connectionString: standin.Start(t, hub).HubConnectionString(), group: "$Default",
+		etcd: newApart(t).client, connectionString: hubsim.Start(t, hub).HubConnectionString(), group: "$Default",
 		batch: batch,
 	}
 }
@@ -72,7 +72,7 @@ func printTimeOfEvents(t *testing.T, events int, run func(ctx context.Context, c
 
 func TestEventsOfAHub(t *testing.T) {
 	const events = 100_000
-	p := newProgram(t, standin.Options{Partitions: readPartitions, Events: events}, 300)
+	p := newProgram(t, hubsim.Options{Partitions: readPartitions, Events: events}, 300)
 	printTimeOfEvents(t, events, func(ctx context.Context, count func()) error {
 		return p.consume(ctx, func(hubEvent) error {
 			count()
@@ -84,7 +84,7 @@ func TestEventsOfAHub(t *testing.T) {
 // TestKeysAtATime has 1,000 keys in one partition, and a handler that takes 10 ms.
 func TestKeysAtATime(t *testing.T) {
 	const events = 20_000
-	p := newProgram(t, standin.Options{Partitions: 1, Events: events}, 1)
+	p := newProgram(t, hubsim.Options{Partitions: 1, Events: events}, 1)
 	p.concurrency, p.key = 64, func(e hubEvent) string { return strconv.FormatInt(e.SequenceNumber*7919%1000, 10) }
 	printTimeOfEvents(t, events, func(ctx context.Context, count func()) error {
 		return p.consume(ctx, func(hubEvent) error {
@@ -98,7 +98,7 @@ func TestKeysAtATime(t *testing.T) {
 // TestEventsExactlyOnce inserts a row for each event, in transactions of up to 100.
 func TestEventsExactlyOnce(t *testing.T) {
 	const events = 30_000
-	applyEvents(t, newProgram(t, standin.Options{Partitions: readPartitions, Events: events}, 100), events)
+	applyEvents(t, newProgram(t, hubsim.Options{Partitions: readPartitions, Events: events}, 100), events)
 }
 
 // TestConcurrentEventsExactlyOnce has 1,000 keys in one partition, and 16 concurrent transactions of one event each.
@@ -109,7 +109,7 @@ func TestConcurrentBatchesExactlyOnce(t *testing.T) { applyConcurrently(t, 30_00
 
 func applyConcurrently(t *testing.T, events, batch int) {
 	t.Helper()
-	p := newProgram(t, standin.Options{Partitions: 1, Events: events}, batch)
+	p := newProgram(t, hubsim.Options{Partitions: 1, Events: events}, batch)
 	p.concurrency, p.key = 16, func(e hubEvent) string { return strconv.FormatInt(e.SequenceNumber*7919%1000, 10) }
 	applyEvents(t, p, events)
 }
@@ -137,7 +137,7 @@ func applyEvents(t *testing.T, p program, events int) {
 // and is skipped after three attempts.
 func TestPoisonEvents(t *testing.T) {
 	const partitions, length = 8, time.Minute
-	p := newProgram(t, standin.Options{Partitions: partitions, Events: 40_000}, 1)
+	p := newProgram(t, hubsim.Options{Partitions: partitions, Events: 40_000}, 1)
 	p.skipAfter = 3
 	var processed atomic.Int64
 	defer inBackground(t, func(ctx context.Context) error {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -22,7 +22,7 @@ import (
 type processors struct {
 	t        *testing.T
 	w        *environment
-	hub      *standin.Server
+	hub      *hubsim.Server
 	strategy azeventhubs.ProcessorStrategy
 	interval time.Duration // 0 means the SDK's default
 	group    *group        // without members; watches the ownerships
@@ -70,7 +70,7 @@ func (r countingStore) ClaimOwnership(
 }
 
 func (w *environment) newProcessors(
-	t *testing.T, hub *standin.Server, strategy azeventhubs.ProcessorStrategy, interval time.Duration, partitions int,
+	t *testing.T, hub *hubsim.Server, strategy azeventhubs.ProcessorStrategy, interval time.Duration, partitions int,
 ) *processors {
 	t.Helper()
 	parsed, err := azeventhubs.ParseConnectionString(hub.HubConnectionString())
@@ -156,7 +156,7 @@ func (p *processors) end() {
 // rebalancing measures how the SDK's Processor balances partitions.
 func (w *environment) rebalancing(t *testing.T, partitions, members, rounds int, interval time.Duration) []figure {
 	t.Helper()
-	hub := standin.Start(t, standin.Options{Partitions: partitions})
+	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
 	var all []figure
 	for _, strategy := range []azeventhubs.ProcessorStrategy{
 		azeventhubs.ProcessorStrategyBalanced, azeventhubs.ProcessorStrategyGreedy,
@@ -188,7 +188,7 @@ func (w *environment) rebalancing(t *testing.T, partitions, members, rounds int,
 // rebalancingByDefault measures both strategies at the same time, with the default interval.
 func (w *environment) rebalancingByDefault(t *testing.T, partitions, members int) []figure {
 	t.Helper()
-	hub := standin.Start(t, standin.Options{Partitions: partitions})
+	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
 	strategies := []azeventhubs.ProcessorStrategy{
 		azeventhubs.ProcessorStrategyBalanced, azeventhubs.ProcessorStrategyGreedy,
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/integration/internal/sameorder"
+	"github.com/tenure-go/tenure/integration/internal/detsched"
 )
 
 // The edits match the code. If you change such a line, change the defect too.
@@ -43,7 +43,7 @@ func TestDefectsAreFound(t *testing.T) {
 			t.Parallel()
 			edits := defect.Edits
 			if defect.By == simulation {
-				edits = slices.Concat(edits, sameorder.Edits())
+				edits = slices.Concat(edits, detsched.Edits())
 			}
 			binary, err := build.Test(t.TempDir(), defect.By.Package, edits...)
 			require.NoError(t, err)

@@ -361,7 +361,7 @@ func TestManifestsFitTogether(t *testing.T) {
 		drain, ttl := flags.duration(t, "drain-timeout"), flags.ttl(t)
 		ending := drain + max(ttl/10, 200*time.Millisecond) + ttl
 		require.Greater(t, time.Duration(*spec.TerminationGracePeriodSeconds)*time.Second, ending,
-			"%s: the drain, the stop grace and the revoking of the lease", w)
+			"%s: the drain, the stop timeout and the revoking of the lease", w)
 		require.Equal(t, fmt.Sprintf(":%d", c.Ports[0].ContainerPort), flags["metrics-addr"], w)
 		require.Equal(t, "$(POD_NAME)", flags["owner-id"], w)
 		require.Equal(t, "/healthz", c.LivenessProbe.HTTPGet.Path)

@@ -24,7 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -41,7 +41,7 @@ func serve(t *testing.T) metricLabels {
 	found := labelsOf(scrape(t, "tenure_partition_lag_events", program, "consume", "--source", "files:"+folder, "--group",
 		"orders/billing", "--endpoints", endpoints))
 
-	hub := standin.Start(t, standin.Options{Partitions: 1, Events: 1})
+	hub := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 1})
 	secrets := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "orders"), []byte(hub.ConnectionString()), 0o600))
 	client := etcd.Client(t)

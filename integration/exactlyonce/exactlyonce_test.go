@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
@@ -186,7 +186,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 	var address string
 	d.address, address = breakCommits(t)
 	d.leadTo(d.primary)
-	hub := standin.Start(t, standin.Options{Partitions: partitions})
+	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
 	rows := 900
 	if duration > 0 {
 		rows = int((duration + 5*time.Minute) / time.Second * 10) // The quota grows by 10 a second.

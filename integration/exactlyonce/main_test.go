@@ -29,7 +29,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
@@ -73,7 +73,7 @@ type execute func(ctx context.Context, statement string, args ...any) error
 // apply has an effect that must happen once for each event, in order for each key.
 func apply(ctx context.Context, do execute, events []eventhubs.Event) error {
 	for _, event := range events {
-		var body standin.Body
+		var body hubsim.Body
 		if err := json.Unmarshal(event.Value.Body, &body); err != nil {
 			return err
 		}
@@ -172,7 +172,7 @@ func consumeWith[Tx any](
 	defer func() { _ = etcd.Close() }()
 	hub, err := eventhubs.FromConnectionString(os.Getenv(hubEnv), "", azeventhubs.DefaultConsumerGroup, &eventhubs.Options{
 		Key: func(event *azeventhubs.ReceivedEventData) string {
-			var body standin.Body
+			var body hubsim.Body
 			_ = json.Unmarshal(event.Body, &body) // The stand-in writes them.
 			return strconv.FormatInt(body.N%keys, 10)
 		},

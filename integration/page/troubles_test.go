@@ -9,15 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/tenure-go/tenure/internal/testkit/brokengroups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/troubles"
 )
 
 // The page names the cause of each trouble and the next step, also on a phone. With TENURE_PICTURES=FOLDER, the test
 // leaves pictures there.
 func TestThePageSaysWhatIsWrong(t *testing.T) {
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })
-	troubles.Put(t, etcd.Client(t))
+	brokengroups.Put(t, etcd.Client(t))
 	url, _ := monitor(t, etcd.Endpoints(), "--public-errors")
 	b := openPage(t, url)
 	look := func(name string) {
@@ -30,11 +30,11 @@ func TestThePageSaysWhatIsWrong(t *testing.T) {
 			}
 		}
 	}
-	for _, trouble := range troubles.All() {
+	for _, trouble := range brokengroups.All() {
 		b.Shows("#groups", trouble.Group)
 	}
 	b.Shows("#groups", "the planner a does not act")
-	for _, trouble := range troubles.All() {
+	for _, trouble := range brokengroups.All() {
 		b.Run(`location.hash = "#/local/`+trouble.Group+`"`, nil)
 		b.Look(390, 844, true)
 		b.Shows("#findings", trouble.Cause)

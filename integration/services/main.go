@@ -20,7 +20,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -104,7 +104,7 @@ func (s *services) startEtcd() (string, error) {
 }
 
 func (s *services) startHub() (string, error) {
-	hub, err := standin.Launch(command{}, standin.Options{AppendRate: eventsPerSecond})
+	hub, err := hubsim.Launch(command{}, hubsim.Options{AppendRate: eventsPerSecond})
 	if err != nil {
 		return "", fmt.Errorf("start the simulated event hub: %w", err)
 	}
@@ -185,7 +185,7 @@ func (s *services) run(program string, args []string, signals <-chan os.Signal) 
 	return max(command.ProcessState.ExitCode(), 0), err
 }
 
-// command is the [standin.Caller] of this command.
+// command is the [hubsim.Caller] of this command.
 type command struct{}
 
 func (command) Helper() {}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/standin"
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
@@ -104,7 +104,7 @@ func TestExamples(t *testing.T) {
 	s := &services{}
 	err := s.start()
 	t.Cleanup(func() { require.NoError(t, s.stop()) })
-	if errors.Is(err, standin.ErrNoNode) || errors.Is(err, pgtest.ErrNone) {
+	if errors.Is(err, hubsim.ErrNoNode) || errors.Is(err, pgtest.ErrNone) {
 		testenv.SkipWithout(t, err)
 	}
 	require.NoError(t, err)

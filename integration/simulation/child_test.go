@@ -22,8 +22,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/proof"
-	"github.com/tenure-go/tenure/integration/internal/sameorder"
+	"github.com/tenure-go/tenure/integration/internal/checker"
+	"github.com/tenure-go/tenure/integration/internal/detsched"
 )
 
 // The behavior of a process depends on everything that ran in it before, for example through buffers that it reuses. So
@@ -89,8 +89,8 @@ func simulateInProcess(parent context.Context, folder string, seed uint64) (resu
 			err, text = context.Cause(ctx), blockingGoroutines(text)
 		}
 		const limit = 20_000
-		return []result{{Violations: proof.Violations{{
-			Check: proof.Ends, Text: fmt.Sprintf("%v\n%s", err, text[max(0, len(text)-limit):]),
+		return []result{{Violations: checker.Violations{{
+			Check: checker.Ends, Text: fmt.Sprintf("%v\n%s", err, text[max(0, len(text)-limit):]),
 		}}}}, nil
 	}
 	encoded, err := os.ReadFile(filepath.Join(folder, resultFile))
@@ -106,12 +106,12 @@ func simulateInProcess(parent context.Context, folder string, seed uint64) (resu
 const resultFile = "outcomes"
 
 // command returns a command that runs a test of this package with a seed. Its arguments and environment have the same
-// length wherever it runs; see package sameorder.
+// length wherever it runs; see package detsched.
 func command(ctx context.Context, folder, test string, seed uint64) *exec.Cmd {
 	number := strconv.FormatUint(seed, 10)
 	run := exec.CommandContext(ctx, binary)
 	run.Dir, run.Args = folder, []string{"simulation", "-test.run", "^" + test + "$", "-test.v"}
-	run.Env = append(sameorder.Environment(number), resultEnv+"="+resultFile, seedEnv+"="+number, "TMPDIR=.")
+	run.Env = append(detsched.Environment(number), resultEnv+"="+resultFile, seedEnv+"="+number, "TMPDIR=.")
 	run.Cancel = func() error { return run.Process.Signal(syscall.SIGQUIT) }
 	run.WaitDelay = dumpTimeout
 	return run

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -123,7 +123,7 @@ func (r *simulation) setNoSpace(out bool) {
 	open := last >= 0 && r.noSpace[last].To == time.Duration(math.MaxInt64)
 	switch {
 	case out && !open:
-		r.noSpace = append(r.noSpace, proof.Interval{From: r.now(), To: math.MaxInt64})
+		r.noSpace = append(r.noSpace, checker.Interval{From: r.now(), To: math.MaxInt64})
 	case !out && open:
 		r.noSpace[last].To = r.now()
 	}
@@ -148,7 +148,7 @@ func (r *simulation) revoke() {
 	if lease == 0 {
 		return
 	}
-	r.revoked[m.name] = append(r.revoked[m.name], proof.Interval{From: r.now(), To: r.now()})
+	r.revoked[m.name] = append(r.revoked[m.name], checker.Interval{From: r.now(), To: r.now()})
 	r.etcd.Revoke(lease)
 	r.logf("the lease of %s is revoked by another client", m.name)
 }
@@ -176,7 +176,7 @@ func (r *simulation) loseLeases() bool {
 	}
 	require.NoError(r.t, err)
 	for name := range r.actors {
-		r.revoked[name] = append(r.revoked[name], proof.Interval{From: began, To: r.now()})
+		r.revoked[name] = append(r.revoked[name], checker.Interval{From: began, To: r.now()})
 	}
 	r.logf("%d records lose their leases", len(copies))
 	return true

@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/integration/internal/sameorder"
+	"github.com/tenure-go/tenure/integration/internal/detsched"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// binary is the path of the program that simulates groups: this program with the edits of package sameorder or, if they
+// binary is the path of the program that simulates groups: this program with the edits of package detsched or, if they
 // do not match this version of Go, this program itself.
 var binary string
 
@@ -40,10 +40,10 @@ func buildBinary(folder string) (string, error) {
 	if !testenv.Long() {
 		return os.Executable() // Building it takes minutes, and only exact repetitions need it.
 	}
-	if err := build.CheckEdits(sameorder.Edits()...); err != nil && !sameorder.Enabled {
+	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {
 		fmt.Fprintln(os.Stderr, "runs cannot be repeated exactly with this version of Go:", err)
-	} else if !sameorder.Enabled {
-		return build.Test(folder, "integration/simulation", sameorder.Edits()...)
+	} else if !detsched.Enabled {
+		return build.Test(folder, "integration/simulation", detsched.Edits()...)
 	}
 	return os.Executable()
 }

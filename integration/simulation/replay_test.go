@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/integration/internal/sameorder"
+	"github.com/tenure-go/tenure/integration/internal/detsched"
 )
 
 // The same seed has exactly the same result, down to the nanosecond and to the last change in etcd, independent of the
 // machine's load and the working directory.
 func TestASeedReplays(t *testing.T) {
-	if err := build.CheckEdits(sameorder.Edits()...); err != nil && !sameorder.Enabled {
+	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {
 		t.Skip("runs cannot be repeated exactly with this version of Go: ", err)
 	}
 	const seeds = 3

@@ -21,8 +21,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/integration/internal/proof"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/plan"
@@ -43,14 +43,14 @@ type simulation struct {
 	t        *testing.T
 	etcd     *etcdsim.Etcd
 	client   *clientv3.Client // without faults
-	recorder *proof.Recorder
+	recorder *checker.Recorder
 	random   *rand.Rand
 	began    time.Time
 	started  int
 	actors   map[string]*actor
 	log      []string
-	revoked  map[string][]proof.Interval
-	noSpace  []proof.Interval
+	revoked  map[string][]checker.Interval
+	noSpace  []checker.Interval
 	failed   bool // Handlers of several members failed together.
 
 	mu      sync.Mutex
@@ -73,9 +73,9 @@ type actor struct {
 
 // result is the result of a simulation.
 type result struct {
-	Stats      proof.Stats
-	Calls      proof.CallStats
-	Violations proof.Violations
+	Stats      checker.Stats
+	Calls      checker.CallStats
+	Violations checker.Violations
 	Recovery   time.Duration // time until all partitions had an owner after the last fault
 	Trace      []string      // all changes in etcd with their times
 	Log        []string
@@ -116,11 +116,11 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	t.Helper()
 	r := &simulation{
 		t: t, etcd: etcdsim.New(t, seed), random: rand.New(rand.NewPCG(seed, 1)), began: time.Now(),
-		actors: make(map[string]*actor), owner: make(map[string]string), revoked: make(map[string][]proof.Interval),
+		actors: make(map[string]*actor), owner: make(map[string]string), revoked: make(map[string][]checker.Interval),
 		reports: [2]map[string][]member.Report{make(map[string][]member.Report), make(map[string][]member.Report)},
 	}
 	r.client, _ = r.etcd.Client()
-	r.recorder = proof.Record(r.client, "", r.now, r.recordOwners)
+	r.recorder = checker.Record(r.client, "", r.now, r.recordOwners)
 	return r
 }
 
@@ -134,11 +134,11 @@ func (r *simulation) logf(format string, args ...any) {
 	r.log = append(r.log, fmt.Sprintf("%9.3f  ", r.now().Seconds())+fmt.Sprintf(format, args...))
 }
 
-func (r *simulation) recordOwners(changes []proof.Change) {
+func (r *simulation) recordOwners(changes []checker.Change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range changes {
-		if c.Kind == proof.Ownership && c.Group == memberPrefix {
+		if c.Kind == checker.Ownership && c.Group == memberPrefix {
 			r.owner[c.Partition] = c.OwnerID
 		}
 	}
@@ -239,14 +239,14 @@ func (r *simulation) finish() result {
 		r.sleep(ttl / 10)
 	}
 
-	var found proof.Violations
+	var found checker.Violations
 	check := func(name string, ok bool, format string, args ...any) {
 		if !ok {
-			found = append(found, proof.Violation{Check: name, Text: fmt.Sprintf(format, args...)})
+			found = append(found, checker.Violation{Check: name, Text: fmt.Sprintf(format, args...)})
 		}
 	}
 	recovery := r.now() - healed
-	check(proof.Handled, r.isRecovered(), "%v after the last fault, not all partitions are handled by a running owner: %v",
+	check(checker.Handled, r.isRecovered(), "%v after the last fault, not all partitions are handled by a running owner: %v",
 		recovered, r.owner)
 	for _, a := range r.running("") {
 		a.orders <- member.StopEvents
@@ -265,17 +265,17 @@ func (r *simulation) finish() result {
 	r.sleep(ttl)
 	after, err := r.client.Get(r.t.Context(), "rest")
 	require.NoError(r.t, err)
-	check(proof.Idle, after.Header.Revision == before, "revision %d became %d: %+v", before, after.Header.Revision,
+	check(checker.Idle, after.Header.Revision == before, "revision %d became %d: %+v", before, after.Header.Revision,
 		r.recorder.Since(before))
 	held, _ := r.recorder.Changes(callerPrefix) // Callers have released their partitions.
 	owned := make(map[string]bool)
 	for _, c := range held {
-		if c.Kind == proof.Ownership {
+		if c.Kind == checker.Ownership {
 			owned[c.Partition] = !c.Deleted
 		}
 	}
 	for id, has := range owned {
-		check(proof.Unclaimed, !has, "partition %s of the callers still has an owner", id)
+		check(checker.Unclaimed, !has, "partition %s of the callers still has an owner", id)
 	}
 	living := r.running("")
 	for _, name := range slices.Sorted(maps.Keys(r.actors)) {
@@ -287,13 +287,13 @@ func (r *simulation) finish() result {
 		select {
 		case <-a.ended:
 		case <-time.After(drainTimeout + ttl/2 - (r.now() - stopped)):
-			check(proof.Ends, false, "%s did not stop within %v without a fault", a.name, r.now()-stopped)
+			check(checker.Ends, false, "%s did not stop within %v without a fault", a.name, r.now()-stopped)
 		}
 	}
 	for name, a := range r.actors {
 		select {
 		case <-a.ended:
-			check(proof.Handled, a.killed || a.err == nil || name[0] == 'c', "%s failed: %v", name, a.err)
+			check(checker.Handled, a.killed || a.err == nil || name[0] == 'c', "%s failed: %v", name, a.err)
 		case <-time.After(time.Hour):
 			panic(fmt.Sprintf("%s does not stop:\n%s", name, strings.Join(r.log, "\n")))
 		}
@@ -301,15 +301,15 @@ func (r *simulation) finish() result {
 	r.sleep(time.Second)
 	changes, gaps := r.recorder.Changes(memberPrefix)
 	calls, _ := r.recorder.Changes(callerPrefix)
-	stats, violations := proof.Check(proof.Run{
+	stats, violations := checker.Check(checker.Run{
 		Partitions: harness.Partitions(partitions), Reports: r.reports[0], Changes: changes, Gaps: gaps,
 		TTL: ttl, Revoked: r.revoked, NoSpace: r.noSpace, Left: r.left(), Drain: drainTimeout + time.Second,
 	})
-	callStats, more := proof.CheckCalls(proof.Run{
+	callStats, more := checker.CheckCalls(checker.Run{
 		Partitions: harness.Partitions(callersPartitions), Reports: r.reports[1], Changes: calls,
 	})
 	all := slices.Concat(changes, calls)
-	slices.SortStableFunc(all, func(a, b proof.Change) int { return cmp.Compare(a.Revision, b.Revision) })
+	slices.SortStableFunc(all, func(a, b checker.Change) int { return cmp.Compare(a.Revision, b.Revision) })
 	var trace []string
 	for _, c := range all {
 		trace = append(trace, fmt.Sprintf("%v at revision %d: %s of partition %s, by %q, %d (deleted: %v)",

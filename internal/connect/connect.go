@@ -18,7 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/reread"
+	"github.com/tenure-go/tenure/internal/reload"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -82,14 +82,14 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 	// HTTPS_PROXY leads to the Internet, and gRPC would use it for an etcd in the local network.
 	options := append(lease.DialOptions(), grpc.WithNoProxy())
 	if c.settings.usesTLS() {
-		if c.tls, err = reread.Files(c.log, c.settings.tlsConfig); err != nil {
+		if c.tls, err = reload.Files(c.log, c.settings.tlsConfig); err != nil {
 			return err
 		}
 		if !strings.HasPrefix(c.settings.Endpoints[0], "http://") { // The client's scheme is that of its first endpoint.
 			options = append(options, grpc.WithTransportCredentials(reloadingCredentials{credentials.NewTLS(c.tls()), c.tls}))
 		}
 	}
-	password, err := reread.Files(c.log, c.settings.password)
+	password, err := reload.Files(c.log, c.settings.password)
 	if err != nil {
 		return err
 	}

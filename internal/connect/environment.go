@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // Environment is [os.LookupEnv].
@@ -26,7 +26,7 @@ func (lookup Environment) Get(name string) string {
 	if slices.Contains(slices.Concat(Variables("password"), Variables("user")), name) {
 		return strings.Trim(value, "\r\n") // A password may begin or end with a space.
 	}
-	return tidy.Space(value)
+	return trim.Space(value)
 }
 
 // Find returns the first variable for the flag that is set and not empty.
@@ -42,7 +42,7 @@ func (lookup Environment) Find(flag string) (name, value string) {
 // SplitList returns the values of a text that are separated by commas or line breaks.
 func SplitList(text string) (values []string) {
 	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
-		values = append(values, tidy.Space(value))
+		values = append(values, trim.Space(value))
 	}
 	return values
 }

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // probeTimeout limits each check of an endpoint.
@@ -59,7 +59,7 @@ func (s Settings) Rejection(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		what := fmt.Sprintf("etcd does not accept the password of user %q, or has no such user", RedactUser(s.User))
-		if password, _ := s.password(); !tidy.Is(password) {
+		if password, _ := s.password(); !trim.Is(password) {
 			what += " (the password begins or ends with a space or a quotation mark)"
 		}
 		if s.PasswordFile != "" {

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 const (
@@ -56,11 +56,11 @@ func (m *members) checkRefusal(ctx context.Context) {
 	defer cancel()
 	err := m.read(bounded)
 	if err == nil {
-		refusal.Of(ctx).Accepted(refusalSubject)
+		authfail.Of(ctx).Accepted(refusalSubject)
 		return
 	}
 	if _, refused := m.diagnose(ctx, err); refused != nil && ctx.Err() == nil {
-		refusal.Of(ctx).Refused(refusalSubject, refused)
+		authfail.Of(ctx).Refused(refusalSubject, refused)
 		m.log.Warn("etcd refuses this process (will retry)", zap.Error(refused))
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
@@ -45,7 +45,7 @@ func startStore(
 		defer cancel()
 		require.NoError(t, s.Close(ctx))
 	})
-	return &stores{New(access.Session(s)), s}
+	return &stores{New(storeaccess.Session(s)), s}
 }
 
 // claimAll claims partitions of one owner, with their etags if they have any, and demands that it gets them.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
@@ -192,12 +192,12 @@ func (p *Presence) Update(ctx context.Context, change func(*Member)) error {
 	})
 }
 
-// Leave deletes the member's record. Calling Leave again does nothing. It outlives ctx as [linger.Context] describes.
+// Leave deletes the member's record. Calling Leave again does nothing. It outlives ctx as [cleanupctx.Context] describes.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. In any case etcd deletes the record with the
 // lease.
 func (p *Presence) Leave(ctx context.Context) error {
-	ctx, cancel := linger.Context(ctx)
+	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	ctx, leave, err := p.store.Enter(ctx, nil)
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/linger"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // Client wraps the SDK's consumer client with a connection that can read every event.
@@ -46,8 +46,8 @@ func NewClient(
 	fullyQualifiedNamespace, eventHub, consumerGroup string, credential azcore.TokenCredential,
 	options *azeventhubs.ConsumerClientOptions,
 ) (*Client, error) {
-	fullyQualifiedNamespace = tidy.Space(fullyQualifiedNamespace)
-	eventHub, consumerGroup = tidy.Space(eventHub), tidy.Space(consumerGroup)
+	fullyQualifiedNamespace = trim.Space(fullyQualifiedNamespace)
+	eventHub, consumerGroup = trim.Space(eventHub), trim.Space(consumerGroup)
 	to := newTransport(options, fullyQualifiedNamespace, false, false)
 	client, err := azeventhubs.NewConsumerClient(fullyQualifiedNamespace, eventHub, consumerGroup, credential, &to.options)
 	if err != nil {
@@ -62,11 +62,11 @@ func NewClient(
 func NewClientFromConnectionString(
 	connectionString, eventHub, consumerGroup string, options *azeventhubs.ConsumerClientOptions,
 ) (*Client, error) {
-	connectionString = tidy.Space(connectionString)
-	eventHub, consumerGroup = tidy.Space(eventHub), tidy.Space(consumerGroup)
+	connectionString = trim.Space(connectionString)
+	eventHub, consumerGroup = trim.Space(eventHub), trim.Space(consumerGroup)
 	parsed, err := azeventhubs.ParseConnectionString(connectionString)
 	switch {
-	case tidy.HasQuotes(connectionString):
+	case trim.HasQuotes(connectionString):
 		return nil, errors.New("the connection string is in quotation marks: leave them out")
 	case err != nil: // The SDK's error may contain the key.
 		return nil, errors.New("the connection string is not valid: it must have the parts Endpoint=sb://..., " +
@@ -112,7 +112,7 @@ func readSecret(name string) (string, error) {
 		}
 		return "", fmt.Errorf("read the file with the connection string: %w", err)
 	}
-	return tidy.Space(string(text)), nil
+	return trim.Space(string(text)), nil
 }
 
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
@@ -173,7 +173,7 @@ func (c *Client) GetPartitionProperties(
 
 // Close is [azeventhubs.ConsumerClient.Close]. If ctx is canceled or has expired, it still tries for up to 2 s.
 func (c *Client) Close(ctx context.Context) error {
-	ctx, cancel := linger.Context(ctx)
+	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
 	return c.SDK().Close(ctx) //nolint:wrapcheck // It is the SDK's.
 }

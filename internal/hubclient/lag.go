@@ -7,7 +7,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // lagHubAge is how old the hub's properties may be for Lag. A hub that was deleted and recreated can go unnoticed for
@@ -17,7 +17,7 @@ const lagHubAge = time.Minute
 // Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any
 // consumer group.
 func (c *Client) Lag(
-	ctx context.Context, partition string, after tenure.Position, processed []ahead.Run,
+	ctx context.Context, partition string, after tenure.Position, processed []seqset.Run,
 ) (int64, error) {
 	properties, err := c.PartitionProperties(ctx, partition, time.Now())
 	if err != nil || properties.IsEmpty {
@@ -40,7 +40,7 @@ func (c *Client) Lag(
 //
 // Query Event Hubs after reading the position, see [IsOfEarlierHub].
 func LagAfter(
-	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []ahead.Run,
+	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []seqset.Run,
 ) int64 {
 	if partition.IsEmpty {
 		return 0
@@ -50,7 +50,7 @@ func LagAfter(
 		return max(0, last-before)
 	}
 	before = max(before, after.SequenceNumber())
-	return max(0, last-before-ahead.Count(processed, before, last))
+	return max(0, last-before-seqset.Count(processed, before, last))
 }
 
 // IsOfEarlierHub reports whether a position is known to belong to an earlier hub of the same name. One without a

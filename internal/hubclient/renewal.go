@@ -10,7 +10,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 // LinkOpens is how long a link must be open without an event to count as accepted: Event Hubs rejects a link at once.
@@ -39,7 +39,7 @@ func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerCli
 		used := c.SDK()
 		err := question(used)
 		if err == nil {
-			refusal.Of(ctx).Accepted(what)
+			authfail.Of(ctx).Accepted(what)
 			return nil
 		}
 		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
@@ -60,12 +60,12 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, wh
 		}
 		if fileErr := c.reloadClient(); fileErr != nil {
 			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.login, fileErr)
-			refusal.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
+			authfail.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
 			return fmt.Errorf("%w: %w", remedy, err)
 		}
 		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
 	}
-	refusal.Of(ctx).Accepted(what)
+	authfail.Of(ctx).Accepted(what)
 	return ErrRenewed
 }
 

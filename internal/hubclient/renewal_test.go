@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 // unauthorized is the response of Event Hubs to a query with an unknown key.
@@ -31,8 +31,8 @@ func TestRefusedKey(t *testing.T) {
 	client, err := NewClientFromFile(file, "orders", "billing", nil)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
-		log := new(refusal.Log)
-		ctx := refusal.With(t.Context(), log)
+		log := new(authfail.Log)
+		ctx := authfail.With(t.Context(), log)
 		for text, words := range map[string]string{
 			namespace + "b2xk":                      "write a connection string with the Listen right",
 			namespace + "b2xk;EntityPath=other":     "of another event hub",
@@ -45,7 +45,7 @@ func TestRefusedKey(t *testing.T) {
 			require.ErrorContains(t, err, words)
 			require.ErrorIs(t, err, unauthorized{})
 			require.NotContains(t, err.Error(), "b2xk")
-			<-time.After(refusal.Limit)
+			<-time.After(authfail.Limit)
 		}
 		require.ErrorContains(t, log.Err(), file)
 		require.NotContains(t, log.Err().Error(), unauthorized{}.Error(), "health checks are public")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/internal/hubclient/legible"
+	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
@@ -37,7 +37,7 @@ type transport struct {
 
 type dial func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error)
 
-// newTransport makes the SDK use connections wrapped by package legible. The SDK accepts custom connections only
+// newTransport makes the SDK use connections wrapped by package amqpcompat. The SDK accepts custom connections only
 // through its option for WebSockets.
 func newTransport(
 	options *azeventhubs.ConsumerClientOptions, namespace string, emulator, overWebSockets bool,
@@ -69,7 +69,7 @@ func newTransport(
 			return nil, err
 		}
 		t.dialed.Store(new(time.Now()))
-		return legible.Wrap(conn), nil
+		return amqpcompat.Wrap(conn), nil
 	}
 	return t
 }

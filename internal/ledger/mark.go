@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // Mark describes the record that a checkpoint was written after.
@@ -38,7 +38,7 @@ type Mark struct {
 
 // Segment is a range of sequence numbers that the record has, except for Holes of them.
 type Segment struct {
-	ahead.Run
+	seqset.Run
 
 	Holes int64
 }
@@ -121,7 +121,7 @@ func decodeOne(text string) (m Mark, ok bool) {
 	m.Record, m.Name, m.Generation = unescaped("record"), unescaped("name"), unescaped("stream")
 	last := int64(-1)
 	for _, n := range tuples("applied", 3) {
-		s := Segment{ahead.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
+		s := Segment{seqset.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
 		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1] // An overflow fails too.
 		m.Applied, last = append(m.Applied, s), s.To
 	}
@@ -163,7 +163,7 @@ const MaxHoles = 100
 
 // Summarize returns the segments of a record's events. It lists the widest holes, because nothing else in etcd
 // remembers a reset, and of equal ones the latest. The others are only counted.
-func Summarize(applied []ahead.Run, position int64) []Segment {
+func Summarize(applied []seqset.Run, position int64) []Segment {
 	var before, after []int // the indexes of the runs that follow the holes
 	for i := 1; i < len(applied); i++ {
 		if applied[i-1].To < position {
@@ -194,14 +194,14 @@ func Summarize(applied []ahead.Run, position int64) []Segment {
 
 // Lost returns the events of the mark that a record lacks. Where the mark only counts holes, it takes them to be the
 // skipped events, and returns all others. If these are too few, a skipped event was applied later, so it returns all.
-func (m Mark) Lost(applied, skipped []ahead.Run) (lost []ahead.Run) {
+func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
 	for _, s := range m.Applied {
-		absent := ahead.Subtract([]ahead.Run{s.Run}, applied)
-		deficit := ahead.Count(absent, s.From-1, s.To) - s.Holes
+		absent := seqset.Subtract([]seqset.Run{s.Run}, applied)
+		deficit := seqset.Count(absent, s.From-1, s.To) - s.Holes
 		if deficit <= 0 {
 			continue
 		}
-		if rest := ahead.Subtract(absent, skipped); ahead.Count(rest, s.From-1, s.To) >= deficit {
+		if rest := seqset.Subtract(absent, skipped); seqset.Count(rest, s.From-1, s.To) >= deficit {
 			absent = rest
 		}
 		lost = append(lost, absent...)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 func TestTheTextOfAMark(t *testing.T) {
@@ -16,9 +16,9 @@ func TestTheTextOfAMark(t *testing.T) {
 		"missing=1777777000 | record=e applied=0,5,0"
 	want := Mark{
 		Record: "a b", Name: "c|d", Generation: "12:00", LastEvent: 1000, At: 1010,
-		Applied: []Segment{{ahead.Run{From: 0, To: 41}, 0}, {ahead.Run{From: 43, To: 1000}, 3}},
+		Applied: []Segment{{seqset.Run{From: 0, To: 41}, 0}, {seqset.Run{From: 43, To: 1000}, 3}},
 		Rewound: time.Unix(1777777777, 0), Missing: time.Unix(1777777000, 0),
-		Former: []Mark{{Record: "e", Applied: []Segment{{ahead.Run{From: 0, To: 4}, 0}}}},
+		Former: []Mark{{Record: "e", Applied: []Segment{{seqset.Run{From: 0, To: 4}, 0}}}},
 	}
 	require.Equal(t, text, want.Encode())
 	got, ok := Decode(text + " future=field")
@@ -41,21 +41,21 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var applied, skipped, backup, later []ahead.Run
+		var applied, skipped, backup, later []seqset.Run
 		events := random.Int64N(20*MaxHoles) + 1
 		backedUp := random.Int64N(events)
 		for n := range events {
 			switch {
 			case random.IntN(4) == 0:
-				skipped = ahead.Add(skipped, n)
+				skipped = seqset.Add(skipped, n)
 			case n < backedUp:
-				backup = ahead.Add(backup, n)
+				backup = seqset.Add(backup, n)
 				fallthrough
 			default:
-				applied = ahead.Add(applied, n)
+				applied = seqset.Add(applied, n)
 			}
-			if ahead.Has(applied, n) || random.IntN(2) == 0 {
-				later = ahead.Add(later, n)
+			if seqset.Has(applied, n) || random.IntN(2) == 0 {
+				later = seqset.Add(later, n)
 			}
 		}
 		mark, ok := Decode(Mark{Applied: Summarize(applied, random.Int64N(events))}.Encode())
@@ -64,18 +64,18 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 		require.Empty(t, mark.Lost(later, nil))
 		lost, forgotten := mark.Lost(backup, skipped), mark.Lost(backup, nil)
 		for n := range events {
-			isLost := ahead.Has(applied, n) && n >= backedUp
-			require.Equal(t, isLost, ahead.Has(lost, n))
-			require.True(t, !isLost || ahead.Has(forgotten, n))
+			isLost := seqset.Has(applied, n) && n >= backedUp
+			require.Equal(t, isLost, seqset.Has(lost, n))
+			require.True(t, !isLost || seqset.Has(forgotten, n))
 		}
 	}
 }
 
 func TestAResetIsListedBeforeSkippedEvents(t *testing.T) {
 	t.Parallel()
-	applied := []ahead.Run{{From: 0, To: 9}}
+	applied := []seqset.Run{{From: 0, To: 9}}
 	for n := range int64(2 * MaxHoles) {
-		applied = ahead.Add(applied, 1000+2*n)
+		applied = seqset.Add(applied, 1000+2*n)
 	}
 	require.Equal(t, Segment{Run: applied[0]}, Summarize(applied, 5000)[0])
 }
@@ -83,7 +83,7 @@ func TestAResetIsListedBeforeSkippedEvents(t *testing.T) {
 // The record of a skipped event stays in etcd when a reset applies the event.
 func TestASkippedEventThatWasAppliedCanBeLost(t *testing.T) {
 	t.Parallel()
-	mark := Mark{Applied: []Segment{{ahead.Run{From: 0, To: 9}, 1}}}
-	both := []ahead.Run{{From: 4, To: 5}}
-	require.Equal(t, both, mark.Lost([]ahead.Run{{From: 0, To: 3}, {From: 6, To: 9}}, both))
+	mark := Mark{Applied: []Segment{{seqset.Run{From: 0, To: 9}, 1}}}
+	both := []seqset.Run{{From: 4, To: 5}}
+	require.Equal(t, both, mark.Lost([]seqset.Run{{From: 0, To: 3}, {From: 6, To: 9}}, both))
 }

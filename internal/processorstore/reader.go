@@ -10,8 +10,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -55,12 +55,12 @@ func (r *reader) follow(next *etcdstore.Claim, returned bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.owned != nil {
-		start, _, _ := access.Claim(next).Start()
-		switch access.Claim(next).WrittenSince(access.Claim(r.owned)) {
-		case access.WrittenByReader:
-		case access.WrittenByTool:
+		start, _, _ := storeaccess.Claim(next).Start()
+		switch storeaccess.Claim(next).WrittenSince(storeaccess.Claim(r.owned)) {
+		case storeaccess.WrittenByReader:
+		case storeaccess.WrittenByTool:
 			r.lowest, r.overtaken, r.conflict = nil, false, conflictOf(next.Record().PartitionID)
-		case access.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
+		case storeaccess.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
 			r.overtake(start)
 			r.conflict = conflictOf(next.Record().PartitionID)
 		}
@@ -81,7 +81,7 @@ func (r *reader) overtake(by tenure.Checkpoint) {
 // the etag with which it has claimed the partition now. stream identifies the event hub, or is "".
 func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, stream string) *reader {
 	r := &reader{}
-	start, found, _ := access.Claim(next).Start()
+	start, found, _ := storeaccess.Claim(next).Start()
 	isOpen := was.OwnerID != "" && claimed == was.ETag // Otherwise the processor knows that it has lost the partition.
 	switch {
 	case !found:
@@ -89,7 +89,7 @@ func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, 
 		r.overtake(tenure.Checkpoint{}) // Nothing tells which of the two hubs the reader has opened.
 	case start.OwnerID != next.Record().OwnerID:
 		r.overtake(start)
-		if revision, _ := record.ParseETag(was.ETag); access.Claim(next).Expected() < revision {
+		if revision, _ := record.ParseETag(was.ETag); storeaccess.Claim(next).Expected() < revision {
 			// The reader may have started there, so only a lower sequence number proves that it has not.
 			r.overtaken = false
 		} else if isOpen {
@@ -105,13 +105,13 @@ func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, 
 func (r *reader) listed(revision int64, sequenceNumber *int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	expected := access.Claim(r.owned).Expected()
+	expected := storeaccess.Claim(r.owned).Expected()
 	isLower := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest // The hub was created again.
 	switch {
 	case r.started:
 	case revision > expected:
 		r.lowest, r.overtaken, r.conflict = sequenceNumber, r.owned.Err() != nil, nil
-		access.Claim(r.owned).Expect(revision)
+		storeaccess.Claim(r.owned).Expect(revision)
 	case isLower, revision == expected && r.overtaken && r.owned.Err() == nil:
 		r.lowest, r.overtaken, r.conflict = sequenceNumber, false, nil
 	}
@@ -176,7 +176,7 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 		if err != nil {
 			return err
 		}
-		err = access.Claim(owned).Checkpoint(ctx, at)
+		err = storeaccess.Claim(owned).Checkpoint(ctx, at)
 		switch {
 		case err == nil:
 			r.mu.Lock()
@@ -208,7 +208,7 @@ func (p *Store) streamOf(group tenure.Group, r *reader) string {
 	if stream, _ := known.(string); stream != "" || r == nil {
 		return stream
 	}
-	start, _, _ := access.Claim(r.latest()).Start()
+	start, _, _ := storeaccess.Claim(r.latest()).Start()
 	return start.Position.Generation()
 }
 
@@ -277,7 +277,7 @@ func (p *Store) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoin
 func (r *reader) admitUnowned(at tenure.Checkpoint, revision int64, value []byte, isOwn bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	expected := access.Claim(r.owned).Expected()
+	expected := storeaccess.Claim(r.owned).Expected()
 	claim, _ := record.ParseETag(r.owned.Record().ETag)
 	switch {
 	case isOwn, revision == expected && revision < claim:
@@ -288,7 +288,7 @@ func (r *reader) admitUnowned(at tenure.Checkpoint, revision int64, value []byte
 		r.overtake(stored)
 		r.overtaken = revision > 0 // Otherwise there is nothing to move back.
 		if revision != expected {
-			access.Claim(r.owned).Expect(revision)
+			storeaccess.Claim(r.owned).Expect(revision)
 			return conflictOf(at.PartitionID)
 		}
 	}

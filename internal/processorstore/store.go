@@ -14,11 +14,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/access"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/linger"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // Store is a store for one processor of an Event Hubs SDK, in any language. It takes and returns records, as
@@ -75,7 +75,7 @@ func New(store *etcdstore.Store, options *Options) *Store {
 		options = &Options{}
 	}
 	return &Store{
-		store: store, session: access.Session(store), options: *options, claiming: semaphore.NewWeighted(1),
+		store: store, session: storeaccess.Session(store), options: *options, claiming: semaphore.NewWeighted(1),
 		readers: make(map[partition]*reader), resumed: make(map[partition]tenure.Ownership),
 	}
 }
@@ -137,7 +137,7 @@ func (p *Store) ClaimOwnership(
 	if err := p.validate(ownerships); err != nil {
 		return nil, err
 	}
-	releasing, cancel := linger.Context(ctx) // here, so that no release outlasts a deadline that is still ahead
+	releasing, cancel := cleanupctx.Context(ctx) // here, so that no release outlasts a deadline that is still ahead
 	defer cancel()
 	if err := p.claiming.Acquire(ctx, 1); err != nil {
 		p.releaseRelinquished(releasing, ownerships)
@@ -232,7 +232,7 @@ func (p *Store) isOutdated(o tenure.Ownership) bool {
 
 // prepareStart reports whether a processor can start at the checkpoint of a partition that the store has claimed.
 func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bool, err error) {
-	start, _, unreadable := access.Claim(o).Start()
+	start, _, unreadable := storeaccess.Claim(o).Start()
 	if unreadable != nil {
 		p.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
 			zap.Error(unreadable))
@@ -253,7 +253,7 @@ func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bo
 		// Processors ignore the list of events that are handled ahead of the position. They could repeat a key's older event
 		// and end, and the next owner would leave out the newer one.
 		start.Ahead = ""
-		if err := access.Claim(o).Checkpoint(ctx, start); err != nil {
+		if err := storeaccess.Claim(o).Checkpoint(ctx, start); err != nil {
 			return false, err
 		}
 	}

@@ -15,9 +15,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -106,7 +106,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 		close(sending)
 		<-deliver
 	}, nil)
-	access.Session(store).Txn.AssumeSlow()
+	storeaccess.Session(store).Txn.AssumeSlow()
 	written := make(chan error, 1)
 	go func() { written <- a.write(t, 2) }()
 	<-sending
@@ -205,7 +205,7 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
 	require.NoError(t, err)
 	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
-	require.NoError(t, access.Claim(owned[0]).Release(t.Context(), &last))
+	require.NoError(t, storeaccess.Claim(owned[0]).Release(t.Context(), &last))
 
 	won := b.claim(t, "")
 	checkpoint := func() tenure.Checkpoint {
@@ -251,7 +251,7 @@ func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
 	require.NoError(t, err)
 	left := tenure.Checkpoint{Position: tenure.At(100).WithGeneration(hub)}
-	require.NoError(t, access.Claim(other[0]).Release(t.Context(), &left))
+	require.NoError(t, storeaccess.Claim(other[0]).Release(t.Context(), &left))
 
 	hub = "second"
 	a.claim(t, "")

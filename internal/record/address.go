@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // maxAddressLen is the maximum length of an address in bytes. Each ownership has a copy.
@@ -19,7 +19,7 @@ func (p *Problems) Address(address string) {
 	switch {
 	case len(address) > maxAddressLen || !utf8.ValidString(address):
 		p.Add("Address", address, "valid UTF-8 of at most 256 bytes")
-	case strings.ContainsFunc(address, unicode.IsSpace) || tidy.HasQuotes(address):
+	case strings.ContainsFunc(address, unicode.IsSpace) || trim.HasQuotes(address):
 		p.Add("Address", address, "an address without spaces and quotation marks")
 	case isWildcard(address):
 		p.Add("Address", address, `a host that other processes can connect to, such as "10.0.3.7:8080"`)

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // DefaultPrefix is the default prefix of all keys.
@@ -53,9 +53,9 @@ func NewKeys(prefix string) (Keys, error) {
 	if prefix == "" {
 		prefix = DefaultPrefix
 	}
-	trimmed := strings.TrimRight(tidy.Space(prefix), "/")
+	trimmed := strings.TrimRight(trim.Space(prefix), "/")
 	switch {
-	case tidy.HasQuotes(trimmed):
+	case trim.HasQuotes(trimmed):
 		return Keys{}, invalidPrefix(prefix, "a prefix without quotation marks")
 	case trimmed == "":
 		return Keys{}, invalidPrefix(prefix, "more than slashes")

@@ -15,8 +15,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/etcdauth"
 	"github.com/tenure-go/tenure/internal/etcderr"
-	"github.com/tenure-go/tenure/internal/login"
 )
 
 // The first attempt at a request has a timeout of latencyFactor times the latency of the latest response, but at least
@@ -62,8 +62,8 @@ type Client struct {
 // NewClient returns a client that sends its requests through etcd.
 func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	c := &Client{etcd: etcd, keys: etcd, log: log}
-	if login.HasPassword(etcd) {
-		c.keys = login.KV(etcd, login.ConnectionOf(etcd))
+	if etcdauth.HasPassword(etcd) {
+		c.keys = etcdauth.KV(etcd, etcdauth.ConnectionOf(etcd))
 	}
 	c.latency.Store(int64(initialLatency))
 	c.Limits.ops.Store(DefaultMaxOps)

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/linger"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Finish makes the last checkpoint end the partition for the whole group. It has no effect once Owned is canceled.
@@ -43,7 +43,7 @@ func (r *Run) TakeOver(earlier *Run) bool {
 func (r *Run) HasLast() bool { return r.Finished() || r.pendingMark() != nil }
 
 // Last returns the pending mark, or else the stored checkpoint. It may call the function of [Run.MarkFunc].
-func (r *Run) Last() seam.Progress {
+func (r *Run) Last() memberctx.Progress {
 	if mark := r.pendingMark(); mark != nil {
 		return mark()
 	}
@@ -60,7 +60,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	owned := r.config.Ownership
 	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
 		if release {
-			return owned.Release(linger.Off(ctx), nil)
+			return owned.Release(cleanupctx.Off(ctx), nil)
 		}
 		return nil
 	}
@@ -73,7 +73,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 		if release {
 			// The call must end with the term. A later response could only say that the expired record is gone, and the
 			// member would forget that a part is done.
-			return owned.Release(linger.Off(ctx), &c)
+			return owned.Release(cleanupctx.Off(ctx), &c)
 		}
 		return owned.Checkpoint(ctx, c)
 	})

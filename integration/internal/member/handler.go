@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // handlerRun is one run of a partition's handler.
@@ -17,7 +17,7 @@ type handlerRun struct {
 	*actor
 
 	p     *balancer.Partition
-	run   seam.Run
+	run   memberctx.Run
 	first int64 // first event of the run
 	next  int64 // next event
 }
@@ -25,7 +25,7 @@ type handlerRun struct {
 // handler is the handler of all partitions.
 func (a *actor) handler(ctx context.Context, p *balancer.Partition) error {
 	first := p.Position().SequenceNumber() + 1
-	r := &handlerRun{actor: a, p: p, run: seam.RunOf(ctx), first: first, next: first}
+	r := &handlerRun{actor: a, p: p, run: memberctx.RunOf(ctx), first: first, next: first}
 	if a.config.NoDrainOneIn > 0 && a.randomInt(a.config.NoDrainOneIn) == 0 {
 		ctx = p.Owned()
 	}
@@ -152,7 +152,7 @@ func (r *handlerRun) await(ctx context.Context) bool {
 	}
 }
 
-// lateTimeout is short enough for a handler to return within the stop grace.
+// lateTimeout is short enough for a handler to return within the stop timeout.
 const lateTimeout = 100 * time.Millisecond
 
 // checkpointLate tries to write a checkpoint after the ownership has ended, as a handler that was paused would. The

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/reread"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/reload"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // Files are the paths of a server's files. All may be empty.
@@ -42,7 +42,7 @@ func (f Files) TLS(clients tls.ClientAuthType, log *zap.Logger) (*tls.Config, er
 	if f.Cert == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no TLS.
 	}
-	latest, err := reread.Files(log, func() (*tls.Config, error) { return f.readTLS(clients) })
+	latest, err := reload.Files(log, func() (*tls.Config, error) { return f.readTLS(clients) })
 	if err != nil {
 		return nil, err
 	}
@@ -108,12 +108,12 @@ type Tokens map[[sha256.Size]byte]string
 func (t Tokens) Name(token string) string { return t[sha256.Sum256([]byte(token))] }
 
 // OpenTokens reads the tokens. It returns nil if there is no file for them. latest reads the file again, see
-// [reread.Files]. Errors name the file and the line, but not the token.
+// [reload.Files]. Errors name the file and the line, but not the token.
 func (f Files) OpenTokens(log *zap.Logger) (latest func() Tokens, err error) {
 	if f.Tokens == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no tokens.
 	}
-	latest, err = reread.Files(log, func() (Tokens, error) { return readTokens(f.Tokens) })
+	latest, err = reload.Files(log, func() (Tokens, error) { return readTokens(f.Tokens) })
 	if err == nil && len(latest()) == 0 { // Later, a file with only comments revokes all tokens.
 		err = fmt.Errorf("%s has no token", f.Tokens)
 	}
@@ -130,13 +130,13 @@ func readTokens(file string) (Tokens, error) {
 	}
 	all := make(Tokens)
 	for i, line := range strings.Split(string(text), "\n") {
-		words := strings.Fields(tidy.Space(line))
+		words := strings.Fields(trim.Space(line))
 		switch {
 		case len(words) == 0 || strings.HasPrefix(words[0], "#"):
 			continue
 		case len(words) != 2:
 			return nil, fmt.Errorf("line %d of %s has %d words, not a name and a token", i+1, file, len(words))
-		case tidy.HasQuotes(words[1]):
+		case trim.HasQuotes(words[1]):
 			return nil, fmt.Errorf("the token on line %d of %s is in quotation marks; leave them out", i+1, file)
 		case len(words[1]) < minLength:
 			return nil, fmt.Errorf("the token on line %d of %s has fewer than %d characters; create one with: "+

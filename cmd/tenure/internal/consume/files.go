@@ -17,9 +17,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/access"
-	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -74,7 +74,7 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 }
 
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
-	c := &filesConsumer{Config: config, Files: f, records: groups.New(access.Session(config.Store)), mirror: mirror}
+	c := &filesConsumer{Config: config, Files: f, records: groups.New(storeaccess.Session(config.Store)), mirror: mirror}
 	c.SourceInterval = sourceInterval
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
@@ -243,7 +243,7 @@ func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Ti
 }
 
 // Lag implements [Stream].
-func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position, _ []ahead.Run) (int64, error) {
+func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position, _ []seqset.Run) (int64, error) {
 	var start filestream.Place
 	if !after.IsZero() {
 		var err error

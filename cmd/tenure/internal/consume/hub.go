@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // hubTimeout limits a request to the service with all its retries. The SDK would retry for minutes.
@@ -100,7 +100,7 @@ func FindConnectionString(file string, lookup func(string) string, log *zap.Logg
 	if file == "" && hub.ConnectionString != "" {
 		log.Info("environment variable used", zap.String("variable", used))
 	}
-	hub.ConnectionString = tidy.Space(hub.ConnectionString)
+	hub.ConnectionString = trim.Space(hub.ConnectionString)
 	return hub, nil
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/internal/access"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // maxHubBatch is how many events of a partition are printed at a time, and prefetched. The pipe's reader has to read
@@ -52,7 +52,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 	}
 	defer stream.Close() //nolint:errcheck // It has only received.
 	sizes := &batchSizes{limit: config.DrainTimeout / 3}
-	running, refuse := context.WithCancelCause(seam.WithBatchLimit(ctx, sizes.of))
+	running, refuse := context.WithCancelCause(memberctx.WithBatchLimit(ctx, sizes.of))
 	defer refuse(nil)
 	err = config.consume(running, func(out *output) (Member, error) {
 		// When this function returns nil, the consumer may checkpoint the events.
@@ -73,7 +73,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 			}
 		}
 		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
-		return consumer.New(access.Session(config.Store).Client, guardedStream{stream, g}, handler, &options)
+		return consumer.New(storeaccess.Session(config.Store).Client, guardedStream{stream, g}, handler, &options)
 	})
 	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
 		return errors.Join(refused, explainEnd(err))

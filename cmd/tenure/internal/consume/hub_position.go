@@ -10,8 +10,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // PositionBefore implements [Stream]. The position may have no offset.
@@ -119,7 +119,7 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 
 // Lag implements [Stream].
 func (c *Client) Lag(
-	ctx context.Context, partition string, after tenure.Position, processed []ahead.Run,
+	ctx context.Context, partition string, after tenure.Position, processed []seqset.Run,
 ) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

@@ -13,9 +13,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -38,7 +38,7 @@ type guard struct {
 // guarded calls run, unless other programs consume in the group. If one joins later, it cancels the context of run. In
 // both cases it returns an error that names them. With ShareGroup it allows them.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
-	mirror, err := groups.New(access.Session(c.Store)).Watch(ctx, group, nil)
+	mirror, err := groups.New(storeaccess.Session(c.Store)).Watch(ctx, group, nil)
 	switch {
 	case ctx.Err() != nil:
 		return nil
@@ -59,7 +59,7 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 			end()
 		}
 	})
-	err = run(seam.WithClient(running, seam.Client{Store: c.Store, Command: commandName}), g)
+	err = run(memberctx.WithClient(running, memberctx.Client{Store: c.Store, Command: commandName}), g)
 	if stop(); len(joined) > 0 {
 		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
 		return errors.Join(sharedProblem(what, joined), err)

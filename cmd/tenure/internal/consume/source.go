@@ -14,7 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/ahead"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // Request says which stream to open, and for whom.
@@ -52,7 +52,7 @@ type Stream interface {
 	Peek(ctx context.Context, to io.Writer, w Window) error
 
 	// Lag returns how many events a partition has after a position, which may be zero, without those that are processed.
-	Lag(ctx context.Context, partition string, after tenure.Position, processed []ahead.Run) (int64, error)
+	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Run) (int64, error)
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time is
 	// zero. With a checkpoint there, a member resumes with the first event at or after the time.

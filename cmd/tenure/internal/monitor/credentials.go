@@ -11,7 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
-	"github.com/tenure-go/tenure/internal/tidy"
+	"github.com/tenure-go/tenure/internal/trim"
 )
 
 // Secrets implements [Credentials] with connection strings and an Azure identity.
@@ -81,7 +81,7 @@ func (s Secrets) hubs() ([]consume.Hub, error) {
 		}
 		hub := consume.Hub{File: filepath.Join(s.Folder, file.Name())}
 		if text, err := os.ReadFile(hub.File); err == nil {
-			hub.ConnectionString = tidy.Space(string(text))
+			hub.ConnectionString = trim.Space(string(text))
 		}
 		all = append(all, hub)
 	}

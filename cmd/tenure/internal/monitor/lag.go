@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/ahead"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 // lagOf returns the lag of a partition, or an error if its checkpoint cannot be decoded.
@@ -26,7 +26,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
 	// The record was validated.
-	processed, _, _ := ahead.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
+	processed, _, _ := seqset.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }
 
@@ -74,7 +74,7 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 			lag = min(lag, *before) // The checkpoint may be newer, and that of a hub that was created again since.
 		}
 		// Events that wait for a failing one of their key would keep no other replica busy. But the last one must not stop.
-		_, blocked, _ := ahead.Decode(c.Ahead, record.NullableNumber(c.Position))
+		_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
 		if s.Ownerships[id].OwnerID != "" && lag > 0 {
 			if ends.Arrived == nil {

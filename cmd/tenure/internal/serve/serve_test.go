@@ -12,8 +12,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
-	"github.com/tenure-go/tenure/internal/access"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
 
@@ -210,7 +210,7 @@ func TestAges(t *testing.T) {
 		Namespace: "example.servicebus.windows.net", Stream: "orders", Name: "$default",
 	}
 	member := groups.Member{OwnerID: "member", Instance: "1", Weight: 1}
-	_, err := groups.New(access.Session(process.Store)).Join(t.Context(), group, member)
+	_, err := groups.New(storeaccess.Session(process.Store)).Join(t.Context(), group, member)
 	require.NoError(t, err)
 	_, err = process.Store.Claim(t.Context(), group, "member", []string{"member"}, nil)
 	require.NoError(t, err)

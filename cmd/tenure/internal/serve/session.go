@@ -20,7 +20,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
-	"github.com/tenure-go/tenure/internal/linger"
+	"github.com/tenure-go/tenure/internal/cleanupctx"
 )
 
 const (
@@ -94,7 +94,7 @@ func (s *session) serve(ctx context.Context, remote bool) {
 	s.log.Info("client connected", zap.Duration("session_timeout", s.timeout))
 	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. But not for long, because
 	// handleCalls may be waiting for one.
-	callCtx, cancelCalls := linger.Context(ctx)
+	callCtx, cancelCalls := cleanupctx.Context(ctx)
 	err := background.Contain(s.log, func() error { return s.handleCalls(ctx, callCtx) })
 	if errors.Is(err, io.EOF) && remote {
 		s.log.Info("connection lost, the client keeps its partitions until the session times out")

@@ -24,7 +24,7 @@ import (
 
 	"github.com/tenure-go/tenure/balancer/health"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 const (
@@ -67,7 +67,7 @@ type Server struct {
 	served   chan struct{}
 
 	source   atomic.Pointer[Source]
-	refusals *refusal.Log
+	refusals *authfail.Log
 }
 
 // Access configures who can connect to a server.
@@ -82,7 +82,7 @@ type Access struct {
 }
 
 // Listen starts a server on an address, such as localhost:9090 or :9090. Besides [Source].Alive, /healthz checks the
-// [refusal.Log] of ctx.
+// [authfail.Log] of ctx.
 func Listen(ctx context.Context, address string, access Access, log *zap.Logger) (*Server, error) {
 	var config net.ListenConfig
 	listener, err := config.Listen(ctx, "tcp", address)
@@ -95,7 +95,7 @@ func Listen(ctx context.Context, address string, access Access, log *zap.Logger)
 func serve(ctx context.Context, listener net.Listener, access Access, log *zap.Logger) *Server {
 	s := &Server{
 		url: "http://" + listener.Addr().String(), registry: prometheus.NewRegistry(), served: make(chan struct{}),
-		refusals: refusal.Of(ctx),
+		refusals: authfail.Of(ctx),
 	}
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),

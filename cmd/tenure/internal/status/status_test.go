@@ -19,14 +19,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/refusal"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 // /healthz fails when etcd has refused the process's requests for five minutes, and says why.
 func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 	t.Parallel()
-	var refusals refusal.Log
-	server, err := Listen(refusal.With(t.Context(), &refusals), "localhost:0", Access{}, zap.NewNop())
+	var refusals authfail.Log
+	server, err := Listen(authfail.With(t.Context(), &refusals), "localhost:0", Access{}, zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry(), Ready: func() error { return nil }})
@@ -38,7 +38,7 @@ func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 	synctest.Test(t, func(*testing.T) {
 		refusals.Refused("the lease", errors.New("the password is wrong"))
 		require.Equal(t, http.StatusOK, probe().Code)
-		<-time.After(refusal.Limit)
+		<-time.After(authfail.Limit)
 		refusals.Refused("the lease", errors.New("the password is wrong"))
 	})
 	response := probe()

@@ -27,7 +27,7 @@ worker's group have exited.
 	  ├── partition draining: SIGTERM ─────────────┘  │
 	  │     SIGKILL when the drain times out          │
 	  └── partition lost: SIGTERM ────────────────────┘
-	        SIGKILL after StopGrace
+	        SIGKILL after StopTimeout
 
 A job has the rule of job.Whole: a drain sends no signal, and exit status 0 means that the part is done. The worker is
 signaled only when the ownership ends, and then its exit does not count. Workers that can stop midway

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -54,7 +54,7 @@ func TestExampleWorkers(t *testing.T) {
 				add(fmt.Sprintf("ces\nline of round %d\n", round))
 				w.awaitLine(fmt.Sprintf("line of round %d", round))
 				w.drain()
-				require.ErrorIs(t, w.result(), seam.ErrStopped)
+				require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 				want = append(want, w.printed.lines()...)
 				start = w.last()
 			}
@@ -84,7 +84,7 @@ func TestExampleJob(t *testing.T) {
 	first.awaitLine("line 0")
 	first.drain()
 	if err := first.result(); err != nil { // Otherwise the worker was faster than this test.
-		require.ErrorIs(t, err, seam.ErrStopped)
+		require.ErrorIs(t, err, memberctx.ErrStopped)
 	}
 	p := newFakePartition("a")
 	p.start = first.last()

@@ -170,7 +170,7 @@ func options(t *testing.T, output *Output, path string, args ...string) Options 
 	t.Helper()
 	return Options{
 		GuardPath: os.Args[0], GuardArgs: []string{"test", "guard"}, Path: path, Args: append([]string{path}, args...),
-		Environment: os.Environ(), StopGrace: time.Second, Finishes: true, Output: output,
+		Environment: os.Environ(), StopTimeout: time.Second, Finishes: true, Output: output,
 		Log: zaptest.NewLogger(t, zaptest.WrapOptions(zap.AddCaller())),
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // gate returns a command that waits, and a function that lets it continue.
@@ -44,7 +44,7 @@ func TestExitAfterTheOwnershipDoesNotCount(t *testing.T) {
 		"lost": {}, "drain timeout": {drains: true}, "lost after the report": {interruptible: true},
 	} {
 		w := runScript(t, newFakePartition("0"), script, func(o *Options) {
-			o.Interruptible, o.StopGrace = test.interruptible, patience
+			o.Interruptible, o.StopTimeout = test.interruptible, patience
 		})
 		w.awaitLine("ready")
 		if test.drains {
@@ -76,7 +76,7 @@ func TestInterruptibleWorkersReportCompletion(t *testing.T) {
 	w = runScript(t, newFakePartition("0"), `trap 'exit 0' TERM; echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), seam.ErrStopped)
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 
 	require.ErrorIs(t, runScript(t, newFakePartition("0"), "exit 0", interruptible).result(), errUnreported)
 

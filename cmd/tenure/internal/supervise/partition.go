@@ -8,12 +8,12 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Partition is an owned partition, or an owned part of a job.
 type Partition interface {
-	seam.Call
+	memberctx.Call
 
 	Ownership() tenure.Ownership
 	Remaining() time.Duration // of the trust in the lease
@@ -31,8 +31,8 @@ func isDraining(p Partition) bool {
 // Handler returns the handler of a member whose partitions do not end. It requires that Options.Finishes is not set.
 func (s *Supervisor) Handler() balancer.Handler {
 	return func(ctx context.Context, p *balancer.Partition) error {
-		err := s.Handle(p.Owned(), owned{streamCall{p, ctx.Done()}, seam.RunOf(ctx)})
-		if errors.Is(err, seam.ErrStopped) {
+		err := s.Handle(p.Owned(), owned{streamCall{p, ctx.Done()}, memberctx.RunOf(ctx)})
+		if errors.Is(err, memberctx.ErrStopped) {
 			return nil
 		}
 		return err
@@ -42,15 +42,15 @@ func (s *Supervisor) Handler() balancer.Handler {
 // JobHandler returns the handler of a job. It requires Options.Finishes.
 func (s *Supervisor) JobHandler() job.Handler {
 	return job.Whole(func(ctx context.Context, _ job.Part) error {
-		return s.Handle(ctx, owned{seam.CallOf(ctx), seam.RunOf(ctx)})
+		return s.Handle(ctx, owned{memberctx.CallOf(ctx), memberctx.RunOf(ctx)})
 	})
 }
 
 // owned implements [Partition].
 type owned struct {
-	seam.Call
+	memberctx.Call
 
-	run seam.Run
+	run memberctx.Run
 }
 
 func (o owned) Ownership() tenure.Ownership { return o.run.Ownership() }

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
-	"github.com/tenure-go/tenure/internal/seam"
 )
 
 // Options configures a [Supervisor]. All fields except Secrets, Finishes, Interruptible and Lock are required.
@@ -32,9 +32,9 @@ type Options struct {
 	// secrets in them and in Environment.
 	Secrets []string
 
-	// StopGrace is the time between SIGTERM and SIGKILL for a worker whose partition was lost. It must be well below the
+	// StopTimeout is the time between SIGTERM and SIGKILL for a worker whose partition was lost. It must be well below the
 	// time that a balancer.Handler has to return then.
-	StopGrace time.Duration
+	StopTimeout time.Duration
 
 	// Finishes says that the partitions are the parts of a job. A drain then waits for the worker without signaling it,
 	// and exit status 0 means that its part is done. Otherwise a worker that exits without being stopped has failed.
@@ -91,7 +91,7 @@ func (s *Supervisor) Close() { s.guard.Close() }
 // Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
 // worker's process group have exited, or the guard has given up on them.
 //
-// It returns nil if the worker has done its part of a job, and [seam.ErrStopped] if the worker has stopped, or has not
+// It returns nil if the worker has done its part of a job, and [memberctx.ErrStopped] if the worker has stopped, or has not
 // started, because the partition is draining. If ctx is canceled, it returns the cause, however the worker has exited.
 // Otherwise the error says how the worker failed.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
@@ -128,5 +128,5 @@ func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return seam.ErrStopped
+	return memberctx.ErrStopped
 }

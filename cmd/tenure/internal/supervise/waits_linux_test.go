@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -53,7 +53,7 @@ print('{"sequence_number":1}', file=reports)`},
 					continue
 				}
 				w.drain()
-				require.ErrorIs(t, w.result(), seam.ErrStopped)
+				require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 			}
 		})
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
-	"github.com/tenure-go/tenure/internal/seam"
 )
 
 const (
@@ -36,13 +36,13 @@ var (
 
 // worker is a worker process and the partition that it handles.
 type worker struct {
-	partition Partition
-	from      tenure.Position
-	stopGrace time.Duration
-	finishes  bool
-	waitedFor bool // a drain does not signal the worker, and exit status 0 means done
-	log       *zap.Logger
-	process   *guard.Process
+	partition   Partition
+	from        tenure.Position
+	stopTimeout time.Duration
+	finishes    bool
+	waitedFor   bool // a drain does not signal the worker, and exit status 0 means done
+	log         *zap.Logger
+	process     *guard.Process
 
 	checkpoints workerPipe // descriptor 3
 	answers     workerPipe // descriptor 4
@@ -57,7 +57,7 @@ type worker struct {
 // start starts a worker. If it returns an error, it has closed the worker.
 func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) {
 	w = &worker{
-		partition: p, from: p.Position(), stopGrace: s.options.StopGrace, log: log,
+		partition: p, from: p.Position(), stopTimeout: s.options.StopTimeout, log: log,
 		finishes: s.options.Finishes, waitedFor: s.options.Finishes && !s.options.Interruptible,
 		relay: newRelay(log, s.secrets), saved: make(chan struct{}), said: newLastLines(), secrets: s.secrets,
 	}
@@ -186,7 +186,7 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 		w.process.Terminate()
 		select {
 		case <-done:
-		case <-time.After(w.stopGrace):
+		case <-time.After(w.stopTimeout):
 		}
 	}
 	w.process.Kill() // the processes that are left
@@ -241,7 +241,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		w.log.Info("worker finished")
 	case drained && (!w.waitedFor || w.process.Pid() == 0): // It was asked to stop, or has not started.
 		w.log.Debug("worker drained", zap.NamedError("status", ended))
-		result = seam.ErrStopped
+		result = memberctx.ErrStopped
 	default:
 		if last != nil {
 			if err := w.partition.Checkpoint(*last); err != nil {

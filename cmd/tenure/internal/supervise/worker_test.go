@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/seam"
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -123,7 +123,7 @@ func TestCheckpointsWhileDraining(t *testing.T) {
 		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), seam.ErrStopped)
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 	w.awaitLine("draining")
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
@@ -140,7 +140,7 @@ func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
 		w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; read line <&4; `+text, interruptible)
 		w.awaitLine("ready")
 		w.drain()
-		require.ErrorIs(t, w.result(), seam.ErrStopped)
+		require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 		require.Equal(t, []string{"@1"}, w.checkpoints())
 	}
 }
@@ -167,7 +167,7 @@ func TestChildrenDrain(t *testing.T) {
 		wait`, endless)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), seam.ErrStopped)
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 	w.awaitLine("child: durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
 }
@@ -187,7 +187,7 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 	})
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), seam.ErrStopped)
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }
@@ -249,7 +249,7 @@ func TestRejectedCheckpoint(t *testing.T) {
 	}
 	w := runScript(t, p, `trap 'exit 1' TERM
 		echo '{"offset":"1"}' >&3; read line <&4 || read line <&4; echo "$line"; while :; do sleep 0.1; done`,
-		func(o *Options) { o.StopGrace = patience })
+		func(o *Options) { o.StopTimeout = patience })
 	require.ErrorIs(t, w.result(), tenure.ErrOwnershipLost)
 	require.Empty(t, w.checkpoints())
 }
@@ -283,7 +283,7 @@ func TestPartitionThatIsAlreadyDraining(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
 	p.drain()
-	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), seam.ErrStopped)
+	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), memberctx.ErrStopped)
 }
 
 // The checkpoints of a worker that closes descriptor 3 and keeps running are still stored and answered.
@@ -335,7 +335,7 @@ func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
 		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), seam.ErrStopped)
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 	endDaemon(t, path)
 }
@@ -368,6 +368,6 @@ func TestWorkerStopsBeforeThePartitionDrains(t *testing.T) {
 	w.awaitLine("stopping")
 	w.drain()
 	require.NoError(t, os.WriteFile(draining, nil, 0o600))
-	require.ErrorIs(t, w.result(), seam.ErrStopped, "not errExited")
+	require.ErrorIs(t, w.result(), memberctx.ErrStopped, "not errExited")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }

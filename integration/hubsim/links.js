@@ -1,0 +1,132 @@
+// The AMQP endpoint. It accepts connections, and passes each link to the part of the server for its address.
+
+import rhea from 'rhea';
+
+import { requestNode } from './address.js';
+import './frames.js';
+import { answer } from './management.js';
+import { Producers } from './producers.js';
+import { Receivers } from './receivers.js';
+import { Refusal, detachForced } from './refusal.js';
+
+// Each event takes a place until it is written. The SDKs allow a prefetch of at most 5,000 events on a link.
+const SESSION_BUFFER = { outgoing: 8192, incoming: 2048 };
+
+export class Endpoint {
+  #broker;
+  #receivers;
+  #producers;
+  #connections = new Set();
+  #servers = [];
+
+  constructor(broker) {
+    this.#broker = broker;
+    this.#receivers = new Receivers(broker);
+    this.#producers = new Producers(broker);
+  }
+
+  /** Listens on a loopback address, with TLS if there is a certificate. Resolves to the port. */
+  listen(port, { host = '127.0.0.1', cert, key } = {}) {
+    const container = rhea.create_container({ id: 'hubsim' });
+    container.sasl_server_mechanisms.enable_anonymous();
+    this.#handle(container);
+    const server = container.listen({
+      ...(cert && { transport: 'tls', cert, key }),
+      host,
+      port,
+      session_buffer_size: SESSION_BUFFER,
+      tcp_no_delay: true,
+    });
+    this.#servers.push(server);
+    return new Promise((resolve, reject) => {
+      server.once('error', reject); // listening has failed
+      server.once('listening', () => resolve(server.address().port));
+    });
+  }
+
+  /** Stops accepting connections. */
+  close() {
+    for (const server of this.#servers) server.close();
+  }
+
+  /** Describes the attached receivers. */
+  receivers() {
+    return this.#receivers.all.map(({ partition, group, name, epoch }) => ({ partition: partition.id, group, name, epoch }));
+  }
+
+  /** Detaches all receivers, as the service does when it moves partitions. */
+  detachReceivers() {
+    const readers = this.#receivers.all;
+    for (const reader of readers) this.#receivers.detach(reader, detachForced());
+    return readers.length;
+  }
+
+  /** Aborts all connections. */
+  dropConnections() {
+    const connections = [...this.#connections];
+    for (const connection of connections) {
+      connection.abort_socket(connection.socket);
+      this.#gone(connection);
+    }
+    return connections.length;
+  }
+
+  #handle(container) {
+    const receivers = this.#receivers;
+    container.on('connection_open', ({ connection }) => this.#connections.add(connection));
+    container.on('receiver_open', ({ receiver }) => attach(receiver, () => this.#attachIncoming(receiver)));
+    container.on('sender_open', ({ sender }) => attach(sender, () => this.#attachOutgoing(sender)));
+    container.on('message', (context) => context.receiver.deliver?.(context));
+    container.on('sendable', ({ sender }) => receivers.flow(sender));
+    container.on('sender_draining', ({ sender }) => receivers.drain(sender));
+    container.on('sender_close', ({ sender }) => receivers.forget((link) => link === sender));
+    container.on('session_close', ({ session }) => receivers.forget((link) => link.session === session));
+    container.on('connection_close', ({ connection }) => this.#gone(connection));
+    container.on('disconnected', ({ connection }) => this.#gone(connection));
+    // Clients may disconnect at any time. Without these listeners, rhea would end the process.
+    for (const event of ['sender_error', 'receiver_error', 'session_error', 'connection_error']) {
+      container.on(event, () => {});
+    }
+    for (const event of ['error', 'protocol_error']) {
+      container.on(event, (error) => {
+        // The Python client detaches links after it has ended their session.
+        if (!/^detach received on invalid channel/.test(error?.message)) console.error(error?.stack ?? error);
+      });
+    }
+  }
+
+  // Attaches a link on which the client sends requests or events.
+  #attachIncoming(link) {
+    const node = requestNode(this.#broker, link.target?.address);
+    link.deliver = node
+      ? ({ message }) => answer(this.#broker, node, link, message)
+      : this.#producers.attach(link);
+  }
+
+  // Attaches a link on which the client receives responses or events.
+  #attachOutgoing(link) {
+    if (!requestNode(this.#broker, link.source?.address)) this.#receivers.attach(link);
+  }
+
+  #gone(connection) {
+    this.#connections.delete(connection);
+    this.#receivers.forget((link) => link.connection === connection);
+  }
+}
+
+// Accepts or rejects a link. As AMQP specifies, a rejected link is attached without a source and target, and detached
+// immediately. An accepted one confirms the settle modes of the client, because the SDKs reject a link with other ones.
+function attach(link, accept) {
+  try {
+    accept();
+  } catch (refusal) {
+    if (!(refusal instanceof Refusal)) throw refusal;
+    link.close(refusal.error());
+    return;
+  }
+  const { attach: local } = link.local;
+  if (link.snd_settle_mode !== undefined && link.snd_settle_mode !== null) local.snd_settle_mode = link.snd_settle_mode;
+  if (link.rcv_settle_mode !== undefined && link.rcv_settle_mode !== null) local.rcv_settle_mode = link.rcv_settle_mode;
+  link.set_source({ address: link.source?.address, filter: link.source?.filter });
+  link.set_target({ address: link.target?.address });
+}

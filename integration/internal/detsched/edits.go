@@ -1,0 +1,118 @@
+// Package detsched makes the scheduling of goroutines in a synctest bubble deterministic: with the same seed, a
+// program that was built with its edits does everything in the same order. The program must use one processor and no
+// garbage collector. Go does not guarantee such an order, so the edits change the runtime of Go 1.26. They do not work
+// with other versions.
+package detsched
+
+import "github.com/tenure-go/tenure/integration/internal/build"
+
+// SeedEnv is the environment variable with the seed of a bubble's randomness. It may be any text.
+const SeedEnv = "TENURE_ORDER_SEED"
+
+// Environment returns the required environment variables. The rest of the environment must also be the same for each
+// run.
+func Environment(seed string) []string {
+	return []string{"GOMAXPROCS=1", "GOGC=off", SeedEnv + "=" + seed}
+}
+
+func edit(of, file, before, after string) build.Edit {
+	return build.Edit{Module: build.Std, Package: of, File: file, Old: before, New: after}
+}
+
+// Edits returns the edits of the runtime.
+func Edits() []build.Edit {
+	return []build.Edit{
+		{Package: "integration/internal/detsched", File: "built.go", Old: "Enabled = false", New: "Enabled = true"},
+
+		// Disable preemption after 10 ms, and that a slow system call loses its processor. Both depend on real time.
+		edit("runtime", "proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n"+
+			"\tif now != 0 {\n\t\treturn 0\n\t}\n"),
+
+		// Disable the starvation mode of mutexes, which begins after a wait of 1 ms.
+		edit("internal/sync", "mutex.go", "starvationThresholdNs = 1e6", "starvationThresholdNs = 1e18"),
+
+		// Never prefer the global run queue. The scheduler does so every 61 goroutines, and also counts the runtime's own,
+		// whose number differs between runs.
+		edit("runtime", "proc.go", "if pp.schedtick%61 == 0 && !sched.runq.empty() {", "if false {"),
+
+		// Give each bubble its own randomness. It decides which case a select takes, which of several simultaneous timers
+		// fires first, where a loop over a map begins, and what math/rand returns.
+		edit("runtime", "synctest.go", "	active  int // other sources of activity\n",
+			"	active  int // other sources of activity\n\n	chance uint64\n"),
+		edit("runtime", "synctest.go", "	bubble := &synctestBubble{\n", `	chance := uint64(14695981039346656037)
+	for _, c := range []byte(gogetenv("`+SeedEnv+`")) {
+		chance = (chance ^ uint64(c)) * 1099511628211
+	}
+	bubble := &synctestBubble{
+		chance: chance,
+`),
+		edit("runtime", "select.go", "j := cheaprandn(uint32(norder + 1))", "j := bubbleRand32() % uint32(norder+1)"),
+		edit("runtime", "time.go", "t.rand = cheaprand()", "t.rand = bubbleRand32()"),
+		edit("runtime", "rand.go", "func rand() uint64 {\n", `func rand() uint64 {
+	if gp := getg(); gp.m.curg != nil && gp.m.curg.bubble != nil {
+		return bubbleRand(gp.m.curg.bubble)
+	}
+`),
+		edit("runtime", "rand.go", "// mrandinit initializes the random state of an m.\n", `//go:nosplit
+func bubbleRand(b *synctestBubble) uint64 { // splitmix64
+	b.chance += 0x9e3779b97f4a7c15
+	x := b.chance
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+//go:nosplit
+func bubbleRand32() uint32 {
+	if gp := getg(); gp.m.curg != nil && gp.m.curg.bubble != nil {
+		return uint32(bubbleRand(gp.m.curg.bubble) >> 32)
+	}
+	return cheaprand()
+}
+
+// mrandinit initializes the random state of an m.
+`),
+
+		// Make the randomness before the first bubble constant, for example the keys of hash functions.
+		edit("runtime", "rand.go", "	globalRand.state.Init(*seed)\n", `	for i := range seed {
+		seed[i] = byte(i)
+	}
+	globalRand.state.Init(*seed)
+`),
+
+		// The order of a large map of pointers depends on their addresses, and so on all earlier allocations. Make these
+		// independent of the program's path and of the number of threads, which depends on real time: allocate the first
+		// threads' data at the start.
+		edit("os", "executable_procfs.go", "path, err := Readlink(procfn)", "path, err := procfn, error(nil)"),
+		edit("runtime", "proc.go", "// Allocate a new m unassociated with any thread.\n", `const spareID = -2
+
+var (
+	spareMs     [32]*m
+	sparesTaken atomic.Int32
+)
+
+// Allocate a new m unassociated with any thread.
+`),
+		edit("runtime", "proc.go", "	allocmLock.rlock()\n\n	// The caller owns pp, but", `	if id == spareID {
+		id = -1
+	} else if next := int(sparesTaken.Add(1)) - 1; next < len(spareMs) {
+		spareMs[next].mstartfn = fn
+		return spareMs[next]
+	}
+	allocmLock.rlock()
+
+	// The caller owns pp, but`),
+		edit("runtime", "proc.go", "	// World is effectively started now, as P's can run.\n", `	for i := range spareMs {
+		spareMs[i] = allocm(nil, nil, spareID)
+	}
+
+	// World is effectively started now, as P's can run.
+`),
+
+		// The rest is for speed. A program that runs for 50 ms and frees nothing would spend much of that time on allocating
+		// small pages and copying growing stacks.
+		edit("runtime", "mem_linux.go", "	setVMAName(p, n, vmaName)\n\n	// Disable huge pages",
+			"	setVMAName(p, n, vmaName)\n	sysHugePageOS(v, n)\n\n	// Disable huge pages"),
+		edit("runtime", "stack.go", "startingStackSize uint32 = fixedStack", "startingStackSize uint32 = 8 << 10"),
+	}
+}

@@ -1,0 +1,50 @@
+package authfail_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/authfail"
+)
+
+func TestOnlyRefusalsCount(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log authfail.Log
+		wrong := errors.New("the password is wrong")
+		sleep := func(d time.Duration) { <-time.After(d) }
+
+		log.Refused("the lease", errors.New("an older one"))
+		sleep(authfail.Limit - time.Second)
+		log.Refused("the lease", wrong)
+		require.NoError(t, log.Err(), "the limit is not reached")
+		sleep(time.Hour)
+		require.NoError(t, log.Err(), "time without a response does not count")
+		log.Refused("reading Event Hubs", wrong)
+		log.Refused("the lease", wrong)
+		require.ErrorIs(t, log.Err(), wrong)
+		require.ErrorContains(t, log.Err(), "the lease has been refused since 2000-01-01T00:00:00Z")
+		require.NotContains(t, log.Err().Error(), "reading Event Hubs")
+
+		log.Accepted("reading Event Hubs")
+		require.Error(t, log.Err())
+		log.Accepted("the lease")
+		require.NoError(t, log.Err())
+		log.Refused("the lease", wrong)
+		require.NoError(t, log.Err(), "the time starts again after an accepted request")
+	})
+}
+
+func TestContextsCarryTheLog(t *testing.T) {
+	t.Parallel()
+	none := authfail.Of(t.Context())
+	none.Refused("the lease", errors.New("no"))
+	none.Accepted("the lease")
+	require.NoError(t, none.Err())
+	var log authfail.Log
+	require.Same(t, &log, authfail.Of(authfail.With(t.Context(), &log)))
+}

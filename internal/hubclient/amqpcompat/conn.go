@@ -1,0 +1,163 @@
+package amqpcompat
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"net"
+)
+
+const (
+	// bufferSize has room for two frames of the maximum size that the SDK allows. If a larger size is received, the data
+	// are not frames.
+	bufferSize = 128 << 10
+
+	headerSize = 8 // of a frame, and also of a protocol header
+)
+
+// Conn is a connection to Event Hubs on which the SDK can read every message. Like the SDK, it supports only one
+// concurrent reader.
+type Conn struct {
+	net.Conn
+
+	buffer *bufio.Reader
+	ready  bytes.Buffer // bytes to return from Read
+	opaque bool         // the data are not frames and are passed through
+
+	// partial holds the messages that were received in part, by channel and link.
+	partial map[uint64]*message
+}
+
+// Wrap returns a Conn that reads from the given connection.
+func Wrap(inner net.Conn) *Conn {
+	return &Conn{Conn: inner, buffer: bufio.NewReaderSize(inner, bufferSize), partial: make(map[uint64]*message)}
+}
+
+func (c *Conn) Read(to []byte) (int, error) {
+	for c.ready.Len() == 0 {
+		if c.opaque {
+			return c.buffer.Read(to) //nolint:wrapcheck // A connection's own.
+		}
+		if err := c.fill(); err != nil {
+			return 0, err
+		}
+	}
+	return c.ready.Read(to) //nolint:wrapcheck // It has none.
+}
+
+// fill reads until there are bytes to return, and processes all complete frames.
+func (c *Conn) fill() error {
+	for size := headerSize; c.ready.Len() == 0 || size <= c.buffer.Buffered(); {
+		frame, err := c.buffer.Peek(size)
+		if err != nil {
+			return err //nolint:wrapcheck // A connection's own.
+		}
+		whole := headerSize
+		if string(frame[:4]) != "AMQP" {
+			whole = int(binary.BigEndian.Uint32(frame))
+		}
+		switch {
+		case whole < headerSize || whole > bufferSize:
+			c.opaque = true
+			return nil
+		case whole > size:
+			size = whole
+			continue
+		}
+		c.ready.Write(c.examine(frame))
+		_, _ = c.buffer.Discard(size)
+		size = headerSize
+	}
+	return nil
+}
+
+// examine returns the bytes that replace a frame. They are empty while further frames of its message are missing.
+func (c *Conn) examine(frame []byte) []byte {
+	t, ok := parseTransfer(frame)
+	if !ok {
+		return frame
+	}
+	m := c.partial[t.link]
+	if m == nil {
+		if t.aborted || !t.more && isPlain(frame[t.head:]) {
+			return frame
+		}
+		m = &message{}
+		c.partial[t.link] = m
+	}
+	frame = bytes.Clone(frame)
+	m.heads, m.parts = append(m.heads, frame[:t.head]), append(m.parts, frame[t.head:])
+	if t.more && !t.aborted {
+		return nil
+	}
+	delete(c.partial, t.link)
+	if !t.aborted {
+		m.mend()
+	}
+	return m.frames()
+}
+
+// message is a message received so far, in one or more frames.
+type message struct{ heads, parts [][]byte }
+
+// mend replaces the message if the SDK would reject it. The new message is put into the first frame, because links
+// count frames and the SDK accepts frames of any size.
+func (m *message) mend() {
+	if mended, changed := normalize(bytes.Join(m.parts, nil)); changed {
+		clear(m.parts)
+		m.parts[0] = mended
+	}
+}
+
+func (m *message) frames() []byte {
+	var frames []byte
+	for i, head := range m.heads {
+		binary.BigEndian.PutUint32(head, uint32(len(head)+len(m.parts[i]))) //nolint:gosec // A message has some megabytes.
+		frames = append(append(frames, head...), m.parts[i]...)
+	}
+	return frames
+}
+
+// transfer is a frame that carries a message or a part of one.
+type transfer struct {
+	link    uint64 // channel and handle
+	head    int    // length of the frame's header
+	more    bool   // more frames of the message follow
+	aborted bool   // the message must be discarded
+}
+
+// parseTransfer parses a complete frame. ok is false if it is not a transfer.
+func parseTransfer(frame []byte) (t transfer, ok bool) {
+	const (
+		performativeTransfer                 = 0x14
+		fieldHandle, fieldMore, fieldAborted = 0, 5, 9
+	)
+	begin := 4 * int(frame[4])
+	if frame[5] != 0 || begin < headerSize || begin > len(frame) {
+		return t, false
+	}
+	kind, _, performative, rest := section(frame[begin:])
+	if kind != performativeTransfer {
+		return t, false
+	}
+	t.head = len(frame) - len(rest)
+	i := 0
+	for field := range parts(performative) {
+		switch {
+		case field == nil:
+			return t, false
+		case i == fieldHandle:
+			t.link = uint64(binary.BigEndian.Uint16(frame[6:]))<<32 | unsigned(field[1:])
+		case i == fieldMore:
+			t.more = isTrue(field)
+		case i == fieldAborted:
+			t.aborted = isTrue(field)
+		}
+		i++
+	}
+	return t, true
+}
+
+func isTrue(value []byte) bool {
+	return value[0] == codeTrue || value[0] == codeBoolean && value[1] != 0
+}

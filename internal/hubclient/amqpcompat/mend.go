@@ -1,0 +1,91 @@
+package amqpcompat
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"time"
+)
+
+// mend returns a message in which unsupported values and the partition key are replaced by text. The sizes in the
+// message must be valid.
+func mend(message []byte) []byte {
+	var mended []byte
+	for len(message) > 0 {
+		kind, descriptor, value, rest := section(message)
+		if kind == sectionMessageAnnotations {
+			value = withKeyAsText(value)
+		}
+		mended = append(append(mended, descriptor...), mendValue(value)...)
+		message = rest
+	}
+	return mended
+}
+
+// withKeyAsText returns the annotations with the partition key as text. A missing key becomes an empty one.
+func withKeyAsText(annotations []byte) []byte {
+	var mended []byte
+	count := 0
+	for key, value := range entries(annotations) {
+		if string(textIn(key)) == partitionKey {
+			value = textValue(keyText(value))
+		}
+		mended = append(append(mended, key...), value...)
+		count += 2
+	}
+	return compound(codeMap32, count, mended)
+}
+
+// keyText returns a value as human-readable text.
+func keyText(value []byte) string {
+	decoded, err := decodeValue(mendValue(value))
+	if err != nil {
+		return hex.EncodeToString(value)
+	}
+	switch value := decoded.(type) {
+	case nil:
+		return ""
+	case []byte:
+		return string(value)
+	case time.Time:
+		return value.UTC().Format(time.RFC3339Nano)
+	default:
+		return fmt.Sprint(value)
+	}
+}
+
+// mendValue returns a value in a form that the SDK supports. The sizes in the value must be valid.
+func mendValue(value []byte) []byte {
+	if text, unsupported := textOf(value[0], value[1:]); unsupported {
+		return textValue(text)
+	}
+	isArray, count := value[0]|0x10 == codeArray32, 0
+	var mended []byte
+	for part := range parts(value) {
+		if _, unsupported := textOf(part[0], part[1:]); isArray && !unsupported {
+			return value
+		}
+		mended = append(mended, mendValue(part)...)
+		count++
+	}
+	switch {
+	case count == 0:
+		return value
+	case value[0] == codeDescribed:
+		return append([]byte{codeDescribed}, mended...)
+	case isMap(value):
+		return compound(codeMap32, count, mended)
+	}
+	return compound(codeList32, count, mended) // The SDK supports the texts in a list, but not in an array.
+}
+
+// compound returns a list or a map with the given number of values.
+func compound(code byte, count int, values []byte) []byte {
+	head := binary.BigEndian.AppendUint32([]byte{code}, uint32(4+len(values)))   //nolint:gosec // It has some megabytes.
+	return append(binary.BigEndian.AppendUint32(head, uint32(count)), values...) //nolint:gosec // There are fewer.
+}
+
+func textValue(text string) []byte {
+	head := binary.BigEndian.AppendUint32([]byte{codeString32}, uint32(len(text))) //nolint:gosec // As above.
+	return append(head, text...)
+}

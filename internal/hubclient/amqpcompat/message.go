@@ -1,0 +1,153 @@
+package amqpcompat
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/Azure/go-amqp"
+)
+
+// Descriptors of a message's sections.
+const (
+	sectionMessageAnnotations    = 0x72
+	sectionApplicationProperties = 0x74
+	sectionData                  = 0x75
+	sectionValue                 = 0x77
+)
+
+// Annotations of an event. The SDK requires that the partition key and the offset are text.
+const (
+	partitionKey   = "x-opt-partition-key"
+	sequenceNumber = "x-opt-sequence-number"
+	offset         = "x-opt-offset"
+	enqueuedTime   = "x-opt-enqueued-time"
+)
+
+// section splits the first section off a message. It returns the section's descriptor, which identifies its kind, and
+// its value, or nil if there are no more sections.
+func section(message []byte) (kind uint64, descriptor, value, rest []byte) {
+	n := extent(message)
+	if n == 0 || message[0] != codeDescribed || message[1] != codeSmallUlong && message[1] != codeUlong {
+		return 0, nil, nil, nil
+	}
+	begin := 1 + extent(message[1:])
+	return unsigned(message[2:begin]), message[:begin], message[begin:n], message[n:]
+}
+
+// isPlain reports whether a message has only what most events have, which the SDK is certain to decode. Since isPlain
+// runs for each event, it does not copy any bytes.
+func isPlain(message []byte) bool {
+	for len(message) > 0 {
+		kind, _, value, rest := section(message)
+		switch message = rest; kind {
+		case sectionData:
+			if !isBinary(value) {
+				return false
+			}
+		case sectionMessageAnnotations, sectionApplicationProperties:
+			for key, value := range entries(value) {
+				if value == nil || !isText(key) || !isText(value) && (strings.IndexByte(simple, value[0]) < 0 ||
+					string(textIn(key)) == partitionKey || string(textIn(key)) == offset) {
+					return false
+				}
+			}
+			if !isMap(value) {
+				return false
+			}
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// normalize returns a replacement for a message that the SDK rejects. changed is false if the SDK accepts the message, or
+// if the event cannot be identified.
+func normalize(message []byte) (instead []byte, changed bool) {
+	if isPlain(message) {
+		return nil, false
+	}
+	refusal := try(message)
+	if refusal == nil {
+		return nil, false
+	}
+	if !errors.Is(refusal, errSizes) {
+		if instead = mend(message); try(instead) == nil {
+			return instead, true
+		}
+	}
+	return undecoded(message, refusal)
+}
+
+var errSizes = errors.New("invalid sizes: a value declares more elements than it has bytes, or does not end " +
+	"where its parts end")
+
+// try decodes a message with the SDK's decoder, and checks the fields that the SDK requires.
+func try(message []byte) error {
+	decoded, err := decode(message)
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{partitionKey, offset} {
+		if value, found := decoded.Annotations[name]; found {
+			if _, isText := value.(string); !isText {
+				return fmt.Errorf("%s is a %T and no string", name, value)
+			}
+		}
+	}
+	return nil
+}
+
+func decode(message []byte) (decoded amqp.Message, refusal error) {
+	for left := message; len(left) > 0; {
+		_, _, value, rest := section(left)
+		if !isComplete(value, 0) {
+			return decoded, errSizes
+		}
+		left = rest
+	}
+	defer func() {
+		if r := recover(); r != nil {
+			refusal = fmt.Errorf("the SDK's decoder panics: %v", r)
+		}
+	}()
+	return decoded, decoded.UnmarshalBinary(message) //nolint:wrapcheck // The caller says what of.
+}
+
+// decodeValue returns a single value as the SDK decodes it.
+func decodeValue(value []byte) (any, error) {
+	decoded, err := decode(append([]byte{codeDescribed, codeSmallUlong, sectionValue}, value...))
+	return decoded.Value, err
+}
+
+// Annotation is the name of the annotation with the reason why the SDK could not decode an event.
+const Annotation = "x-opt-tenure-undecoded"
+
+// undecoded returns a message that identifies the event it replaces, with the reason, and the original message as its
+// body. It returns nothing if the message is not an event.
+func undecoded(message []byte, reason error) (instead []byte, ok bool) {
+	event := amqp.Message{Annotations: amqp.Annotations{Annotation: reason.Error()}, Data: [][]byte{message}}
+	for left := message; len(left) > 0; {
+		kind, _, annotations, rest := section(left)
+		left = rest
+		if kind != sectionMessageAnnotations {
+			continue
+		}
+		for key, value := range entries(annotations) {
+			switch name := string(textIn(key)); name {
+			case sequenceNumber, offset, enqueuedTime:
+				event.Annotations[name], _ = decodeValue(value) // The service sets them.
+			}
+		}
+	}
+	instead, err := event.MarshalBinary()
+	return instead, err == nil && event.Annotations[sequenceNumber] != nil && try(instead) == nil
+}
+
+// Undecodable returns the reason why the SDK could not decode an event, given its system properties, or "" if it could.
+// For such an event, the body is the complete AMQP message.
+func Undecodable(systemProperties map[string]any) string {
+	reason, _ := systemProperties[Annotation].(string)
+	return reason
+}

@@ -1,0 +1,175 @@
+package amqpcompat
+
+import (
+	"encoding/binary"
+	"iter"
+	"math"
+	"strings"
+)
+
+// Codes of those AMQP types that are handled individually. Compound types, from codeList8 on, have a size and a count.
+// These take a byte each if the upper half of the code is even, and otherwise four.
+const (
+	codeDescribed  = 0x00
+	codeTrue       = 0x41
+	codeSmallUlong = 0x53
+	codeUlong      = 0x80
+	codeBoolean    = 0x56
+	codeString32   = 0xb1
+	codeList8      = 0xc0
+	codeList32     = 0xd0
+	codeMap32      = 0xd1
+	codeArray32    = 0xf0
+
+	// texts are the codes of strings and symbols, binaries those of bytes, and simple those of all other types without
+	// parts that the SDK supports.
+	texts    = "\xa1\xa3\xb1\xb3"
+	binaries = "\xa0\xb0"
+	simple   = "\x40\x41\x42\x43\x44\x50\x51\x52\x53\x54\x55\x56\x60\x61\x70\x71\x72\x80\x81\x82\x83\x98"
+)
+
+func isText(value []byte) bool   { return strings.IndexByte(texts, value[0]) >= 0 }
+func isBinary(value []byte) bool { return strings.IndexByte(binaries, value[0]) >= 0 }
+func isMap(value []byte) bool    { return value[0]|0x10 == codeMap32 }
+
+// textIn returns the text of a string value, or nothing for other values.
+func textIn(value []byte) []byte {
+	switch {
+	case !isText(value):
+		return nil
+	case value[0] < codeString32:
+		return value[2:]
+	}
+	return value[5:]
+}
+
+// unsigned decodes an unsigned integer of up to eight bytes.
+func unsigned(b []byte) (n uint64) {
+	for _, digit := range b {
+		n = n<<8 | uint64(digit)
+	}
+	return n
+}
+
+// length returns how many bytes follow the code of a value, or -1 if b is too short. It depends on the upper half of
+// the code.
+func length(code byte, b []byte) int {
+	n := -1
+	switch kind := code >> 4; {
+	case kind < 0x4:
+	case kind < 0xa:
+		n = 1 << (kind - 4) / 2 // 0, 1, 2, 4, 8, 16
+	case kind%2 == 0 && len(b) >= 1:
+		n = 1 + int(b[0])
+	case kind%2 == 1 && len(b) >= 4:
+		n = 4 + int(min(binary.BigEndian.Uint32(b), math.MaxInt32-4))
+	}
+	if n > len(b) {
+		return -1
+	}
+	return n
+}
+
+// extent returns the length of the value at the start of b, or 0 if the value is incomplete.
+func extent(b []byte) int {
+	for at, isDescriptor := 0, false; at < len(b); {
+		if b[at] == codeDescribed && !isDescriptor {
+			at, isDescriptor = at+1, true
+			continue
+		}
+		n := length(b[at], b[at+1:])
+		if n < 0 {
+			return 0
+		}
+		at += 1 + n
+		if !isDescriptor {
+			return at
+		}
+		isDescriptor = false
+	}
+	return 0
+}
+
+// spareElements is the maximum number of array elements that take no bytes, as in arrays of only true or only 0.
+const spareElements = 1 << 10
+
+// parts iterates over the values in a described value, a list, a map or an array. If the value does not have the sizes
+// that it declares, the last part is nil.
+func parts(value []byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		code, left, count := value[0], []byte(nil), -1
+		switch {
+		case code == codeDescribed:
+			left, count = value[1:], 2
+		case code < codeList8:
+			return
+		case code>>4%2 == 0 && len(value) >= 3:
+			left, count = value[3:], int(value[2])
+		case code>>4%2 == 1 && len(value) >= 9:
+			left, count = value[9:], int(binary.BigEndian.Uint32(value[5:]))
+		}
+		isArray := code|0x10 == codeArray32
+		if count < 0 || isArray && (len(left) == 0 || count > len(left)+spareElements) {
+			yield(nil)
+			return
+		}
+		if isArray {
+			code, left = left[0], left[1:]
+		}
+		for range count {
+			n := extent(left)
+			if isArray {
+				n = length(code, left)
+			}
+			switch {
+			case n < 0 || n == 0 && !isArray:
+				yield(nil)
+				return
+			case isArray && !yield(append([]byte{code}, left[:n]...)), !isArray && !yield(left[:n]):
+				return
+			}
+			left = left[n:]
+		}
+		if len(left) > 0 {
+			yield(nil)
+		}
+	}
+}
+
+// entries iterates over the keys and values of a map. If the map does not have the sizes that it declares, the last
+// value is nil.
+func entries(value []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		var key []byte
+		for part := range parts(value) {
+			switch {
+			case key == nil && part != nil:
+				key = part
+			case !yield(key, part):
+				return
+			default:
+				key = nil
+			}
+		}
+		if key != nil {
+			yield(key, nil)
+		}
+	}
+}
+
+// deepest is the maximum nesting of values.
+const deepest = 32
+
+// isComplete reports whether a value and its parts have the sizes that they declare. Decoding such a value takes memory
+// proportional to its length.
+func isComplete(value []byte, depth int) bool {
+	if value == nil || depth > deepest {
+		return false
+	}
+	for part := range parts(value) {
+		if !isComplete(part, depth+1) {
+			return false
+		}
+	}
+	return true
+}

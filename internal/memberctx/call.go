@@ -1,0 +1,42 @@
+package memberctx
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tenure-go/tenure"
+)
+
+// Call is what package job offers to a function of job.Whole that hears of drains and stores checkpoints during the
+// call, as the workers of "tenure run" do.
+type Call interface {
+	// Draining is closed when the part should be released, and when the call's context is canceled.
+	Draining() <-chan struct{}
+
+	// Position returns the part's latest checkpoint, including those of earlier calls that have failed.
+	Position() tenure.Position
+
+	// Checkpoint stores a position like [Run].Checkpoint. It restarts the stall limit, and a new position also resets the
+	// part's attempts.
+	Checkpoint(at tenure.Position) error
+
+	// Mark sets the position to store with the release of the part.
+	Mark(at tenure.Position)
+}
+
+// ErrStopped is the result of a [Call] that has stopped midway because of a drain. Its part is not done, and the call
+// has not failed.
+var ErrStopped = errors.New("stopped before the part was done")
+
+type callKey struct{}
+
+// WithCall returns a context for a function of a job's handler.
+func WithCall(ctx context.Context, c Call) context.Context {
+	return context.WithValue(ctx, callKey{}, c)
+}
+
+// CallOf returns the call if ctx is that of a function of a job's handler, and nil otherwise.
+func CallOf(ctx context.Context) Call { //nolint:ireturn // Package job implements it.
+	c, _ := ctx.Value(callKey{}).(Call)
+	return c
+}

@@ -1,0 +1,159 @@
+// Package seqset has the list of events that are handled although an earlier one is not. A checkpoint contains it beside
+// its position, see docs/wire-format.md.
+//
+// As text, a list is comma-separated numbers: the sequence number of the position that it belongs to, the number of
+// events that wait because an earlier event of their key fails, and then pairs. Each pair is how many sequence numbers
+// are not handled, and how many after these are.
+package seqset
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Run is a range of sequence numbers, both included.
+type Run struct{ From, To int64 }
+
+// Encode returns the list of a position as text. It returns "" if no events are handled after the position and none are
+// blocked.
+func Encode(position int64, blocked int, runs []Run) string {
+	if len(runs) == 0 && blocked == 0 {
+		return ""
+	}
+	text := strconv.AppendInt(make([]byte, 0, 32+8*len(runs)), position, 10)
+	text = strconv.AppendInt(append(text, ','), int64(blocked), 10)
+	last := position
+	for _, r := range runs {
+		text = strconv.AppendInt(append(text, ','), r.From-last-1, 10)
+		text = strconv.AppendInt(append(text, ','), r.To-r.From+1, 10)
+		last = r.To
+	}
+	return string(text)
+}
+
+// Decode returns the events that are handled after a position, in order, and the number of blocked events. It returns
+// none if the list belongs to another position: a tool may have changed only the position. ok is false if the text is
+// not a list.
+func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
+	if text == "" {
+		return nil, 0, true
+	}
+	var numbers []int64
+	for field := range strings.SplitSeq(text, ",") {
+		n, err := strconv.ParseInt(field, 10, 64)
+		if err != nil || n < 0 && len(numbers) > 0 {
+			return nil, 0, false
+		}
+		numbers = append(numbers, n)
+	}
+	if len(numbers) < 2 || len(numbers)%2 != 0 {
+		return nil, 0, false
+	}
+	last := numbers[0]
+	for i := 2; i < len(numbers); i += 2 {
+		r := Run{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
+		if r.To < r.From { // also an overflow
+			return nil, 0, false
+		}
+		runs, last = append(runs, r), r.To
+	}
+	if position == nil || *position != numbers[0] {
+		return nil, 0, true
+	}
+	return runs, numbers[1], true
+}
+
+// Count returns how many sequence numbers in a range are in the runs. The range excludes after and includes last.
+func Count(runs []Run, after, last int64) (n int64) {
+	for _, r := range runs {
+		n += max(0, min(r.To, last)-max(r.From-1, after))
+	}
+	return n
+}
+
+// find returns the index of the first run that ends at an event or after it.
+func find(runs []Run, event int64) int {
+	i, _ := slices.BinarySearchFunc(runs, event, func(r Run, event int64) int { return cmp.Compare(r.To, event) })
+	return i
+}
+
+// Has reports whether an event is in the runs.
+func Has(runs []Run, event int64) bool {
+	i := find(runs, event)
+	return i < len(runs) && runs[i].From <= event
+}
+
+// Add returns the runs with events that they do not have yet. It changes them.
+func Add(runs []Run, events ...int64) []Run {
+	for _, event := range events {
+		i := find(runs, event)
+		follows, precedes := i > 0 && runs[i-1].To == event-1, i < len(runs) && runs[i].From == event+1
+		switch {
+		case follows && precedes:
+			runs[i-1].To = runs[i].To
+			runs = slices.Delete(runs, i, i+1)
+		case follows:
+			runs[i-1].To = event
+		case precedes:
+			runs[i].From = event
+		default:
+			runs = slices.Insert(runs, i, Run{event, event})
+		}
+	}
+	return runs
+}
+
+// Fill returns the runs with those parts of others that overlap them or directly precede or follow them. So they become
+// fewer when the others fill their gaps.
+func Fill(runs, others []Run) []Run {
+	filled := make([]Run, 0, len(runs))
+	for _, r := range runs {
+		if i := find(others, r.From-1); i < len(others) && others[i].From <= r.From {
+			r.From = others[i].From
+		}
+		if i := find(others, r.To); i < len(others) && others[i].From <= r.To+1 {
+			r.To = max(r.To, others[i].To)
+		}
+		if last := len(filled) - 1; last >= 0 && r.From <= filled[last].To+1 {
+			filled[last].To = max(filled[last].To, r.To)
+			continue
+		}
+		filled = append(filled, r)
+	}
+	return filled
+}
+
+// Subtract returns the parts of the runs that are not in others.
+func Subtract(runs, others []Run) (rest []Run) {
+	for _, r := range runs {
+		i := find(others, r.From)
+		for ; i < len(others) && others[i].To < r.To; i++ {
+			if others[i].From > r.From {
+				rest = append(rest, Run{r.From, others[i].From - 1})
+			}
+			r.From = others[i].To + 1
+		}
+		if i < len(others) {
+			r.To = min(r.To, others[i].From-1)
+		}
+		if r.From <= r.To {
+			rest = append(rest, r)
+		}
+	}
+	return rest
+}
+
+// Insert returns a position and the events handled after it, once another event is handled. isNew is false if the event
+// already was.
+func Insert(position int64, runs []Run, event int64) (at int64, after []Run, isNew bool) {
+	if event <= position || Has(runs, event) {
+		return position, runs, false
+	}
+	after = Add(slices.Clone(runs), event)
+	if after[0].From == position+1 {
+		return after[0].To, after[1:], true
+	}
+	return position, after, true
+}

@@ -1,0 +1,76 @@
+// Package storeaccess gives the module's own packages the parts of package etcdstore with which a program could break its
+// guarantees.
+//
+// etcdstore.Store and etcdstore.Claim each embed a handle under an unexported name. They inherit its unexported method,
+// which only this package can call. So the compiler checks each use, and the public API gains nothing.
+package storeaccess
+
+import (
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/session"
+)
+
+// StoreHandle is embedded in etcdstore.Store.
+type StoreHandle struct{ shared *session.Session }
+
+// NewStoreHandle returns the handle of a store.
+func NewStoreHandle(s *session.Session) StoreHandle { return StoreHandle{s} }
+
+func (h StoreHandle) session() *session.Session { return h.shared }
+
+// Session returns what an *etcdstore.Store shares with the records of members and assignments.
+func Session(store interface{ session() *session.Session }) *session.Session { return store.session() }
+
+// ClaimHandle is embedded in etcdstore.Claim.
+type ClaimHandle struct{ full FullClaim }
+
+// NewClaimHandle returns the handle of a claim.
+func NewClaimHandle(full FullClaim) ClaimHandle { return ClaimHandle{full} }
+
+func (h ClaimHandle) claim() FullClaim { return h.full } //nolint:ireturn // Package etcdstore implements it.
+
+// Claim returns the full form of an *etcdstore.Claim.
+func Claim(c interface{ claim() FullClaim }) FullClaim { return c.claim() } //nolint:ireturn // As above.
+
+// FullClaim is an etcdstore.Claim that reads and writes whole checkpoint records instead of positions.
+type FullClaim interface {
+	Record() tenure.Ownership
+	Fence() clientv3.Cmp
+	Err() error
+	Context() context.Context
+
+	// Start returns false if there is no checkpoint.
+	Start() (tenure.Checkpoint, bool, error)
+
+	// Checkpoint and Release fill in the group, the partition and the owner. last may be nil.
+	Checkpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error
+	Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error
+
+	// The readers of the Event Hubs SDKs outlive their claims, so package processorstore has to know how one claim follows
+	// another.
+
+	// WrittenSince returns who has written the checkpoint at the start of this claim, if it is not the one that an earlier
+	// claim of the same store has read or written last.
+	WrittenSince(earlier FullClaim) Writer
+
+	// Expected returns the ModRevision of the checkpoint that the owner's next one replaces: the one that it has read or
+	// written last.
+	Expected() int64
+
+	// Expect changes what Expected returns, for a reader that has read the checkpoint again.
+	Expect(revision int64)
+}
+
+// Writer says who has written a checkpoint.
+type Writer int
+
+// The possible writers, as seen by a reader.
+const (
+	WrittenByReader Writer = iota // or never written
+	WrittenByTool                 // without owning the partition
+	WrittenByOwner                // by another owner
+)
