@@ -162,12 +162,12 @@ func All() []Defect {
 `, ``),
 		}, Finder{"internal/groups", "TestALateControlDoesNotComeBack"}},
 		{"A member does not wait for an assigned partition that still has another owner", []build.Edit{
-			edit("balancer", "claim.go", `	w.awaitRelease(lost, retryAt)`, `	for _, s := range lost {
+			edit("balancer", "claim.go", `	rc.awaitRelease(lost, retryAt)`, `	for _, s := range lost {
 		s.awaiting = true
 	}`),
 		}, simulation},
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
-			edit("balancer", "worker.go", `	w.auditor.step(ctx, now, &w.slots)
+			edit("balancer", "reconciler.go", `	rc.auditor.step(ctx, now, &w.slots)
 `, ``),
 		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{

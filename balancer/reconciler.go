@@ -39,12 +39,12 @@ type env struct {
 // isFinite reports whether the group's partitions end.
 func (e *env) isFinite() bool { return e.client.Exhausted != nil }
 
-// worker moves partitions through their phases, see slot.go. It compares the partitions that are assigned to the member
+// reconciler moves partitions through their phases, see slot.go. It compares the partitions that are assigned to the member
 // with those that it owns (reconcile.go), claims them (claim.go), decides what follows a run of the handler
 // (outcome.go, finish.go), and releases them (release.go). Its state belongs to the loop.
 //
-// Everything else is a part with its own state. The parts have no reference to the worker, whose step calls them.
-type worker struct {
+// Everything else is a part with its own state. The parts have no reference to the reconciler, whose step calls them.
+type reconciler struct {
 	*env
 
 	membership *membership // nil until the member has joined
@@ -66,106 +66,106 @@ type worker struct {
 	exhaustedTask task
 }
 
-func newWorker(stopping context.Context, m *Member, client memberctx.Client) *worker {
+func newReconciler(stopping context.Context, m *Member, client memberctx.Client) *reconciler {
 	e := &env{
 		Member: m, loop: newLoop(m.log), client: client, store: client.Store,
 		records: groups.New(storeaccess.Session(client.Store)),
 	}
 	e.lifetime, e.endLifetime = context.WithCancel(authfail.With(context.Background(), &m.refusals))
 	e.ending, e.beginEnding = context.WithCancel(stopping)
-	w := &worker{
+	rc := &reconciler{
 		env: e, listing: newListing(e), failing: newFailing(e), auditor: newAuditor(e), space: &space{env: e},
 		slots: newSlots(), claiming: newClaimPacing(), stopping: stopping,
 	}
-	w.retryClaims(nil)
-	return w
+	rc.retryClaims(nil)
+	return rc
 }
 
 // start joins the group, and starts the goroutines that follow the member's source, lease and assignment.
-func (w *worker) start(ctx context.Context, lock string) error {
-	ids, err := w.listing.call(ctx)
+func (rc *reconciler) start(ctx context.Context, lock string) error {
+	ids, err := rc.listing.call(ctx)
 	if err != nil {
 		return fmt.Errorf("list the partitions: %w", err)
 	}
-	w.listing.set(ids)
-	if w.membership, err = join(ctx, w.env, lock); err != nil {
+	rc.listing.set(ids)
+	if rc.membership, err = join(ctx, rc.env, lock); err != nil {
 		return err
 	}
-	_ = w.emit(Event{Kind: EventJoined})
-	w.log.Info("joined the group", zap.Int("capacity", w.options.Capacity)) // 0 means no limit
-	w.membership.checkRecord(w.auditor.soon)
-	w.goroutines.Go(w.listing.poll)
-	w.goroutines.Go(func() { w.marks.Run(w.lifetime, w.options.CheckpointInterval) })
-	if w.options.Lag != nil {
-		w.goroutines.Go(func() { w.pollLag(w.lifetime) })
+	_ = rc.emit(Event{Kind: EventJoined})
+	rc.log.Info("joined the group", zap.Int("capacity", rc.options.Capacity)) // 0 means no limit
+	rc.membership.checkRecord(rc.auditor.soon)
+	rc.goroutines.Go(rc.listing.poll)
+	rc.goroutines.Go(func() { rc.marks.Run(rc.lifetime, rc.options.CheckpointInterval) })
+	if rc.options.Lag != nil {
+		rc.goroutines.Go(func() { rc.pollLag(rc.lifetime) })
 	}
-	w.follow(w.lifetime, func(ctx context.Context) error {
-		return followTrust(ctx, w.records.Keeper,
-			func(t *trust) { w.post(func() { w.trustBegan(t) }) },
-			func(t *trust) { w.post(func() { w.trustEnded(t) }) })
+	rc.follow(rc.lifetime, func(ctx context.Context) error {
+		return followTrust(ctx, rc.records.Keeper,
+			func(t *trust) { rc.post(func() { rc.trustBegan(t) }) },
+			func(t *trust) { rc.post(func() { rc.trustEnded(t) }) })
 	})
-	w.follow(w.lifetime, func(ctx context.Context) error {
-		return w.records.WatchAssignment(ctx, w.group, w.options.OwnerID, func(a groups.Assignment) {
-			w.post(func() { w.setAssignment(a) })
+	rc.follow(rc.lifetime, func(ctx context.Context) error {
+		return rc.records.WatchAssignment(ctx, rc.group, rc.options.OwnerID, func(a groups.Assignment) {
+			rc.post(func() { rc.setAssignment(a) })
 		})
 	})
-	w.membership.runForPlanner(lock, w.listing.listed)
+	rc.membership.runForPlanner(lock, rc.listing.listed)
 	return nil
 }
 
 // work runs the loop until ctx is canceled, nothing is left to do, or the member cannot continue.
-func (w *worker) work(ctx context.Context) error {
-	w.active.Store(true)
-	for w.fatal == nil && !w.exhausted {
-		w.step()
-		if !w.wait(ctx.Done()) {
+func (rc *reconciler) work(ctx context.Context) error {
+	rc.active.Store(true)
+	for rc.fatal == nil && !rc.exhausted {
+		rc.step()
+		if !rc.wait(ctx.Done()) {
 			return nil
 		}
 	}
-	return w.fatal
+	return rc.fatal
 }
 
 // step does everything that is due.
-func (w *worker) step() {
+func (rc *reconciler) step() {
 	now := time.Now()
-	defer func() { w.lastStep = time.Since(now) }()
-	defer w.flushReleases()
-	w.changes.log(w.log, &w.slots)
+	defer func() { rc.lastStep = time.Since(now) }()
+	defer rc.flushReleases()
+	rc.changes.log(rc.log, &rc.slots)
 	switch {
-	case w.trust == nil:
+	case rc.trust == nil:
 		return
-	case w.trust.lapsed():
+	case rc.trust.lapsed():
 		// If the lease is renewed just before trust ends, trustEnded is not called. So check again soon.
-		w.wakeBy(now.Add(w.trust.grace / lapseChecks))
+		rc.wakeBy(now.Add(rc.trust.grace / lapseChecks))
 		return
-	case w.leaving:
-		for _, s := range w.slots.byID {
-			w.drainOrRelease(s, errLeaving, givenUpLeaves)
+	case rc.leaving:
+		for _, s := range rc.slots.byID {
+			rc.drainOrRelease(s, errLeaving, givenUpLeaves)
 		}
 		return
 	}
-	ctx := w.trust.termCtx
-	w.auditor.step(ctx, now, &w.slots)
-	w.failing.step(ctx, now)
-	if w.assigned.known && w.listing.step(ctx, w.assigned.Digest, &w.slots, w.membership) {
-		w.slots.forget(func(s *slot) bool { return !w.listing.has(s.id) && !w.assigned.has(s.id) && !w.failing.slots[s] })
+	ctx := rc.trust.termCtx
+	rc.auditor.step(ctx, now, &rc.slots)
+	rc.failing.step(ctx, now)
+	if rc.assigned.known && rc.listing.step(ctx, rc.assigned.Digest, &rc.slots, rc.membership) {
+		rc.slots.forget(func(s *slot) bool { return !rc.listing.has(s.id) && !rc.assigned.has(s.id) && !rc.failing.slots[s] })
 	}
-	w.reconcile(now)
-	w.setUnproven(w.failing.latest, &w.assigned, &w.slots)
+	rc.reconcile(now)
+	rc.setUnproven(rc.failing.latest, &rc.assigned, &rc.slots)
 }
 
-// lapseChecks is how many times per stop timeout the worker checks whether lapsed trust has been renewed.
+// lapseChecks is how many times per stop timeout the reconciler checks whether lapsed trust has been renewed.
 const lapseChecks = 4
 
 // trustBegan handles the start of a period of trust. After a lapse, the store has already reclaimed the partitions that
 // no other member had claimed. The next claim of each partition finds out which ones these are.
-func (w *worker) trustBegan(t *trust) {
+func (rc *reconciler) trustBegan(t *trust) {
 	now := time.Now()
-	w.trust = t
-	w.membership.ttl = t.term.TTL()
-	w.auditor.reset(now, t.term.TTL())
-	w.failing.setTerm(t.term)
-	for s := range w.slots.busy {
+	rc.trust = t
+	rc.membership.ttl = t.term.TTL()
+	rc.auditor.reset(now, t.term.TTL())
+	rc.failing.setTerm(t.term)
+	for s := range rc.slots.busy {
 		if s.phase.held() {
 			s.rest(now)
 		}
@@ -174,16 +174,16 @@ func (w *worker) trustBegan(t *trust) {
 
 // trustEnded handles the end of a period of trust. The handlers' contexts are canceled, and some handlers may already
 // have returned.
-func (w *worker) trustEnded(t *trust) {
-	if w.trust != t {
+func (rc *reconciler) trustEnded(t *trust) {
+	if rc.trust != t {
 		return
 	}
-	w.trust = nil
+	rc.trust = nil
 	const reason = "the lease can no longer be trusted"
-	for s := range w.slots.busy {
+	for s := range rc.slots.busy {
 		if s.phase.held() {
-			w.emitFor(s, EventLost, reason, t.term.Err())
-			w.log.Warn("partition ownership uncertain", s.fields(reason)...)
+			rc.emitFor(s, EventLost, reason, t.term.Err())
+			rc.log.Warn("partition ownership uncertain", s.fields(reason)...)
 		}
 	}
 }
