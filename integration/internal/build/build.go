@@ -39,7 +39,7 @@ type Edit struct {
 // of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go command does that again
 // only after a change.
 func Program(name, folder, pkg string) (string, error) {
-	return inBin(name, func(root, binary string) error {
+	return InBin(name, func(root, binary string) error {
 		return command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
 	})
 }
@@ -47,7 +47,7 @@ func Program(name, folder, pkg string) (string, error) {
 // Command builds a command of this module with edits, and keeps it as [Program] does. The working directory must be in
 // the module.
 func Command(command string, edits ...Edit) (string, error) {
-	return inBin(path.Base(command), func(_, binary string) error {
+	return InBin(path.Base(command), func(_, binary string) error {
 		dir, err := os.MkdirTemp("", "tenure-edits-")
 		if err != nil {
 			return err
@@ -57,8 +57,8 @@ func Command(command string, edits ...Edit) (string, error) {
 	})
 }
 
-// inBin calls a function that builds bin/name, and returns that path.
-func inBin(name string, build func(root, binary string) error) (string, error) {
+// InBin calls a function that builds bin/name, under a file lock, and returns that path.
+func InBin(name string, build func(root, binary string) error) (string, error) {
 	root, err := root()
 	if err != nil {
 		return "", err
