@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// setArguments makes all commands check and complete the arguments that their Use names.
+// setArguments installs argument validation and shell completion on all commands, based on their Use strings.
 func (a *app) setArguments(commands []*cobra.Command) {
 	for _, command := range commands {
 		if command.Args == nil {
@@ -32,7 +32,7 @@ func (a *app) setArguments(commands []*cobra.Command) {
 	}
 }
 
-// argumentsOf returns the names of a command's arguments: [NAME] is optional, and NAME... may be given several times.
+// argumentsOf returns the names of a command's arguments. [NAME] is optional, and NAME... may be repeated.
 func argumentsOf(command *cobra.Command) []string {
 	beforeFlags, _, _ := strings.Cut(command.Use, " --")
 	return strings.Fields(beforeFlags)[1:]
@@ -113,7 +113,7 @@ func sameGroup(text string, group tenure.Group) bool {
 	return err == nil && parsed == group
 }
 
-// streamPartitions returns the group's partitions, without those that the stream does not have any more.
+// streamPartitions returns the group's partitions, except those that were removed from the stream.
 func streamPartitions(s *groups.Snapshot) []string {
 	return lists.Map(lists.Filter(inspect.Partitions(s), func(p inspect.Partition) bool {
 		return p.Condition.State != inspect.Removed
@@ -137,25 +137,25 @@ func (p *problems) wantf(ok bool, format string, values ...any) {
 	}
 }
 
-// ttlDefault ends the usage of --ttl.
+// ttlDefault is the suffix of the usage text of --ttl.
 const ttlDefault = " (default: 10s, or longer if etcd has a long election timeout)"
 
-// ttl checks --ttl. The TTL of a lease is in whole seconds, and 0 is the default.
+// ttl validates --ttl. Lease TTLs are whole seconds, and 0 selects the default.
 func (p *problems) ttl(ttl time.Duration) {
 	p.wantf(ttl >= 0 && ttl%time.Second == 0, "--ttl must be whole seconds, such as 2s, not %v", ttl)
 }
 
-// only adds a problem for each of the flags that was given, since it has no effect.
+// only adds a problem for each of the flags that was set, because they would have no effect.
 func (p *problems) only(purpose string, flags ...string) {
 	for _, flag := range flags {
 		p.wantf(!p.given(flag), "--%s is only %s", flag, purpose)
 	}
 }
 
-// auth checks the files of a server's TLS and logins, and opens the tokens.
+// auth validates a server's TLS and authentication flags, and opens the token file.
 func (p *problems) auth(f auth.Files, log *zap.Logger) (tokens func() auth.Tokens) {
-	p.wantf((f.Cert == "") == (f.Key == ""), "--tls-cert and --tls-key go together; give both, or neither")
-	p.wantf(f.ClientCA == "" || f.Cert != "", "--client-ca needs TLS; give --tls-cert and --tls-key as well")
+	p.wantf((f.Cert == "") == (f.Key == ""), "--tls-cert and --tls-key go together; set both or neither")
+	p.wantf(f.ClientCA == "" || f.Cert != "", "--client-ca needs TLS; also set --tls-cert and --tls-key")
 	tokens, err := f.OpenTokens(log)
 	p.wantf(err == nil, "--token-file cannot be used: %w", err)
 	return tokens

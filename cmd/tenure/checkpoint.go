@@ -7,7 +7,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
-const checkpointHelp = `Show, set, export and import the checkpoints of a group. The checkpoint of a partition is the
+const checkpointHelp = `Show, set, export and import the checkpoints of a group. A partition's checkpoint is the
 position of the last event that was handled.`
 
 func (a *app) checkpointCommand() *cobra.Command {

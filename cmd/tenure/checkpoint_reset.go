@@ -37,8 +37,9 @@ position in --to:
 
 docs/positions.md describes the positions of each kind of stream.
 
-Handlers that apply events to Postgres exactly once leave out those that they have applied. They need no reset after
-a restore of the database, and a reset keeps them from noticing one. See docs/exactly-once.md.
+Exactly-once handlers skip the events that they have already applied to Postgres. Do not reset
+checkpoints after restoring the database: it is unnecessary, and it prevents the handlers from
+detecting the restore. See docs/exactly-once.md.
 
 ` + rewriteHelp
 
@@ -62,12 +63,12 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 	f.defineAll(command.Flags())
 	command.Flags().StringVar(&f.to, "to", "",
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
-	f.source.Define(command.Flags(), "", "the stream, to read positions from")
+	f.source.Define(command.Flags(), "", "the stream to read positions from")
 	return command
 }
 
-const deleteHelp = `Delete the checkpoints of partitions. Their next owners start as if the partitions were new, such as
-"tenure consume" at --from.
+const deleteHelp = `Delete the checkpoints of partitions. Their next owners treat the partitions as new. For example,
+"tenure consume" starts at --from.
 ` + rewriteHelp
 
 func (a *app) checkpointDeleteCommand() *cobra.Command {
@@ -90,7 +91,7 @@ func (f *rewriteFlags) position() (azeventhubs.StartPosition, error) {
 		return azeventhubs.StartPosition{Offset: &offset}, nil
 	}
 	if f.to == "" {
-		return azeventhubs.StartPosition{}, problem.Misuse("--to is missing, the new position of the checkpoints",
+		return azeventhubs.StartPosition{}, problem.Misuse("--to is missing; specify the new position of the checkpoints",
 			"See: tenure checkpoint reset --help")
 	}
 	to, err := consume.ParsePosition(f.to)
@@ -100,8 +101,8 @@ func (f *rewriteFlags) position() (azeventhubs.StartPosition, error) {
 	return to, err
 }
 
-// checkpointsFor returns the new checkpoint of each partition. For latest and times it reads the positions from the
-// stream, which is nil without --source.
+// checkpointsFor returns the new checkpoint of each partition. It resolves latest and timestamps through stream, which
+// is nil without --source.
 func (f *rewriteFlags) checkpointsFor(
 	ctx context.Context, stream consume.Stream, group tenure.Group, ids []string, to azeventhubs.StartPosition,
 ) ([]tenure.Checkpoint, error) {
@@ -146,8 +147,8 @@ func (f *rewriteFlags) checkpointsFor(
 	})
 }
 
-// completeFrom adds to checkpoints what the stream knows of their positions, and warns about those of event hubs that
-// still have no offset. The stream is nil without --source.
+// completeFrom fills in the missing parts of each position from stream, which is nil without --source. It warns about
+// Event Hubs checkpoints that still lack an offset.
 func (a *app) completeFrom(
 	ctx context.Context, f *rewriteFlags, stream consume.Stream, wanted []tenure.Checkpoint,
 ) error {
@@ -172,7 +173,7 @@ func (a *app) completeFrom(
 	}
 	remedy := "--source eventhubs"
 	if stream != nil {
-		remedy = "set them to the position of an event that the event hub still has"
+		remedy = "set them to the position of an event that the event hub still retains"
 	}
 	a.log.Warn("checkpoints have no offset, clients in Python and JavaScript cannot claim their partitions",
 		zap.Int("partitions", len(without)), zap.String("first", without[0].PartitionID), zap.String("remedy", remedy))
@@ -180,16 +181,16 @@ func (a *app) completeFrom(
 }
 
 const rewriteHelp = `
-The command refuses partitions that have an owner, because the owner would overwrite the checkpoint
-with its own position. Pause these partitions first (tenure partition pause), or add --force.
-etcd then deletes the ownership and changes the checkpoint in one transaction. The owner notices at
-once, and stops its handler. The next owner starts at the new checkpoint. If that is another member,
-its handler may run beside the old one for a moment. This does not work for processors of an Event
-Hubs SDK, which would continue at their own position. Stop them instead.
+The command refuses to change owned partitions, because the owner would overwrite the checkpoint
+with its own position. Pause them first (tenure partition pause), or add --force to delete the
+ownership and change the checkpoint in one transaction. The owner notices immediately and stops its
+handler, and the next owner starts at the new checkpoint. If that is another member, the old and new
+handlers may overlap briefly. --force does not work for Event Hubs SDK processors, which would
+continue from their own position. Stop them instead.
 
---dry-run shows the changes without making them, and disconnects no reader, even with --force. If it
-cannot read a position without that, it says so. The command writes in batches, and fails if the
-group changes at the same time. You can then run it again.`
+--dry-run shows the changes without making them. It never disconnects a reader, even with --force,
+and reports the positions that it cannot read as a result. The command writes in batches, and fails
+if the group changes concurrently. In that case, run it again.`
 
 // rewriteFlags are the flags of commands that change checkpoints.
 type rewriteFlags struct {
@@ -204,7 +205,7 @@ type rewriteFlags struct {
 }
 
 func (f *rewriteFlags) define(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.force, "force", false, "also change partitions that have an owner, and take them from it")
+	flags.BoolVar(&f.force, "force", false, "also change owned partitions, taking them from their owners")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")
 }
 
@@ -220,8 +221,8 @@ func (f *rewriteFlags) interruptible(s *groups.Snapshot) map[string]tenure.Owner
 	return nil
 }
 
-// tolerate returns the error of a request to the stream for a partition. If a dry run would need a link that has an
-// owner, it records the partition instead.
+// tolerate filters the error of a stream request for a partition. If a dry run failed only because another reader owns
+// the link, it marks the partition as unread and returns nil.
 func (f *rewriteFlags) tolerate(partition string, err error) error {
 	if f.dryRun && errors.Is(err, consume.ErrLinkOwned) {
 		f.unread.Store(partition, true)
@@ -240,7 +241,7 @@ func (a *app) rewritePartitions(
 	ctx context.Context, f *rewriteFlags, args []string, to azeventhubs.StartPosition,
 ) error {
 	if f.all == (len(args) > 1) {
-		return problem.Misuse("give either partitions or --all",
+		return problem.Misuse("specify either partitions or --all",
 			"To list the partitions: tenure partition list "+inspect.Quoted(args[0]))
 	}
 	return a.withGroup(ctx, args[0], func(s *session) error {
@@ -270,10 +271,10 @@ func (a *app) rewritePartitions(
 		if err != nil {
 			return err
 		}
-		// The stream may have been slow, and the group may have changed. So compare with a new snapshot.
+		// The group may have changed while the stream was being read, so compare against a fresh snapshot.
 		since := s.mirror.Snapshot()
 		for i := range wanted {
-			if c := &wanted[i]; c.Position.Generation() == "" { // The position is one in the same event hub, not in a later one.
+			if c := &wanted[i]; c.Position.Generation() == "" { // The position refers to the same generation of the hub.
 				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
 			}
 		}
@@ -301,9 +302,9 @@ func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenu
 	if err := s.store.RewriteCheckpoints(bounded, since, changes, options); err != nil {
 		return explainRewrite(err, f.force)
 	}
-	for _, c := range changes[:min(len(changes), mostShown)] {
+	for _, c := range changes[:min(len(changes), maxShown)] {
 		if was, some := since.Checkpoints[c.PartitionID]; some { // The operator may want to undo the change.
-			if err := s.sayf("partition %s was at %s", c.PartitionID, positionWords(was)); err != nil {
+			if err := s.sayf("partition %s was at %s", c.PartitionID, formatPosition(was)); err != nil {
 				return err
 			}
 		}
@@ -312,26 +313,27 @@ func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenu
 		len(wanted)-len(changes), unchanged)
 }
 
-// mostShown is the maximum number of previous positions that a command prints.
-const mostShown = 20
+// maxShown is the maximum number of previous positions that a command prints.
+const maxShown = 20
 
 func explainRewrite(err error, force bool) error {
 	switch {
 	case errors.Is(err, groups.ErrOwned) && force:
-		return &problem.Error{What: "nothing was changed", Err: err, Do: "The owners are processors of an Event " +
-			"Hubs SDK, which would continue at their own positions. Stop them first."}
+		return &problem.Error{What: "nothing was changed", Err: err, Do: "The owners are Event Hubs SDK " +
+			"processors, which would continue from their own positions. Stop them first."}
 	case errors.Is(err, groups.ErrOwned):
 		return &problem.Error{What: "nothing was changed", Err: err, Do: "Pause them first: tenure partition pause GROUP " +
 			"PARTITION... Or take them from their owners with --force."}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
-		return &problem.Error{What: "the group has changed while the command was running", Err: err,
-			Do: "Look at the checkpoints, and run the command again. It only changes those that still differ."}
+		return &problem.Error{What: "the group changed while the command was running", Err: err,
+			Do: "Review the checkpoints and run the command again. It only changes those that still differ."}
 	}
 	return err
 }
 
-// isDone reports whether the partition of a already has this checkpoint. A corrupt one must be replaced, and an owner
-// continues from its own position, and would overwrite an equal one later. A reset clears a ledger's mark.
+// isDone reports whether writing checkpoint a would be a no-op. That is never so if the stored checkpoint is corrupt,
+// or if the partition has an owner, which would later overwrite an equal checkpoint with its own position. The ledger
+// marks must match too, because a reset clears the mark.
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
@@ -339,7 +341,7 @@ func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 
-// showRewrites prints the changes that --dry-run does not make.
+// showRewrites prints the changes for --dry-run.
 func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
 	var unread []string
@@ -359,11 +361,11 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		case owner != "":
 			action += ", and take it from its owner"
 		}
-		now, next := positionWords(since.Checkpoints[c.PartitionID]), positionWords(c)
+		now, next := formatPosition(since.Checkpoints[c.PartitionID]), formatPosition(c)
 		if f.isUnread(c.PartitionID) {
 			unread, next = append(unread, c.PartitionID), "unknown"
 			if c.Position.HasSequenceNumber() {
-				next = positionWords(c) + " offset:unknown"
+				next = formatPosition(c) + " offset:unknown"
 			}
 		}
 		t.Add(c.PartitionID, now, next, cmp.Or(owner, "unowned"), action)
@@ -379,8 +381,8 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 	})
 }
 
-// positionWords returns a position in the form of --to.
-func positionWords(c tenure.Checkpoint) string {
+// formatPosition formats a checkpoint's position in the syntax of --to.
+func formatPosition(c tenure.Checkpoint) string {
 	var words []string
 	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"

@@ -25,9 +25,9 @@ import (
 )
 
 const blobHelp = `
-Give the URL of the container. The command uses the account key or the SAS token in
-AZURE_STORAGE_CONNECTION_STRING or, if that is not set, this machine's Azure identity. The URL can
-have a SAS token too, but other users of this machine can then see it in the list of processes.
+Pass the URL of the container as FILE. The command authenticates with the account key or SAS token
+in AZURE_STORAGE_CONNECTION_STRING or, if that is unset, with this machine's Azure identity. The URL
+may also include a SAS token, but other users of this machine can then see it in the process list.
 `
 
 // blobLimit is the time limit for reading or writing a container.
@@ -46,16 +46,16 @@ func (a *app) openBlobs(address string) (*blobs.Container, error) {
 	return container, nil
 }
 
-const exportHelp = `Write the checkpoints of a group to a file or to standard output, one JSON object on each line.
-"tenure checkpoint import" reads this format. All checkpoints are from the same revision of etcd.
+const exportHelp = `Write the checkpoints of a group to a file or to standard output, one JSON object per line. "tenure
+checkpoint import" reads this format. All checkpoints are read at the same etcd revision.
 
-If FILE is the URL of a container of Azure Blob storage, the command writes them there, and Event
-Hubs clients that use the container continue from there. Stop the fleet first.
-docs/blob-storage.md has the steps.
+If FILE is the URL of an Azure Blob storage container, the command writes the checkpoints to it, and
+Event Hubs clients that use the container resume from them. Stop the fleet first. See
+docs/blob-storage.md for the steps.
 
-The clients for .NET, Java, JavaScript and Python look for blobs with lower-case names, and the
-client for Go for names as you write them. The command writes lower-case names and all other
-spellings that exist in the container. --exact-names adds the spelling of GROUP.
+The .NET, Java, JavaScript and Python clients look for blobs with lowercase names, while the Go
+client uses the names exactly as configured. The command writes the lowercase names and every other
+spelling that already exists in the container. --exact-names also writes the spelling used in GROUP.
 ` + blobHelp
 
 func (a *app) checkpointExportCommand() *cobra.Command {
@@ -68,7 +68,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			file := append(args, "-")[1]
 			if (dryRun || exactNames) && !isContainer(file) {
-				return problem.Misuse("--dry-run and --exact-names are only for containers", "Give the URL of one as FILE.")
+				return problem.Misuse("--dry-run and --exact-names are only for containers", "Pass a container URL as FILE.")
 			}
 			return a.withGroup(command.Context(), args[0], func(s *session) error {
 				snapshot := s.mirror.Snapshot()
@@ -86,20 +86,21 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		},
 	}
 	command.Flags().BoolVar(&exactNames, "exact-names", false,
-		"also write blobs with names exactly like GROUP, for a Go client that is new to the container")
+		"also write blobs named exactly like GROUP, for a Go client that has not used the container yet")
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes in the container without making them")
 	return command
 }
 
-// exportToFile writes a file, and keeps an earlier one under another name: its checkpoints may be the only way back.
+// exportToFile writes the checkpoints to a file. It keeps an existing file under another name, because those
+// checkpoints may be the only way to roll back.
 func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	former, err := os.Lstat(name)
 	if err == nil && !former.Mode().IsRegular() {
-		return problem.Misuse("FILE is not a regular file: "+name, "Give another name, or - for standard output.")
+		return problem.Misuse("FILE is not a regular file: "+name, "Use another name, or - for standard output.")
 	}
-	// Rename the file when it is complete. A partial one would look like an export with fewer checkpoints.
+	// Rename the file only once it is complete. A partial file would look like a valid export with fewer checkpoints.
 	partial := name + "." + rand.Text() + ".part"
-	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // The user gives the name.
+	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // The user picks the name.
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
@@ -122,8 +123,8 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	return nil
 }
 
-// checkReadable returns an error if checkpoints are corrupt. An export without them would make their partitions start
-// again.
+// checkReadable returns an error if any checkpoint is corrupt. Omitting it from an export would make its partition
+// start over.
 func checkReadable(s *groups.Snapshot) error {
 	var bad []error
 	for key, err := range s.Corrupt {
@@ -155,7 +156,7 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 	if err := blobs.Check(wanted); err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number and an offset in each checkpoint; nothing was written", Err: err,
-			Do: "Checkpoints that an owner writes have both. You can also delete these with tenure checkpoint delete."}
+			Do: "Checkpoints written by an owner have both. You can also delete these with tenure checkpoint delete."}
 	}
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
@@ -166,11 +167,11 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 		}
 		t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW"}}
 		for _, c := range wanted {
-			t.Add(c.PartitionID, positionWords(found.Checkpoints[c.PartitionID]), positionWords(c))
+			t.Add(c.PartitionID, formatPosition(found.Checkpoints[c.PartitionID]), formatPosition(c))
 		}
 		return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })
 	}
-	if owned := those(snapshot, inspect.PartitionNames(snapshot), isOwned); len(owned) > 0 {
+	if owned := filterPartitions(snapshot, inspect.PartitionNames(snapshot), isOwned); len(owned) > 0 {
 		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
 	if err := container.Write(bounded, names, wanted); err != nil {
@@ -180,34 +181,34 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 		screen.Count(len(wanted), "checkpoint", "checkpoints"), snapshot.Revision)
 }
 
-// sorted returns checkpoints in the order of their partitions.
+// sorted returns checkpoints in partition order.
 func sorted(checkpoints map[string]tenure.Checkpoint) []tenure.Checkpoint {
 	return lists.Map(inspect.Sorted(checkpoints), func(id string) tenure.Checkpoint { return checkpoints[id] })
 }
 
-const importHelp = `Set the checkpoints of a group from a file that "tenure checkpoint export" has written, or from
-standard input if FILE is -. If you name partitions, only these are set. Partitions that are not in
-the file keep their checkpoints. If the file has invalid lines, the command lists them and changes
+const importHelp = `Set the checkpoints of a group from a file written by "tenure checkpoint export", or from standard
+input if FILE is -. If you list partitions, only those are set. Partitions that are not in the file
+keep their checkpoints. If the file contains invalid lines, the command lists them and changes
 nothing.
 
-Handlers that apply events to Postgres exactly once still notice a restore of their database if the
-file is an export of the same group. Any other import is like a reset. See docs/exactly-once.md.
+If the file is an export of the same group, exactly-once handlers can still detect a restore of
+their Postgres database. Any other import acts like a reset. See docs/exactly-once.md.
 
-If FILE is the URL of a container of Azure Blob storage, the command reads the checkpoints of the
-Event Hubs clients for Go, .NET, Java, JavaScript and Python, and of the current versions of Azure
-Functions and Logstash. It does not change the container. Stop the fleet that uses the container
-first. docs/blob-storage.md has the steps.
+If FILE is the URL of an Azure Blob storage container, the command reads the checkpoints written by
+the Event Hubs clients for Go, .NET, Java, JavaScript and Python, and by current versions of Azure
+Functions and Logstash. It does not modify the container. First stop the fleet that uses the
+container. See docs/blob-storage.md for the steps.
 
 With --source eventhubs, the command completes the checkpoints from the event hub. It adds missing
-offsets, without which clients in Python and JavaScript cannot use them, and the time when the event
-hub was created, which shows whether it was deleted and created again.
+offsets, which the Python and JavaScript clients require, and the event hub's creation time, which
+reveals whether the hub was deleted and recreated.
 
 ` + blobHelp + rewriteHelp
 
 func (a *app) checkpointImportCommand() *cobra.Command {
 	var f rewriteFlags
 	command := &cobra.Command{
-		Use: "import GROUP FILE [PARTITION...]", Short: "Set checkpoints to those of a file or of Blob storage",
+		Use: "import GROUP FILE [PARTITION...]", Short: "Set checkpoints from a file or from Blob storage",
 		Long: importHelp,
 		Example: "  tenure checkpoint import orders/billing billing.jsonl --dry-run\n" +
 			"  tenure checkpoint import orders/billing billing.jsonl 7 --force\n" +
@@ -218,8 +219,8 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 		},
 	}
 	f.define(command.Flags())
-	f.source.Define(command.Flags(), "", "the stream, for missing offsets")
-	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file with the checkpoints of another group")
+	f.source.Define(command.Flags(), "", "the stream to read missing offsets from")
+	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file that was exported from another group")
 	return command
 }
 
@@ -232,7 +233,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 	file := args[1]
 	if isContainer(file) {
 		wanted, err = a.readBlobs(ctx, file, group)
-		file = "the container" // The URL may have a SAS token.
+		file = "the container" // The URL may contain a SAS token.
 	} else {
 		wanted, err = readFile(file)
 	}
@@ -244,7 +245,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 		called = wanted[0].Group.String()
 		if !isShortFor(args[0], wanted[0].Group) {
 			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
-				"Nothing was changed. To import them nevertheless, add --any-group.")
+				"Nothing was changed. To import them anyway, add --any-group.")
 		}
 		_, _ = fmt.Fprintf(a.stderr, "using group %s of %s for %s\n", called, file, args[0])
 	}
@@ -279,10 +280,10 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 		defer closeStream(stream)
 	}
 	for i := range wanted {
-		if wanted[i].Group != s.group { // This group's record lacks the other one's events, which would look like a restore.
+		if wanted[i].Group != s.group { // Another group's ledger mark would look like a database restore.
 			wanted[i].Ledger = ""
 		}
-		wanted[i].Group, wanted[i].OwnerID = s.group, operator() // A partition's history says who has set its checkpoint.
+		wanted[i].Group, wanted[i].OwnerID = s.group, operator() // The partition's history shows who set the checkpoint.
 	}
 	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {
 		return err
@@ -294,7 +295,7 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 func readFile(name string) (_ []tenure.Checkpoint, err error) {
 	file := os.Stdin
 	if name != "-" {
-		if file, err = os.Open(name); err != nil { //nolint:gosec // The user gives the name.
+		if file, err = os.Open(name); err != nil { //nolint:gosec // The user picks the name.
 			return nil, &problem.Error{Kind: problem.Usage, What: "FILE cannot be read", Err: err}
 		}
 		defer file.Close() //nolint:errcheck // It is only read.

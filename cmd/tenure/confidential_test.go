@@ -173,7 +173,7 @@ func (s *survey) join(
 	server, err := a.serveStatus(t.Context(), flags, nil)
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
-	server.SetSource(a.ofMember(flags, store, group, member))
+	server.SetSource(a.memberStatus(flags, store, group, member))
 	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
 		_ = member.Run(memberctx.WithClient(ctx, memberctx.Client{Store: store}))
 	}))

@@ -13,13 +13,13 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
 
-const demoHelp = `Show what Tenure does, in about a minute and without any preparation. Three processes of "tenure
-consume" share the partitions of a stream, on an etcd that the command starts. Then a fourth one
-joins, one is stopped, one is killed, and one is paused for longer than its lease. A table shows how
-many partitions each change moved, and how many events were repeated.
+const demoHelp = `Show what Tenure does, in about a minute and with no setup. The command starts an etcd and three
+"tenure consume" processes that share the partitions of a stream. Then a fourth process joins, one
+is stopped, one is killed, and one is paused for longer than its lease. A table shows how many
+partitions moved and how many events were repeated after each change.
 
-The command checks all results. Exit status 1 means that Tenure broke a guarantee; the command then
-keeps the logs. Exit status 130 means that you stopped the demo with q or Ctrl-C.`
+The command verifies all results. Exit status 1 means that Tenure broke a guarantee, in which case
+the logs are kept. Exit status 130 means that you stopped the demo with q or Ctrl-C.`
 
 func (a *app) demoCommand() *cobra.Command {
 	var plain bool
@@ -55,7 +55,7 @@ func (a *app) demo(ctx context.Context, plain bool) error {
 	return err
 }
 
-// commandName returns how the user can run this program again. "go run" deletes the file that it has built.
+// commandName returns the command that runs this program again. "go run" deletes the binary that it built.
 func commandName(program string) string {
 	if strings.Contains(program, "go-build") {
 		return "go run ./cmd/tenure"
@@ -63,5 +63,5 @@ func commandName(program string) string {
 	return program
 }
 
-// errStopped ends a command with status 130 and no message, because a signal has stopped it.
-var errStopped = errors.New("stopped before its end")
+// errStopped makes a command that was interrupted by a signal exit with status 130 and no message.
+var errStopped = errors.New("stopped by a signal")

@@ -15,17 +15,17 @@ import (
 	"github.com/tenure-go/tenure/internal/blocking"
 )
 
-const devHelp = `Run an etcd for development on this machine until you press Ctrl-C. Programs connect to it at
-localhost:2379 with an etcd client. It has no authentication, and no JSON gateway, which websites in
-your browser could use. Only this machine can reach it unless you change --listen.
+const devHelp = `Run a development etcd on this machine until you press Ctrl-C. Programs connect to it with an etcd
+client at localhost:2379. It has no authentication. The JSON gateway is disabled, so that websites
+open in your browser cannot use it. Only this machine can reach it unless you change --listen.
 
-All commands with --dev use the same etcd, also without tenure dev. Its data stay in the folder
---dev-dir. To start again without data, delete that folder.`
+All commands with --dev share this etcd, whether or not "tenure dev" is running. Its data is stored
+in --dev-dir. To start over, delete that folder.`
 
 func (a *app) devCommand() *cobra.Command {
 	var listen string
 	command := &cobra.Command{
-		Use: "dev", Short: "Run an etcd for development until you press Ctrl-C", Long: devHelp,
+		Use: "dev", Short: "Run a development etcd until you press Ctrl-C", Long: devHelp,
 		Example: "  tenure dev\n  tenure dev --listen localhost:12379",
 		RunE: func(command *cobra.Command, _ []string) error {
 			if command.Flags().Changed("endpoints") && a.variables["endpoints"] == "" {
@@ -51,7 +51,7 @@ func (a *app) dev(ctx context.Context, listen string) error {
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", listen)
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "etcd cannot listen on " + listen, Err: err,
-			Do: "If an etcd runs there already, use it with --endpoints " + listen +
+			Do: "If etcd is already running there, use it with --endpoints " + listen +
 				". Otherwise choose another address with --listen."}
 	}
 	session, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)
@@ -63,7 +63,7 @@ func (a *app) dev(ctx context.Context, listen string) error {
 	return errors.Join(session.Forward(ctx, listener), session.Close())
 }
 
-// devReady is the message when etcd answers.
+// devReady is printed once etcd is ready.
 const devReady = `etcd %[1]s is ready at %[2]s. Press Ctrl-C to stop it. In another terminal:
 
   export TENURE_ENDPOINTS=%[2]s
@@ -71,7 +71,7 @@ const devReady = `etcd %[1]s is ready at %[2]s. Press Ctrl-C to stop it. In anot
   tenure top
 
 A Go program connects with clientv3.Config{Endpoints: []string{"%[2]s"}}.
-The data stay in %[3]s. To start again without data, delete this folder.
+Data is stored in %[3]s. To start over, delete that folder.
 `
 
 const devEtcdName = "dev-etcd"
@@ -85,7 +85,7 @@ func (a *app) devEtcdCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			err := devetcd.Serve(command.Context(), args[0], a.devLinger)
 			if errors.Is(err, devetcd.ErrInUse) {
-				return nil // Another command has started an etcd at the same time.
+				return nil // Another command won the race to start etcd.
 			}
 			return err
 		},

@@ -16,26 +16,25 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const doctorHelp = `Examine etcd and all groups in it, and say what to do about each finding.
+const doctorHelp = `Check etcd and all groups in it, and suggest a fix for each finding.
 
-The command examines in etcd: the version, space and alarms of each member, the latency of reads and
-commits, which TTL outlasts an election or a restart, the renewal of leases, the limits of
-transactions, authentication, the permissions of this user, and keys of other programs under the
-prefix. It checks that etcd compacts its history, and counts checkpoints for 5 seconds to estimate
-when etcd would reach its quota.
+For etcd, the command checks the version, space and alarms of each node, read and commit latency,
+which TTL outlasts an election or a restart, lease renewal, transaction limits, authentication, this
+user's permissions, and other programs' keys under the prefix. It also checks that etcd compacts its
+history, and counts checkpoints for 5 seconds to estimate when etcd would reach its quota.
 
-It reports in each group: a planner that is missing or does not act, unowned partitions and the
-reason, handlers that fail or seem to hang, partitions that do not move, wrong clocks, corrupt
-records, controls, and names that differ only in letter case.
+For each group, it reports a missing or inactive planner, unowned partitions and why they are
+unowned, handlers that fail or appear to hang, partitions that do not move, clock skew, corrupt
+records, controls, and names that differ only in case.
 
-The command deletes everything that it writes. Exit status 1 reports a problem. Exit status 3 means
-that etcd cannot be used.`
+The command deletes everything that it writes. Exit status 1 means that it found a problem. Exit
+status 3 means that etcd cannot be used.`
 
 func (a *app) doctorCommand() *cobra.Command {
 	var f outputFlags
 	var ttl, stale time.Duration
 	command := &cobra.Command{
-		Use: "doctor", Short: "Examine etcd and the groups in it, and say what to do", Long: doctorHelp,
+		Use: "doctor", Short: "Check etcd and its groups, and suggest fixes", Long: doctorHelp,
 		Example: "  tenure doctor --endpoints localhost:2379",
 		RunE: func(command *cobra.Command, _ []string) error {
 			p := &problems{given: command.Flags().Changed}
@@ -50,7 +49,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	f.define(command)
 	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+ttlDefault)
 	command.Flags().DurationVar(&stale, "stale", groups.QuietAfter,
-		"report handlers that write no checkpoint for so long, while others do")
+		"report handlers that write no checkpoint for this long while others do")
 	return command
 }
 

@@ -82,7 +82,7 @@ func TestTheDoctorNamesTheTTLForARestartOfOneMember(t *testing.T) {
 	etcd := etcdtest.Start(t, etcdtest.Defaults)
 	found := examine(t, etcd)["restarts"][0]
 	require.Equal(t, inspect.Note, found.Severity)
-	require.Contains(t, found.Do, "Run three members, or give --ttl 35s.")
+	require.Contains(t, found.Do, "Run three nodes, or use --ttl 35s.")
 	require.Empty(t, examine(t, etcd, "--ttl", "35s")["restarts"])
 	require.Empty(t, examine(t, etcdtest.StartCluster(t, 3))["restarts"])
 }

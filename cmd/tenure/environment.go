@@ -21,12 +21,12 @@ func (lookup lookupEnv) find(flag string) (name, value string) {
 	return connect.Environment(lookup).Find(flag)
 }
 
-// deploymentFlags returns the flags of run and consume that variables can set, as for Go programs. The chart sets them
-// this way, so it need not know which program it runs.
+// deploymentFlags returns the flags of run and consume that can be set through the same environment variables as in Go
+// programs. The chart uses these variables, so it does not need to know which program it runs.
 func deploymentFlags() []string { return []string{"owner-id", "ttl", "drain-timeout", "metrics-addr"} }
 
-// withoutDeployment removes the variables of [deploymentFlags]. A worker that used Tenure itself would otherwise take
-// the name and the port of this process.
+// withoutDeployment removes the variables for [deploymentFlags]. Otherwise a worker that uses Tenure itself would
+// inherit this process's owner ID and port.
 func withoutDeployment(environment []string) []string {
 	return slices.DeleteFunc(environment, func(variable string) bool {
 		return slices.ContainsFunc(deploymentFlags(), func(flag string) bool {
@@ -68,14 +68,14 @@ func (l *listValue) Set(text string) error {
 	return nil
 }
 
-// tidyFlags removes the white space around the values of flags. It returns an error for values in quotation marks: a
-// shell removes those, but a manifest or a file with environment variables may keep them.
-func (a *app) tidyFlags(flags *pflag.FlagSet) error {
+// trimFlags trims white space from flag values. It rejects values in quotation marks, which a shell would have removed
+// but a manifest or an environment file may keep.
+func (a *app) trimFlags(flags *pflag.FlagSet) error {
 	var p problems
 	flags.VisitAll(func(flag *pflag.Flag) {
 		text := flag.Value.String()
 		switch {
-		case !flag.Changed || flag.Name == "reason" || flag.Name == "user": // These may have any characters.
+		case !flag.Changed || flag.Name == "reason" || flag.Name == "user": // These may contain any character.
 			return
 		case flag.Value.Type() == "string":
 			text = trim.Space(text)
@@ -83,14 +83,14 @@ func (a *app) tidyFlags(flags *pflag.FlagSet) error {
 		case flag.Value.Type() != "list":
 			return
 		}
-		p.wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; leave them out",
+		p.wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them",
 			cmp.Or(a.variables[flag.Name], "--"+flag.Name))
 	})
 	return p.err()
 }
 
-// readEnvironment sets the flags that were not given from environment variables. It returns the variables that are
-// ignored because of --dev. No variable sets --dev itself, so that a command line shows which etcd it uses.
+// readEnvironment fills in unset flags from environment variables, and returns the variables that were ignored because
+// of --dev. No variable sets --dev itself, so the command line always shows whether the development etcd is used.
 func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(command.Root().PersistentFlags())
@@ -106,13 +106,13 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 		excluded := a.etcd.Dev && slices.Contains(connectionFlags(), flag.Name)
 		switch {
 		case flag.Changed:
-			p.wantf(!excluded, "--dev and --%s exclude each other; --dev uses its own etcd", flag.Name)
+			p.wantf(!excluded, "--dev and --%s are mutually exclusive; --dev uses its own etcd", flag.Name)
 		case name == "":
 		case flag.Name == "dev": // prepare logs that it is ignored
 		case excluded:
 			ignored = append(ignored, name)
 		case flags.Set(flag.Name, value) != nil:
-			// The flag package's message contains the value, which may have a password.
+			// The flag package's error quotes the value, which may contain a password.
 			p.addf("the environment variable %s is not a valid %s for --%s", name, flag.Value.Type(), flag.Name)
 		default:
 			a.variables[flag.Name] = name

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
-// readLimit bounds how long etcd may take to answer when records are read or changed.
+// readLimit is the timeout for reading or changing records in etcd.
 const readLimit = time.Minute
 
 // withReader connects to etcd and runs work with a store that cannot claim.
@@ -41,7 +41,7 @@ func (a *app) withCluster(ctx context.Context, work func(*cluster.Cluster, *grou
 	return stopped(ctx, connected.Explain(work(connected, store)))
 }
 
-// stopped returns err, or errStopped if a signal has caused it.
+// stopped returns errStopped if a signal caused err, and err otherwise.
 func stopped(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return errStopped
@@ -49,21 +49,21 @@ func stopped(ctx context.Context, err error) error {
 	return err
 }
 
-// session is a command that works with one group.
+// session is the state of a command that operates on one group.
 type session struct {
 	*app
 
 	ctx     context.Context
-	bounded context.Context // for requests to etcd, which end after readLimit
+	bounded context.Context // for etcd requests; expires after readLimit
 	store   *groups.Store
 	mirror  *groups.Mirror
-	pulse   *monitor.Pulse // says in the log while the mirror may be old
+	pulse   *monitor.Pulse // logs while the mirror may be stale
 	group   tenure.Group
 	called  string // the group's name on the command line
 }
 
-// withGroup calls work for a group, which must exist. A name without a namespace also finds an event hub's group, if
-// only one has that event hub and consumer group.
+// withGroup calls work for a group, which must exist. A name without a namespace also matches an event hub's group, as
+// long as the match is unique.
 func (a *app) withGroup(ctx context.Context, text string, work func(*session) error) error {
 	return a.withAnyGroup(ctx, text, func(s *session) error {
 		return s.find(work, func(all []*groups.Snapshot) error {
@@ -72,8 +72,7 @@ func (a *app) withGroup(ctx context.Context, text string, work func(*session) er
 	})
 }
 
-// find calls work for the group that the name on the command line means, or otherwise if there is none, with all
-// groups.
+// find calls work for the group named on the command line. If no group matches, it calls otherwise with all groups.
 func (s *session) find(work func(*session) error, otherwise func(all []*groups.Snapshot) error) error {
 	if !s.mirror.Snapshot().IsEmpty() {
 		return work(s)
@@ -106,7 +105,7 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*session)
 	})
 }
 
-// follow calls work while a mirror follows the group.
+// follow calls work with a live mirror of the group.
 func (s *session) follow(work func(*session) error) (err error) {
 	var cancel context.CancelFunc
 	s.bounded, cancel = context.WithTimeout(s.ctx, readLimit)
@@ -117,7 +116,7 @@ func (s *session) follow(work func(*session) error) (err error) {
 	defer s.mirror.Close()
 	s.mirror.Recall(s.bounded, s.store)
 	s.pulse = s.newPulse(s.store)
-	s.pulse.Log, s.pulse.Delay = s.log, time.Second // Most commands end before, and report the state of etcd themselves.
+	s.pulse.Log, s.pulse.Delay = s.log, time.Second // Most commands exit sooner and report etcd's state themselves.
 	defer background.Start(s.ctx, s.pulse.Follow)()
 	return work(s)
 }
@@ -147,8 +146,8 @@ func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, e
 	return all, nil
 }
 
-// reportEtcd prints why a fleet cannot use etcd, if it cannot. The records that a command shows look well then, so this
-// comes last, where people see it.
+// reportEtcd prints a banner if etcd is unusable for a fleet. The records still look healthy in that case, so the
+// banner is printed last, where it is most visible.
 func (a *app) reportEtcd(ctx context.Context, store *groups.Store, all ...*groups.Snapshot) {
 	banner := a.etcd.Check(ctx, store.Client).Banner(time.Now(), lists.Map(all, inspect.New)...)
 	if banner.What != "" {
@@ -164,28 +163,28 @@ func readGroup(text string) (tenure.Group, error) {
 	group, err := parseGroup(text)
 	if err != nil {
 		return group, &problem.Error{
-			Kind: problem.Usage, What: "GROUP", Err: err, Do: "See: tenure group list" + lostToShell(text),
+			Kind: problem.Usage, What: "GROUP", Err: err, Do: "See: tenure group list" + shellExpansionHint(text),
 		}
 	}
 	return group, nil
 }
 
-// lostToShell returns a hint if a shell has probably replaced a part of a group's name.
-func lostToShell(text string) string {
+// shellExpansionHint returns a hint if the shell probably expanded part of a group name.
+func shellExpansionHint(text string) string {
 	if strings.HasSuffix(text, "/") {
 		return ". A shell replaces $default unless the name is in single quotes: '" + text + "$default'"
 	}
 	return ""
 }
 
-// parseGroup parses a group's name. It folds the case of all names outside the namespace local, since they belong to
-// Event Hubs, which ignores case.
+// parseGroup parses a group name. Names outside the namespace "local" are case-folded, because they belong to Event
+// Hubs, which is case-insensitive.
 func parseGroup(text string) (tenure.Group, error) {
 	group, err := tenure.ParseGroup(text)
 	if group.Namespace != "local" {
 		group = hubrules.Fold(group)
 	}
-	return group, err // It says what is wrong with the name.
+	return group, err // The error already describes the name.
 }
 
 func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
@@ -200,7 +199,7 @@ func findPartition(s *groups.Snapshot, id string) (inspect.Partition, error) {
 	return find(inspect.Partitions(s), inspect.PartitionNames(s), id, "partition", s, "tenure partition list ")
 }
 
-// find returns the element with a name. Its error suggests similar names.
+// find returns the element with the given name, or an error that suggests similar names.
 func find[T any](all []T, names []string, name, what string, in *groups.Snapshot, list string) (one T, err error) {
 	if i := slices.Index(names, name); i >= 0 {
 		return all[i], nil

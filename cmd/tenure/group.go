@@ -18,7 +18,7 @@ import (
 )
 
 const groupHelp = `Show and delete the groups that share an etcd. GROUP is namespace/hub/group, or topic/group in the
-namespace "local". You can leave out the namespace of an event hub if only one group has that name.`
+namespace "local". You can omit an event hub's namespace if the rest of the name is unique.`
 
 func (a *app) groupCommand() *cobra.Command {
 	return commands("group", "Show and delete the groups that share an etcd", groupHelp,
@@ -67,7 +67,7 @@ type groupDetails struct {
 	inspect.Group
 
 	MemberList    []inspect.Member    `json:"member_list"`
-	PartitionList []inspect.Partition `json:"partition_list"` // those with findings
+	PartitionList []inspect.Partition `json:"partition_list"` // only partitions with findings
 	Findings      []inspect.Finding   `json:"findings"`
 }
 
@@ -98,15 +98,15 @@ func (v *view) group([]string) error {
 	})
 }
 
-const groupDeleteHelp = `Delete all records of a group: its checkpoints, the list of its partitions, the controls that
-operators have set, and the records of skipped events. Members that join the group later start
-without checkpoints. Other keys below the group's prefix stay, and so do corrupt records: the command
-names them. So does what a database has recorded for handlers that apply events or parts exactly once:
-these are not applied again (docs/exactly-once.md).
+const groupDeleteHelp = `Delete all records of a group: its checkpoints, partition list, operator controls and skipped
+events. Members that join the group later start without checkpoints. Corrupt records and other keys
+under the group's prefix are kept, and the command lists them. Whatever exactly-once handlers have
+recorded in a database is also kept, so those events or parts are not applied again (see
+docs/exactly-once.md).
 
-The command refuses a group that has members or SDK clients, or whose partitions are reserved for a
-member that is away (--grace). Write the name of an event hub's group in full. --dry-run shows what
-the command would delete, and deletes nothing. "tenure checkpoint export" saves the checkpoints.`
+The command refuses to delete a group that has members or SDK clients, or whose partitions are
+reserved for an absent member (--grace). An event hub's group must be named in full. --dry-run only
+shows what would be deleted. To save the checkpoints first, use "tenure checkpoint export".`
 
 func (a *app) groupDeleteCommand() *cobra.Command {
 	var dryRun bool
@@ -114,7 +114,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 		Use: "delete GROUP", Short: "Delete all records of a group", Long: groupDeleteHelp,
 		Example: "  tenure group delete orders/billing --dry-run\n  tenure group delete orders/billing",
 	}, func(s *operation, _ []string) error { return s.deleteGroup(dryRun) })
-	command.Flags().BoolVar(&dryRun, "dry-run", false, "show what the command would delete, and delete nothing")
+	command.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be deleted without deleting it")
 	return command
 }
 

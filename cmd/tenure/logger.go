@@ -19,7 +19,7 @@ const (
 )
 
 // newLogger returns a logger that writes to w, in color if w is a terminal. hide removes secrets from each line.
-// Warnings that repeat are limited.
+// Repeated warnings are rate-limited.
 func newLogger(w io.Writer, format, level string, hide func(string) string) (*zap.Logger, error) {
 	threshold, err := zapcore.ParseLevel(level)
 	if err != nil {
@@ -43,19 +43,20 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 	default:
 		return nil, problem.Misuse(fmt.Sprintf("--log-format must be console or json, not %q", format), "")
 	}
-	return loglimit.New(zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(plain{w, hide})), threshold))), nil
+	sink := zapcore.Lock(zapcore.AddSync(sanitizer{w, hide}))
+	return loglimit.New(zap.New(zapcore.NewCore(encoder, sink, threshold))), nil
 }
 
-// plain removes secrets, and characters that change the direction of text. Names from etcd may have some. Zap escapes
-// control characters.
-type plain struct {
+// sanitizer removes secrets and bidirectional control characters, which names from etcd may contain. Zap already
+// escapes other control characters.
+type sanitizer struct {
 	io.Writer
 
 	hide func(string) string
 }
 
-func (p plain) Write(line []byte) (int, error) {
-	if _, err := io.WriteString(p.Writer, screen.LeftToRight(p.hide(string(line)))); err != nil {
+func (s sanitizer) Write(line []byte) (int, error) {
+	if _, err := io.WriteString(s.Writer, screen.LeftToRight(s.hide(string(line)))); err != nil {
 		return 0, err //nolint:wrapcheck // It is an io.Writer.
 	}
 	return len(line), nil

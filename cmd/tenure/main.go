@@ -25,11 +25,11 @@ import (
 	"github.com/tenure-go/tenure/internal/blocking"
 )
 
-// Exit statuses that the help text lists. Package problem has the others.
+// Exit statuses listed in the help text. Package problem defines the others.
 const (
 	exitOK         = 0
 	exitBySignal   = 128 // plus the signal's number
-	exitBrokenPipe = 141 // as shells report a program that SIGPIPE ended
+	exitBrokenPipe = 141 // as shells report a program killed by SIGPIPE
 )
 
 func main() {
@@ -39,11 +39,11 @@ func main() {
 	closeInheritedOnExec()
 	// gRPC writes its errors directly to standard error. If that is a full pipe, the connection would hang.
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
-	os.Exit(run(os.Args[1:], stream{os.Stdout}, stream{os.Stderr}, os.LookupEnv))
+	os.Exit(run(os.Args[1:], blockingFile{os.Stdout}, blockingFile{os.Stderr}, os.LookupEnv))
 }
 
-// closeInheritedOnExec keeps child processes from inheriting the descriptors that this process has inherited. The etcd
-// of --dev outlives this process, and would otherwise keep a script's lock or pipe open.
+// closeInheritedOnExec marks inherited file descriptors close-on-exec. The etcd started by --dev outlives this process,
+// and would otherwise keep a script's lock or pipe open.
 func closeInheritedOnExec() {
 	open, _ := os.ReadDir("/dev/fd") // Without this folder, children inherit the descriptors.
 	for _, entry := range open {
@@ -70,7 +70,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 		return exitBrokenPipe
 	}
 	if a.serves {
-		blocking.New(time.Second, nil).Do(func() { a.report(err) }) // Nobody may read the pipe any more.
+		blocking.New(time.Second, nil).Do(func() { a.report(err) }) // The pipe may no longer be read.
 	} else {
 		a.report(err)
 	}
@@ -90,12 +90,12 @@ func (a *app) report(err error) {
 	}
 }
 
-// duplicateWindow is the time after the first signal in which another one counts as a copy of it. For example,
-// timeout(1) signals its child and then the whole process group.
+// duplicateWindow is how long after the first signal another one is treated as a duplicate. For example, timeout(1)
+// signals its child and then the whole process group.
 const duplicateWindow = 300 * time.Millisecond
 
-// stopSignals returns the signals that stop the command. Besides those of terminals and service managers, they are the
-// STOPSIGNALs of container images: a worker's image is often based on one of them.
+// stopSignals returns the signals that stop the command: those sent by terminals and service managers, and the
+// STOPSIGNALs of container images that a worker's image is often based on.
 func stopSignals() []os.Signal {
 	const systemdHalt = syscall.Signal(37) // SIGRTMIN+3
 	signals := []os.Signal{
@@ -108,21 +108,21 @@ func stopSignals() []os.Signal {
 		signals = append(signals, syscall.SIGHUP)
 	}
 	terminal, err := os.Open("/dev/tty")
-	if err != nil { // With a terminal, SIGWINCH means that its size has changed.
+	if err != nil { // With a terminal, SIGWINCH means that it was resized.
 		return append(signals, syscall.SIGWINCH) // httpd
 	}
 	_ = terminal.Close()
 	return signals
 }
 
-// untilSignal returns a context that the first of the [stopSignals] cancels. The second one exits the process. stop
-// restores the default handling.
+// untilSignal returns a context that is canceled by the first of the [stopSignals]. A second signal exits the process.
+// stop restores default signal handling.
 func untilSignal(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, stopSignals()...)
-	// With a handler for SIGPIPE, a write to a closed pipe returns EPIPE instead of ending the process. Child processes
-	// would inherit an ignored signal, but not a handler.
+	// With a SIGPIPE handler, writing to a closed pipe returns EPIPE instead of killing the process. Ignoring the
+	// signal would do the same, but child processes would inherit that.
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)
 	stopWaiting := background.Start(context.Background(), func(stopped context.Context) {

@@ -164,7 +164,7 @@ func TestWrongUse(t *testing.T) {
 			value = "true"
 		}
 		command(t, hub, "consume", "--dev", "--"+flag+"="+value).
-			require(t, exitUsage, "--dev and --"+flag+" exclude each other")
+			require(t, exitUsage, "--dev and --"+flag+" are mutually exclusive")
 	}
 	command(t, nil, "serve", "--tls-cert", "a", "--token-file", file+"x", "--ttl", "1ms").
 		require(t, exitUsage, "--tls-cert is only for --listen", "--tls-cert and --tls-key go together",
@@ -405,9 +405,9 @@ func TestOutputWaitsForItsReader(t *testing.T) {
 		defer to.Close() //nolint:errcheck // The reader gets all, or the test fails.
 		var err error
 		for _, write := range []func() (int64, error){
-			func() (int64, error) { return io.Copy(stream{to}, strings.NewReader(text)) },
+			func() (int64, error) { return io.Copy(blockingFile{to}, strings.NewReader(text)) },
 			func() (int64, error) {
-				n, err := io.WriteString(stream{to}, text)
+				n, err := io.WriteString(blockingFile{to}, text)
 				return int64(n), err
 			},
 		} {

@@ -15,13 +15,13 @@ func (a *app) memberCommand() *cobra.Command {
 		a.memberDrainCommand())
 }
 
-const memberListHelp = `List the members of a group, SDK clients that own partitions, and members that are away while
-partitions are reserved for them (--grace).
+const memberListHelp = `List a group's members, SDK clients that own partitions, and absent members whose partitions are
+reserved (--grace).
 
-VERSION is the version of your program, from --program-version. "tenure member show" and -o json also
-have the host, the process id and the version of Tenure.
+VERSION is the version of your program, from --program-version. "tenure member show" and -o json
+also include the host, the process ID and the Tenure version.
 
-With --watch the command prints no list, but a line for each change.`
+With --watch, the command prints a line for each change instead of the list.`
 
 func (a *app) memberListCommand() *cobra.Command {
 	return a.viewCommand(&outputFlags{changes: inspect.MemberChanges}, &cobra.Command{

@@ -8,14 +8,14 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-const cordonHelp = `Cordon members: they get no further partitions. They keep what they own, except partitions above
-their share. The cordon stays with the owner id after a restart. It ends with "tenure member
-uncordon", or after the time in --for.`
+const cordonHelp = `Cordon members, so that they are assigned no more partitions. They keep the partitions that they
+own, up to their share. The cordon applies to the owner ID and survives restarts. It lasts until
+"tenure member uncordon", or for the duration given by --for.`
 
 func (a *app) memberCordonCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{sets: true}, &cobra.Command{
 		Use: "cordon GROUP MEMBER...", Short: "Stop members from getting more partitions", Long: cordonHelp,
-		Example: `  tenure member cordon orders/billing pod-1 --reason "node goes at noon" --for 2h`,
+		Example: `  tenure member cordon orders/billing pod-1 --reason "node restarts at noon" --for 2h`,
 	}, func(s *operation, members []string) error {
 		return s.change(members, nil, "is cordoned and gets no more partitions", "")
 	})
@@ -23,28 +23,28 @@ func (a *app) memberCordonCommand() *cobra.Command {
 
 func (a *app) memberUncordonCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "uncordon GROUP MEMBER...", SuggestFor: []string{"undrain", "resume"}, Short: "End a cordon or a drain",
+		Use: "uncordon GROUP MEMBER...", SuggestFor: []string{"undrain", "resume"}, Short: "Lift a cordon or a drain",
 		Example: "  tenure member uncordon orders/billing pod-1",
 	}, func(s *operation, members []string) error {
 		return s.change(members, nil, "gets partitions again", "was neither cordoned nor drained")
 	})
 }
 
-const drainHelp = `Move all partitions of members to other members, and wait until they have moved. The handler of each
-partition finishes first, so no event is repeated. The drain stays with the owner id after a
-restart. It ends with "tenure member uncordon", or after the time in --for.
+const drainHelp = `Move all partitions of the given members to other members, and wait until they have moved. Each
+partition's handler finishes first, so no event is repeated. The drain applies to the owner ID and
+survives restarts. It lasts until "tenure member uncordon", or for the duration given by --for.
 
-Exit status 1 says that members still owned partitions after --timeout. They continue to release
-them.`
+Exit status 1 means that the members still owned partitions after --timeout. The drain continues
+regardless.`
 
 func (a *app) memberDrainCommand() *cobra.Command {
 	f := operatorFlags{
 		sets: true, until: "they own no partitions", doing: "draining",
-		late: "To end the drain: tenure member uncordon",
+		late: "To cancel the drain: tenure member uncordon",
 	}
 	return a.operatorCommand(&f, &cobra.Command{
 		Use: "drain GROUP MEMBER...", SuggestFor: []string{"evict", "stop", "remove", "delete"},
-		Short: "Move all partitions of members to others", Long: drainHelp,
+		Short: "Move all partitions off members", Long: drainHelp,
 		Example: `  tenure member drain orders/billing pod-1 --reason "bad disk"`,
 	}, (*operation).drain)
 }

@@ -25,20 +25,20 @@ func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeou
 	_, version := lookup.find("program-version") // An image can set it.
 	flags.StringVar(&f.groupText, "group", "", groupUsage)
 	flags.StringVar(&f.OwnerID, "owner-id", "",
-		"unique `name` of this process in the group; a restart in place under the same name need not wait for --ttl "+
-			"(default: the host name and a random part)")
+		"unique `name` of this process in the group; an in-place restart with the same name need not wait for --ttl "+
+			"(default: the host name and a random suffix)")
 	flags.DurationVar(&f.LeaseTTL, "ttl", 0,
-		"time until others claim the partitions of a process that has died, in whole seconds"+ttlDefault)
+		"time until other processes claim the partitions of a dead process, in whole seconds"+ttlDefault)
 	f.statusFlags.define(flags, "",
 		"serve a status page, /metrics, /healthz and /readyz on this `address`, such as :9090")
 	flags.IntVar(&f.Weight, "weight", 1, "share of the partitions, relative to the other processes")
 	flags.StringVar(&f.ProgramVersion, "program-version", version,
 		"`version` of your program, shown by member list, top and the metrics (default: $TENURE_PROGRAM_VERSION)")
 	flags.IntVar(&f.Capacity, "capacity", 0,
-		"own at most this many partitions (0: no limit, or the number of processors in a job)")
+		"own at most this many partitions (0: no limit, or the number of CPUs for a job)")
 	flags.DurationVar(&f.Grace, "grace", 0,
-		"reserve the partitions of this process while it restarts, for at most --ttl and this time together; "+
-			"no other process handles them until then")
+		"reserve the partitions of this process while it restarts, for at most --ttl plus this long; "+
+			"no other process handles them in the meantime")
 	flags.DurationVar(&f.DrainTimeout, "drain-timeout", drainTimeout, drainUsage)
 }
 
@@ -47,9 +47,9 @@ func (f *memberFlags) check(p *problems) {
 	group, err := parseGroup(f.groupText)
 	f.group = group
 	p.wantf(f.groupText != "",
-		"--group is missing; give the same to all processes that share the partitions, such as --group orders/billing")
+		"--group is missing; use the same one for all processes that share the partitions, such as --group orders/billing")
 	p.wantf(err == nil || f.groupText == "", "--group must be topic/group or namespace/topic/group, such as "+
-		"orders/billing, not %q%s", f.groupText, lostToShell(f.groupText))
+		"orders/billing, not %q%s", f.groupText, shellExpansionHint(f.groupText))
 	p.ttl(f.LeaseTTL)
 	p.wantf(f.OwnerID != "" || !p.given("owner-id"), "--owner-id must not be empty; omit it for a random one")
 	p.wantf(f.Weight > 0, "--weight must be at least 1, not %d", f.Weight)
@@ -63,7 +63,7 @@ func (f *memberFlags) check(p *problems) {
 	p.wantf(f.DrainTimeout > 0, "--drain-timeout must be above 0, not %v", f.DrainTimeout)
 }
 
-// owner returns --owner-id, or a random owner id that stays the same for this process.
+// owner returns --owner-id, or a random owner ID that is fixed for the life of the process.
 func (f *memberFlags) owner() string {
 	if f.OwnerID == "" {
 		f.OwnerID = identity.NewOwnerID()

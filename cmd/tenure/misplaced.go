@@ -11,16 +11,16 @@ import (
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
-// misplaced is a setting that must be the path of a file or folder, and is not. People put the secret itself there.
-// Since errors of package os quote paths, errors and logs show the name of the setting in place of its value.
+// misplaced is a setting that should be the path of a file or folder but is not, often because it holds the secret
+// itself. Errors from package os quote paths, so errors and logs replace the value with the setting's name.
 type misplaced struct{ name, value string }
 
-// filesOnly returns the environment variables that must name a file and that no flag has.
-func filesOnly() []string {
+// fileVariables returns the environment variables that must name a file and have no corresponding flag.
+func fileVariables() []string {
 	return []string{"EVENTHUB_CONNECTION_STRING_FILE", "AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_FEDERATED_TOKEN_FILE"}
 }
 
-// findMisplaced finds the settings that name no file. All flags for files say so in their usage.
+// findMisplaced records the path settings whose file does not exist. It recognizes path flags by their usage text.
 func (a *app) findMisplaced(flags *pflag.FlagSet) {
 	const least = 6 // Shorter values could occur in other words.
 	add := func(name, value string) {
@@ -39,13 +39,13 @@ func (a *app) findMisplaced(flags *pflag.FlagSet) {
 			add(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
 		}
 	})
-	for _, name := range filesOnly() {
+	for _, name := range fileVariables() {
 		add(name, a.lookup.get(name))
 	}
 	slices.SortStableFunc(a.misplaced, func(x, y misplaced) int { return len(y.value) - len(x.value) })
 }
 
-// hide returns a text for errors and logs, without secrets.
+// hide removes secrets from the text of an error or a log line.
 func (a *app) hide(text string) string {
 	for _, m := range a.misplaced {
 		text = strings.ReplaceAll(text, m.value, m.name)
@@ -53,7 +53,8 @@ func (a *app) hide(text string) string {
 	return redact.Text(text)
 }
 
-// explainMisplaced returns an error's text without secrets. If it had the value of a misplaced setting, it says so.
+// explainMisplaced removes secrets from an error's text, and adds a note if it contained the value of a misplaced
+// setting.
 func (a *app) explainMisplaced(text string) string {
 	hidden := a.hide(text)
 	for _, m := range a.misplaced {

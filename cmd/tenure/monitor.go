@@ -16,30 +16,30 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const monitorHelp = `Show all groups under the prefix. The monitor is not a member of any group:
+const monitorHelp = `Monitor all groups under the prefix, without joining any of them. The command serves:
 
-  /          a live page for browsers: members, owners, lag and moves
-  /metrics   for Prometheus: partitions, owners, members, lag and the age of checkpoints of each
-             group, and when etcd reaches its quota. Alerts also work when a group has no members
-  /replicas  for KEDA and other autoscalers: how many replicas a group needs for its lag
+  /          a live page with members, owners, lag and moves
+  /metrics   Prometheus metrics: each group's partitions, owners, members, lag and checkpoint age,
+             and when etcd will reach its quota. Alerts work even if a group has no members
+  /replicas  how many replicas a group needs for its lag, for KEDA and other autoscalers
 
-One monitor is enough for an etcd. Its user needs to read the prefix. It opens one watch.
+One monitor per etcd cluster is enough. It opens one watch, and needs read access to the prefix.
 
-The monitor asks each event hub for its lag at most every 30 seconds. It looks for the hub's
-connection string in EVENTHUB_CONNECTION_STRING and in the files of --connection-string-dir. With
---azure-identity it uses this machine's Azure identity for the other hubs.
+The monitor queries each event hub for lag at most every 30 seconds. It looks for the hub's
+connection string in EVENTHUB_CONNECTION_STRING and in the files in --connection-string-dir. With
+--azure-identity, it uses this machine's Azure identity for the remaining hubs.
 
 For an autoscaler, /replicas?group=NAMESPACE/HUB/GROUP&lagPerReplica=1000 returns {"replicas":2.5}.
-With &loadPerReplica=12000, there are also enough replicas for 12,000 events a minute each. If the
-number is not known, the status is 503.
+Add &loadPerReplica=12000 to also require one replica per 12,000 events a minute. If the number is
+unknown, the response status is 503.
 
-Anybody who can connect can read the page, the metrics and the replicas, but not why handlers fail:
-their errors and last output may be confidential. Operators see these when they log in on the page,
-with a token (--token-file) or a client certificate (--client-ca). --public-errors shows them to
-everybody. Logins need TLS, unless only this machine can reach the address.
+Anyone who can connect can read the page, the metrics and the replica counts, but not the errors and
+last output of failing handlers, which may be confidential. Operators see these after logging in on
+the page with a token (--token-file) or a client certificate (--client-ca). --public-errors shows
+them to everyone. Authentication requires TLS unless the address is a loopback address.
 
 With --allow-changes, operators can also drain members, and pause, pin and release partitions. The
-monitor records their names with each change.`
+monitor records the operator's name with each change.`
 
 const monitorExamples = `  # Show all groups at http://localhost:9090
   tenure monitor --endpoints localhost:2379
@@ -59,7 +59,7 @@ type monitorFlags struct {
 func (a *app) monitorCommand() *cobra.Command {
 	var f monitorFlags
 	command := &cobra.Command{
-		Use: "monitor", Short: "Show all groups on a page, to Prometheus and to autoscalers", Long: monitorHelp,
+		Use: "monitor", Short: "Serve a web page, metrics and autoscaling data for all groups", Long: monitorHelp,
 		Example: monitorExamples,
 		RunE: func(command *cobra.Command, _ []string) error {
 			return a.monitor(command.Context(), f, command.Flags().Changed)
@@ -69,16 +69,16 @@ func (a *app) monitorCommand() *cobra.Command {
 	f.define(flags, "localhost:9090",
 		"serve the page, /metrics, /replicas, /healthz and /readyz on this `address`")
 	flags.StringVar(&f.secrets.Folder, "connection-string-dir", "",
-		"`folder` with a file for each connection string of Event Hubs")
+		"`folder` with one Event Hubs connection string per file")
 	flags.BoolVar(&f.secrets.Identity, "azure-identity", false,
-		"ask event hubs without a connection string with this machine's Azure identity")
+		"use this machine's Azure identity for event hubs that have no connection string")
 	flags.BoolVar(&f.allowChanges, "allow-changes", false,
-		"let operators who log in on the page drain, pause, pin and release")
+		"allow authenticated operators to drain, pause, pin and release from the page")
 	f.files.Define(flags, "")
 	return command
 }
 
-// protect returns the TLS configuration, which is nil without TLS, and the logins, which are nil without any.
+// protect returns the TLS configuration and the authentication settings. Each is nil if it is not configured.
 func (f *monitorFlags) protect(
 	given func(flag string) bool, log *zap.Logger,
 ) (secure *tls.Config, logins *monitor.Logins, err error) {
@@ -87,9 +87,9 @@ func (f *monitorFlags) protect(
 	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
 	tokens := p.auth(f.files, log)
 	hasLogins := f.files.Tokens+f.files.ClientCA != ""
-	p.wantf(!f.allowChanges || hasLogins, "--allow-changes needs logins; give --token-file or --client-ca")
+	p.wantf(!f.allowChanges || hasLogins, "--allow-changes needs authentication; set --token-file or --client-ca")
 	p.wantf(!hasLogins || f.files.Cert != "" || isLoopback(f.metricsAddr),
-		"logins need TLS on an address that others can reach; give --tls-cert and --tls-key, "+
+		"authentication needs TLS on a non-loopback address; set --tls-cert and --tls-key, "+
 			"or --metrics-addr localhost:9090")
 	secure, err = f.files.TLS(tls.VerifyClientCertIfGiven, log)
 	p.wantf(err == nil, "TLS cannot be used: %w", err)

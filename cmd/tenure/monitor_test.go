@@ -22,12 +22,12 @@ func TestTheMonitorIsProtected(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	require.NoError(t, os.WriteFile(tokens, []byte("ann "+strings.Repeat("x", 20)), 0o600))
 	for args, words := range map[string]string{
-		"--allow-changes": "--allow-changes needs logins",
-		"--allow-changes --token-file " + tokens + " --metrics-addr :9090":         "logins need TLS on an address",
-		"--allow-changes --token-file " + tokens + " --metrics-addr 10.0.0.1:9090": "logins need TLS on an address",
+		"--allow-changes": "--allow-changes needs authentication",
+		"--allow-changes --token-file " + tokens + " --metrics-addr :9090":         "authentication needs TLS",
+		"--allow-changes --token-file " + tokens + " --metrics-addr 10.0.0.1:9090": "authentication needs TLS",
 		"--allow-changes --token-file " + tokens + "x":                             "--token-file cannot be used",
 		"--allow-changes --client-ca ca.pem":                                       "--client-ca needs TLS",
-		"--token-file " + tokens + " --metrics-addr :9090":                         "logins need TLS on an address",
+		"--token-file " + tokens + " --metrics-addr :9090":                         "authentication needs TLS",
 		"--allowed-hosts https://tenure.example":                                   "must be host names without a port",
 		"--metrics-addr= --public-errors":                                          "--metrics-addr must not be empty",
 		"--tls-cert cert.pem":                                                      "--tls-key go together",

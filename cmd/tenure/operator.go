@@ -28,17 +28,17 @@ type operatorFlags struct {
 	to      string
 	force   bool
 
-	sets  bool   // the command sets a control, which can have a reason and a time
+	sets  bool   // the command sets a control, which takes --reason and --for
 	until string // what --timeout waits for; "" if the command does not wait
-	doing string // what it does until then
-	late  string // what may help if that takes too long
+	doing string // the verb in progress messages
+	late  string // advice to print after a timeout
 }
 
 func (f *operatorFlags) define(command *cobra.Command) {
 	flags := command.Flags()
 	if f.sets {
-		flags.StringVar(&f.reason, "reason", "", "the reason, which other commands show")
-		flags.DurationVar(&f.lasts, "for", 0, "end this automatically after a time; 0 means never")
+		flags.StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
+		flags.DurationVar(&f.lasts, "for", 0, "undo this automatically after this long; 0 means never")
 	}
 	if f.until != "" {
 		flags.DurationVar(&f.timeout, "timeout", 2*time.Minute, "how long to wait until "+f.until+"; 0 does not wait")
@@ -53,7 +53,7 @@ func (f *operatorFlags) check(*cobra.Command, []string) error {
 	return p.err()
 }
 
-// operator returns the names of the user and the machine, for the record.
+// operator returns user@host, which is recorded with each change.
 func operator() string {
 	name := "unknown"
 	if u, err := user.Current(); err == nil {
@@ -88,7 +88,7 @@ func (a *app) operatorCommand(
 	return command
 }
 
-// apply makes the change that the command is named after. now is what the operator has seen.
+// apply makes the change that the command is named after. now is the state that the operator saw.
 func (s *operation) apply(now *groups.Snapshot, names []string) error {
 	change := control.Change{
 		Action: s.action, Names: names, Force: s.flags.force,
@@ -100,8 +100,8 @@ func (s *operation) apply(now *groups.Snapshot, names []string) error {
 	return change.Apply(s.bounded, s.store, now)
 }
 
-// change makes the change, waits until no partitions are left, and prints the result. A command that removes controls
-// prints otherwise for members or partitions that had none.
+// change applies the change, waits until left matches no partition, and prints result for each name. A command that
+// removes controls prints otherwise instead for the members or partitions that had none.
 func (s *operation) change(names []string, left remaining, result, otherwise string) error {
 	before := s.mirror.Snapshot()
 	if err := s.apply(before, names); err != nil {
@@ -118,11 +118,11 @@ func (s *operation) change(names []string, left remaining, result, otherwise str
 	})
 }
 
-// remaining reports whether a partition has not followed a change yet, by its ownership, which may be zero.
+// remaining reports whether a change has yet to take effect for a partition, given its ownership, which may be zero.
 type remaining func(id string, now tenure.Ownership) bool
 
-// await waits until none of the partitions, or no partition of any member, is left. It prints how many there are
-// whenever that changes.
+// await waits until left matches none of the named partitions or, for a member command, none of the group's partitions.
+// It prints the remaining count whenever it changes.
 func (s *operation) await(names []string, left remaining) error {
 	if s.flags.timeout == 0 {
 		return nil
@@ -134,7 +134,7 @@ func (s *operation) await(names []string, left remaining) error {
 		if s.what == "member" {
 			names = inspect.PartitionNames(snapshot)
 		}
-		now := those(snapshot, names, left)
+		now := filterPartitions(snapshot, names, left)
 		if len(now) == 0 {
 			return nil
 		}
@@ -179,13 +179,13 @@ func (s *operation) sayEach(names []string, result func(name string) string) err
 	return nil
 }
 
-// those returns the partitions for which matches returns true.
-func those(s *groups.Snapshot, ids []string, matches remaining) []string {
+// filterPartitions returns the partitions for which matches returns true.
+func filterPartitions(s *groups.Snapshot, ids []string, matches remaining) []string {
 	return lists.Filter(ids, func(id string) bool { return matches(id, s.Ownerships[id]) })
 }
 
 // isOwned reports whether a partition has an owner.
 func isOwned(_ string, now tenure.Ownership) bool { return now.OwnerID != "" }
 
-// orNobody returns the owner for a text.
-func orNobody(owner string) string { return cmp.Or(owner, inspect.Unowned) }
+// ownerLabel returns owner for display, or [inspect.Unowned] if it is empty.
+func ownerLabel(owner string) string { return cmp.Or(owner, inspect.Unowned) }

@@ -25,9 +25,9 @@ const (
 type outputFlags struct {
 	output string
 	watch  bool
-	wide   bool // There is a wide table, with reasons.
+	wide   bool // The command supports -o wide, which adds reasons.
 
-	// changes returns what --watch prints. If it is nil, there is no --watch.
+	// changes returns what --watch prints. If it is nil, the command has no --watch flag.
 	changes func(before, after *groups.Snapshot, now time.Time) []inspect.Change
 }
 
@@ -79,7 +79,7 @@ func (a *app) viewCommand(
 	return command
 }
 
-// print prints value as JSON, or the page that write makes.
+// print prints value as JSON, or the page rendered by write.
 func (v *view) print(value any, write func(*inspect.Page)) error {
 	return v.show(v.outputFlags, value, func(page *inspect.Page) {
 		page.Names = page.NamesOf(v.snapshot)
@@ -87,13 +87,13 @@ func (v *view) print(value any, write func(*inspect.Page)) error {
 	})
 }
 
-// show prints value as JSON, or the page that write makes.
+// show prints value as JSON, or the page rendered by write.
 func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 	page := inspect.Page{Width: widthOf(a.stdout)}
 	if f.output == outputJSON {
 		encoder := json.NewEncoder(&page)
 		encoder.SetEscapeHTML(false)
-		if !f.watch { // It prints one object per line.
+		if !f.watch { // --watch prints one object per line.
 			encoder.SetIndent("", "  ")
 		}
 		if err := encoder.Encode(value); err != nil {

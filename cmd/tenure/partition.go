@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const partitionHelp = `Show and control the partitions of a group. Members follow a control at once.`
+const partitionHelp = `Show and control the partitions of a group. Members act on controls immediately.`
 
 func (a *app) partitionCommand() *cobra.Command {
 	return commands("partition", "Show and control the partitions of a group", partitionHelp,
@@ -28,10 +28,10 @@ func (a *app) partitionCommand() *cobra.Command {
 const partitionListHelp = `List a group's partitions with their owners, checkpoints and controls.
 "-o wide" adds the reasons.
 
-With --source the command also shows the lag: the events after the checkpoint.
+With --source, the command also shows the lag: the number of events after the checkpoint.
 
-With --watch the command prints no list, but a line for each change of an owner or a control, and
-when a partition fails, recovers or ends. It does not poll etcd.`
+With --watch, it prints a line instead whenever an owner or a control changes, or a partition fails,
+recovers or ends. It does not poll etcd.`
 
 func (a *app) partitionListCommand() *cobra.Command {
 	var source consume.Flags
@@ -40,7 +40,7 @@ func (a *app) partitionListCommand() *cobra.Command {
 		Example: "  tenure partition list orders/billing\n  tenure partition list orders/billing --watch\n" +
 			"  tenure partition list orders/billing --source files:./orders",
 	}, func(v *view, _ []string) error { return v.partitions(&source) })
-	source.Define(command.Flags(), "", "the stream, for the lag of each partition")
+	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
 	return command
 }
 
@@ -49,7 +49,7 @@ func (v *view) partitions(source *consume.Flags) error {
 	if err != nil {
 		return err
 	}
-	if stream != nil { // Opening it may have taken seconds, in which checkpoints have changed.
+	if stream != nil { // Opening it may have taken seconds, so refresh the checkpoints.
 		v.snapshot, v.now = v.mirror.Snapshot(), time.Now()
 	}
 	group := inspect.New(v.snapshot)
@@ -108,13 +108,13 @@ func (v *view) partition(args []string) error {
 	})
 }
 
-const removeHelp = `Remove partitions that the stream no longer has from the group's list. Members only add to this
-list, except that "tenure consume" removes the partitions of deleted files. Partitions that the stream
-no longer has have no owner, and do not need this command.
+const removeHelp = `Remove partitions that no longer exist in the stream from the group's partition list. Members only
+add to this list, except that "tenure consume" removes the partitions of deleted files. The command
+is optional: partitions that no longer exist in the stream have no owner either way.
 
-First change the members' source (--partitions of "tenure run"), or they add the partitions again.
-The command refuses partitions that have an owner. The checkpoints stay, in case the partitions come
-back. "tenure checkpoint delete" deletes them.`
+First change the members' source (--partitions for "tenure run"), or they will add the partitions
+back. The command refuses to remove owned partitions. Checkpoints are kept in case the partitions
+return. Use "tenure checkpoint delete" to delete them.`
 
 func (a *app) partitionRemoveCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
@@ -136,7 +136,7 @@ func (s *operation) removePartitions(partitions []string) error {
 	}
 	err := s.store.RemoveControl(s.bounded, s.group, groups.Pause, partitions...) // They may come back.
 	if err != nil {
-		return fmt.Errorf("end the pause of the partitions: %w", err)
+		return fmt.Errorf("resume the partitions: %w", err)
 	}
 	if err := s.sayEach(partitions, func(string) string { return "is removed from the group" }); err != nil {
 		return err

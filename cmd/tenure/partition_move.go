@@ -10,9 +10,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
-const pinHelp = `Move partitions to a member, and wait until they have moved. They stay there while that member runs,
-accepts partitions and is not full. Otherwise other members get them. The pin ends with "tenure
-partition unpin", or after the time in --for.`
+const pinHelp = `Move partitions to a member, and wait until they have moved. They stay there as long as that member
+is running, accepts partitions and is not full. Otherwise they go to other members. The pin lasts
+until "tenure partition unpin", or for the duration given by --for.`
 
 func (a *app) partitionPinCommand() *cobra.Command {
 	f := operatorFlags{
@@ -24,13 +24,13 @@ func (a *app) partitionPinCommand() *cobra.Command {
 		Short: "Move partitions to a member and keep them there", Long: pinHelp,
 		Example: "  tenure partition pin orders/billing 7 12 --to pod-3 --for 1h",
 	}, (*operation).pin)
-	command.Flags().StringVar(&f.to, "to", "", "owner id of the `member`")
+	command.Flags().StringVar(&f.to, "to", "", "owner ID of the `member`")
 	return command
 }
 
 func (s *operation) pin(partitions []string) error {
 	if s.flags.to == "" {
-		return problem.Misuse("--to is missing: give the member that should own the partitions",
+		return problem.Misuse("--to is missing: specify the member that should own the partitions",
 			"See: tenure member list "+inspect.Quoted(s.group.String()))
 	}
 	return s.change(partitions, func(_ string, now tenure.Ownership) bool { return now.OwnerID != s.flags.to },
@@ -39,17 +39,17 @@ func (s *operation) pin(partitions []string) error {
 
 func (a *app) partitionUnpinCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
-		Use: "unpin GROUP PARTITION...", Short: "End a pin", Example: "  tenure partition unpin orders/billing 7 12",
+		Use: "unpin GROUP PARTITION...", Short: "Remove a pin", Example: "  tenure partition unpin orders/billing 7 12",
 	}, func(s *operation, partitions []string) error {
 		return s.change(partitions, nil, "is no longer pinned", "was not pinned")
 	})
 }
 
-// stuckHandler is what to do if owners do not release their partitions.
+// stuckHandler is the advice for owners that do not release their partitions.
 const stuckHandler = "If a handler is stuck, delete its ownership: tenure partition release --force"
 
-const pauseHelp = `Pause partitions, and wait until no member owns them. Their handlers finish first. The pause ends
-with "tenure partition resume", or after the time in --for.`
+const pauseHelp = `Pause partitions, and wait until no member owns them. Their handlers finish first. The pause lasts
+until "tenure partition resume", or for the duration given by --for.`
 
 func (a *app) partitionPauseCommand() *cobra.Command {
 	f := operatorFlags{sets: true, until: "no member owns them", doing: "pausing", late: stuckHandler}
@@ -63,19 +63,19 @@ func (a *app) partitionPauseCommand() *cobra.Command {
 func (a *app) partitionResumeCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
 		Use: "resume GROUP PARTITION...", SuggestFor: []string{"unpause", "start"},
-		Short: "End a pause", Example: "  tenure partition resume orders/billing 7",
+		Short: "Resume paused partitions", Example: "  tenure partition resume orders/billing 7",
 	}, func(s *operation, partitions []string) error {
 		return s.change(partitions, nil, "is no longer paused", "was not paused")
 	})
 }
 
 const releaseHelp = `Move partitions from their owners to other members. The former owner is excluded for a minute: it
-gets the partition only if no other member can.
+gets the partition back only if no other member can take it.
 
 The handler finishes first, so no event is repeated. The command waits until another member owns the
-partition. With --force it deletes the ownership at once. Use that if the handler is stuck, or if the
-owner is an SDK client. etcd then rejects the former owner's checkpoints, and the next owner repeats
-the events after the last one.`
+partition. With --force, it deletes the ownership immediately. Use --force if the handler is stuck
+or the owner is an SDK client. etcd then rejects the former owner's checkpoints, and the next owner
+repeats the events after the last stored checkpoint.`
 
 func (a *app) partitionReleaseCommand() *cobra.Command {
 	f := operatorFlags{until: "other members own them", doing: "releasing", late: stuckHandler}
@@ -84,15 +84,15 @@ func (a *app) partitionReleaseCommand() *cobra.Command {
 		Short: "Move partitions away from their owners", Long: releaseHelp,
 		Example: "  tenure partition release orders/billing 7\n  tenure partition release orders/billing 7 --force",
 	}, (*operation).release)
-	command.Flags().StringVar(&f.reason, "reason", "", "the reason, which other commands show")
+	command.Flags().StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
 	command.Flags().BoolVar(&f.force, "force", false,
-		"delete the ownership at once; the old handler may still run for a moment beside the new one")
+		"delete the ownership immediately; the old and new handlers may overlap briefly")
 	return command
 }
 
 func (s *operation) release(partitions []string) error {
 	snapshot := s.mirror.Snapshot()
-	owned := those(snapshot, partitions, isOwned)
+	owned := filterPartitions(snapshot, partitions, isOwned)
 	if err := s.apply(snapshot, partitions); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (s *operation) release(partitions []string) error {
 	}
 	after := s.mirror.Snapshot()
 	for _, id := range partitions {
-		from, to := orNobody(snapshot.Ownerships[id].OwnerID), orNobody(after.Ownerships[id].OwnerID)
+		from, to := ownerLabel(snapshot.Ownerships[id].OwnerID), ownerLabel(after.Ownerships[id].OwnerID)
 		text := from + " -> " + to
 		switch {
 		case !slices.Contains(owned, id):

@@ -12,25 +12,25 @@ import (
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
-const peekHelp = `Print events of an event hub or of files without consuming them, one JSON object on each line, in
-the format of "tenure consume". The command needs no etcd, joins no group, writes no checkpoint,
-and disconnects no reader.
+const peekHelp = `Print events from an event hub or from files without consuming them, one JSON object per line, in
+the format of "tenure consume". The command needs no etcd, joins no group, writes no checkpoint, and
+disconnects no reader.
 
-It prints one partition after the other, each up to its current end, and exits. With --follow, it
-reads all partitions concurrently, and waits for new events until you press Ctrl-C.
+It prints the partitions one after another, each up to its current end, and exits. With --follow, it
+reads all partitions concurrently and waits for new events until you press Ctrl-C.
 
 Start: --from applies to each partition. With offset:N or sequence:N, the first event is the one
-with this offset or sequence number. For files, N is the byte at which a line starts, or the number
-of a line. --from latest prints only new events, and so implies --follow.
+with that offset or sequence number. For files, N is the byte position at which a line starts, or a
+line number. --from latest prints only new events, so it implies --follow.
 
 ` + consume.HubHelp + `
 
-Consumer group: Event Hubs refuses the command in a consumer group that has an exclusive reader,
-such as a Go program with Tenure or the processor of an SDK. Looking then needs a consumer group of
-its own. That is best in any case, because a consumer group allows only five readers of a partition.
+Consumer group: Event Hubs rejects the command in a consumer group that has an exclusive reader,
+such as a Go program that uses Tenure or an SDK processor. Use a separate consumer group for
+peeking. That is best in any case, because a consumer group allows only five readers per partition.
 If the connection string has an EntityPath, --group defaults to that event hub and $Default.
 
-Files: With --source files:DIR, each file of a folder is a partition, and each complete line an
+Files: With --source files:DIR, each file in the folder is a partition, and each complete line is an
 event. Files need no --group.`
 
 const peekExamples = `  # Print the last 10 events of each partition of the event hub orders
@@ -94,7 +94,7 @@ func (f *peekFlags) define(flags *pflag.FlagSet) {
 	flags.Var(&listValue{all: &f.window.Partitions}, "partition",
 		"print only these `partitions`, separated by commas (default: all)")
 	flags.StringVar(&f.from, "from", "earliest",
-		"start of each partition: earliest, latest, offset:N, sequence:N or a time (RFC 3339)")
+		"where each partition starts: earliest, latest, offset:N, sequence:N or a time (RFC 3339)")
 	flags.Int64Var(&f.window.Last, "last", 0, "start at the last `N` events of each partition")
 	flags.Int64VarP(&f.window.Count, "count", "n", 0, "exit after `N` events in total")
 	flags.BoolVarP(&f.window.Follow, "follow", "f", false, "wait for new events")
@@ -107,11 +107,11 @@ func (f *peekFlags) check(given func(flag string) bool) error {
 	if given("group") {
 		f.group, err = parseGroup(f.groupText)
 		p.wantf(err == nil, "--group must be hub/group or namespace/hub/group, such as orders/support, not %q%s",
-			f.groupText, lostToShell(f.groupText))
+			f.groupText, shellExpansionHint(f.groupText))
 	}
 	f.position, err = consume.ParsePosition(f.from)
 	p.wantf(err == nil, "--from: %w", err)
-	p.wantf(!given("from") || !given("last"), "--from and --last exclude each other")
+	p.wantf(!given("from") || !given("last"), "--from and --last are mutually exclusive")
 	p.wantf(f.window.Last > 0 || !given("last"), "--last must be at least 1, not %d", f.window.Last)
 	p.wantf(f.window.Count > 0 || !given("count"), "--count must be at least 1, not %d", f.window.Count)
 	p.wantf(len(f.window.Partitions) > 0 || !given("partition"), "--partition must not be empty; omit it for all")

@@ -56,7 +56,7 @@ func TestPeekAtFiles(t *testing.T) {
 	for flags, words := range map[string][]string{
 		"--partition c":               {"the stream has no partition c", "a b empty"},
 		"--from 2026-05-01T12:00:00Z": {"lines of files have no time"},
-		"--from latest --last 0 -n 0": {"exclude each other", "--last must be at least 1", "--count must be at least 1"},
+		"--from latest --last 0 -n 0": {"are mutually exclusive", "--last must be at least 1", "--count must be at least 1"},
 	} {
 		command(t, nil, append([]string{"peek", "--source", "files:" + dir}, strings.Fields(flags)...)...).
 			require(t, exitUsage, words...)

@@ -19,34 +19,34 @@ import (
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
-const longHelp = `Tenure shares the partitions of an event stream among the processes of a fleet. It stores the owner
-and the checkpoint of each partition in etcd.
+const longHelp = `Tenure shares the partitions of an event stream among the processes of a fleet. It stores each
+partition's owner and checkpoint in etcd.
 
-If you are new here, run "tenure demo". If something is wrong, run "tenure doctor", which examines
-etcd and all groups, and "tenure top", which shows a group live.
+To get started, run "tenure demo". To troubleshoot, run "tenure doctor", which checks etcd and all
+groups, and "tenure top", which shows a group live.
 
 --endpoints selects your etcd, version 3.5.0 or newer (recommended: 3.5.33, 3.6.14, 3.7.1 or newer).
---dev uses a development etcd on this machine instead. The first command with --dev starts it. It
-stops some seconds after the last one has ended. All commands with the same --dev-dir share it, and
-only you can connect to it. To start again without data, delete that folder.
+--dev uses a development etcd on this machine instead. It starts with the first --dev command and
+stops a few seconds after the last one exits. All commands with the same --dev-dir share it, and
+only you can connect to it. To start over, delete that folder.
 
-You can set each global flag except --dev by an environment variable: TENURE_ENDPOINTS sets
---endpoints. Tenure also reads the variables that etcdctl has for the same flags (ETCDCTL_ENDPOINTS,
+Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS sets
+--endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
 ETCDCTL_CACERT, ETCDCTL_USER, ...). consume and run also read TENURE_OWNER_ID, TENURE_TTL,
-TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR. A flag overrides a variable. --log-level info shows
-which variables were used.
+TENURE_DRAIN_TIMEOUT and TENURE_METRICS_ADDR. Flags override variables. --log-level info shows which
+variables were used.
 
 Logs go to standard error. Exit status:
-    0  done; also if a signal has stopped consume, run, serve, monitor or peek --follow
-    1  failed
-    2  wrong flag, argument or environment variable
-    3  etcd cannot be used: unreachable, wrong login or TLS, too old, or out of space
+    0  success, including when a signal stops consume, run, serve, monitor or peek --follow
+    1  failure
+    2  invalid flag, argument or environment variable
+    3  etcd cannot be used: unreachable, wrong credentials or TLS settings, too old, or out of space
     4  Event Hubs cannot be used: unreachable, unknown event hub, or wrong credentials
     5  parts of a job failed permanently; all others are done
   126  "tenure run" cannot execute its program; 127: it cannot find it
-  130  a signal stopped a job or another command before it was done, or a second SIGINT ended the
-       command at once (143: a second SIGTERM)
-  141  the reader of standard output has ended, as in "tenure peek ... | head"`
+  130  a signal interrupted a job or another command, or a second SIGINT forced an immediate exit
+       (143: a second SIGTERM)
+  141  the reader of standard output exited, as in "tenure peek ... | head"`
 
 const examples = `  # See what Tenure does
   tenure demo
@@ -70,7 +70,7 @@ type app struct {
 	stdout, stderr io.Writer
 	lookup         lookupEnv
 	log            *zap.Logger
-	serves         bool // until a signal stops it, or its job is done
+	serves         bool // the command runs until a signal stops it or its job is done
 
 	// The values of global flags.
 	etcd      cluster.Settings
@@ -78,8 +78,8 @@ type app struct {
 	logLevel  string
 	logFormat string
 
-	variables map[string]string // by flag, the environment variable that set it
-	misplaced []misplaced       // the longest first
+	variables map[string]string // flag name to the environment variable that set it
+	misplaced []misplaced       // longest value first
 }
 
 func (a *app) rootCommand() *cobra.Command {
@@ -97,7 +97,8 @@ func (a *app) rootCommand() *cobra.Command {
 			flags := command.Root().PersistentFlags()
 			a.serves = slices.Contains([]string{"consume", "run", "serve", "monitor"}, command.Name())
 			if !flags.Changed("log-level") {
-				// Most commands print results, and need no log if all goes well. So do consume and run in a terminal.
+				// Most commands print results and need no log unless something goes wrong. The same goes for consume
+				// and run in a terminal.
 				a.logLevel = "warn"
 				hasOutput := command.Name() == "consume" || command.Name() == "run"
 				if a.serves && (!hasOutput || !isTerminal(a.stderr)) {
@@ -144,7 +145,8 @@ func commands(use, short, long string, of ...*cobra.Command) *cobra.Command {
 	return parent
 }
 
-// noCommand checks the arguments of a command that only has subcommands. An argument is then a mistyped subcommand.
+// noCommand validates the arguments of a command that only has subcommands, where any argument is a mistyped
+// subcommand.
 func noCommand(command *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -158,8 +160,8 @@ func noCommand(command *cobra.Command, args []string) error {
 	return problem.Misuse(fmt.Sprintf("there is no command %q", name), do)
 }
 
-// suggestions returns the subcommands that a user may have meant: those with this word in SuggestFor, otherwise those
-// with a similar name. A similar name can mean something else, so it suggests none that deletes.
+// suggestions returns the subcommands that the user may have meant: those that list word in SuggestFor, or else those
+// with a similar name. Similar names can mean different things, so they never include destructive commands.
 func suggestions(command *cobra.Command, word string) (meant []string) {
 	for _, c := range command.Commands() {
 		if slices.Contains(c.SuggestFor, word) {
@@ -183,16 +185,16 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&a.etcd.InsecureSkipVerify, "insecure-skip-tls-verify", false,
 		"do not verify etcd's certificate (for tests only)")
 	flags.StringVar(&a.etcd.User, "user", "",
-		"etcd `user`; its password is in TENURE_PASSWORD or --password-file")
+		"etcd `user`; the password comes from TENURE_PASSWORD or --password-file")
 	flags.StringVar(&a.etcd.PasswordFile, "password-file", "", "`file` with the password of --user")
-	flags.StringVar(&a.etcd.Prefix, "prefix", defaultPrefix, "`prefix` of all keys of Tenure in etcd")
+	flags.StringVar(&a.etcd.Prefix, "prefix", defaultPrefix, "`prefix` of all Tenure keys in etcd")
 	flags.DurationVar(&a.etcd.DialTimeout, "dial-timeout", 10*time.Second,
-		"how long to wait for etcd at the start; by default, consume, run, serve and monitor wait until it answers")
+		"how long to wait for etcd at startup; by default, consume, run, serve and monitor wait until it answers")
 	flags.BoolVar(&a.etcd.Dev, "dev", false, "use a development etcd on this machine, and start it if necessary")
 	flags.StringVar(&a.etcd.DevDir, "dev-dir", "",
-		"data `folder` of --dev, empty at first (default: tenure/dev in your cache folder)")
+		"data `folder` for --dev, initially empty (default: tenure/dev in your cache folder)")
 	flags.DurationVar(&a.devLinger, "dev-linger", devetcd.DefaultLinger,
-		"how long the etcd of --dev runs after its last client has disconnected")
+		"how long the --dev etcd keeps running after its last client has disconnected")
 	flags.StringVar(&a.logLevel, "log-level", "",
 		"debug, info, warn or error (default: info for serve and monitor, and for run and consume unless they log to a "+
 			"terminal; otherwise warn)")
@@ -200,7 +202,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 	flags.Lookup("dev-linger").Hidden = true
 }
 
-// connectionFlags returns the flags for a connection to the user's own etcd. They exclude --dev.
+// connectionFlags returns the flags for connecting to the user's own etcd. They cannot be combined with --dev.
 func connectionFlags() []string {
 	return []string{"endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "user", "password-file"}
 }
@@ -209,7 +211,7 @@ func connectionFlags() []string {
 func (a *app) prepare(command *cobra.Command) error {
 	ignored, err := a.readEnvironment(command)
 	if err == nil {
-		err = a.tidyFlags(command.Flags())
+		err = a.trimFlags(command.Flags())
 	}
 	if err != nil {
 		return err
@@ -233,7 +235,7 @@ func (a *app) prepare(command *cobra.Command) error {
 	prefix := strings.TrimRight(a.etcd.Prefix, "/")
 	if prefix == "" {
 		return problem.Misuse(fmt.Sprintf("--prefix must not be %q", a.etcd.Prefix),
-			"Give a prefix such as "+defaultPrefix+", or omit --prefix.")
+			"Use a prefix such as "+defaultPrefix+", or omit --prefix.")
 	}
 	a.etcd.Prefix = prefix
 	if a.etcd.Dev {
@@ -241,7 +243,7 @@ func (a *app) prepare(command *cobra.Command) error {
 			return err
 		}
 		if dryRun, _ := command.Flags().GetBool("dry-run"); dryRun && !devetcd.Exists(a.etcd.DevDir) {
-			return problem.Misuse("there is no etcd of --dev in "+a.etcd.DevDir+", and --dry-run does not create one",
+			return problem.Misuse("there is no --dev etcd in "+a.etcd.DevDir+", and --dry-run does not create one",
 				"Check --dev-dir. To create an empty one: tenure group list --dev")
 		}
 		return nil
@@ -257,7 +259,7 @@ func (a *app) prepareDev() error {
 		cache, err := os.UserCacheDir()
 		if err != nil {
 			return &problem.Error{Kind: problem.Usage, What: "--dev found no cache folder for its data",
-				Do: "Give a folder with --dev-dir.", Err: err}
+				Do: "Specify a folder with --dev-dir.", Err: err}
 		}
 		a.etcd.DevDir = filepath.Join(cache, "tenure", "dev")
 	}

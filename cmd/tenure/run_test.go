@@ -479,7 +479,7 @@ func TestWrongUseOfRun(t *testing.T) {
 		"no program is given", "-- ./worker")
 	command(t, nil, "run", "--group", "a", "--partitions", "1", "--partition-ids", "x", "--output", "pretty",
 		"--grace", "1s", "--ttl", "1500ms", "--drain-timeout", "0s", "--interruptible", "--", "true").
-		require(t, exitUsage, `not "a"`, "exclude each other", `--output must be prefix, json or raw, not "pretty"`,
+		require(t, exitUsage, `not "a"`, "are mutually exclusive", `--output must be prefix, json or raw, not "pretty"`,
 			"--grace needs an --owner-id", "--ttl must be whole seconds", "--drain-timeout must be above 0",
 			"--interruptible")
 	command(t, nil, "run", "--group", "a/b", "--partitions", "1", "true").

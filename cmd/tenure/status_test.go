@@ -75,7 +75,7 @@ func TestTheAddressOfMetricsIsTaken(t *testing.T) {
 	} {
 		args = append(args[:1:1], append([]string{"--metrics-addr", listener.Addr().String()}, args[1:]...)...)
 		command(t, nil, args...).require(t, exitUsage, "--metrics-addr: listen on "+listener.Addr().String(),
-			"address already in use", "Give a free address")
+			"address already in use", "Use a free local address")
 	}
 }
 

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stream is standard output or standard error. Another process can make a pipe or terminal non-blocking for all
-// processes that write to it. Writes then fail with EAGAIN while the reader is slow, so Write waits and tries again.
-type stream struct{ *os.File }
+// blockingFile is standard output or standard error. Another process can switch a shared pipe or terminal to
+// non-blocking mode. Writes then fail with EAGAIN while the reader is slow, so Write waits and retries.
+type blockingFile struct{ *os.File }
 
-func (s stream) Write(p []byte) (written int, err error) {
+func (s blockingFile) Write(p []byte) (written int, err error) {
 	for {
 		n, err := s.File.Write(p[written:])
 		written += n
@@ -26,10 +26,10 @@ func (s stream) Write(p []byte) (written int, err error) {
 	}
 }
 
-// WriteString and ReadFrom replace the methods of [os.File], which do not wait.
+// WriteString and ReadFrom override the methods of [os.File], which do not retry.
 
-func (s stream) WriteString(text string) (int, error) { return s.Write([]byte(text)) }
+func (s blockingFile) WriteString(text string) (int, error) { return s.Write([]byte(text)) }
 
-func (s stream) ReadFrom(from io.Reader) (int64, error) {
+func (s blockingFile) ReadFrom(from io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{s}, from) //nolint:wrapcheck // It is an io.ReaderFrom.
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// parallelRequests is the number of partitions for which a command asks a stream at the same time.
+// parallelRequests is the number of partitions that a command queries concurrently.
 const parallelRequests = 16
 
-// eachPartition calls do for all partitions, several at a time. It returns the first error, with the partition.
+// eachPartition calls do for all partitions, several at a time. It returns the first error, wrapped with its partition
+// ID.
 func eachPartition(ctx context.Context, ids []string, do func(ctx context.Context, i int, id string) error) error {
 	requests, ctx := errgroup.WithContext(ctx)
 	requests.SetLimit(parallelRequests)
@@ -29,11 +30,11 @@ func eachPartition(ctx context.Context, ids []string, do func(ctx context.Contex
 			return nil
 		})
 	}
-	return requests.Wait() //nolint:wrapcheck // The error has the partition.
+	return requests.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
-// openStream opens the stream that --source selects, to read lags or positions. Without --source it returns nil. For
-// owners see [consume.Request].
+// openStream opens the stream selected by --source, to read lags or positions. It returns nil without --source. For
+// owners, see [consume.Request].
 func (a *app) openStream( //nolint:ireturn // --source selects the type.
 	ctx context.Context, f *consume.Flags, group tenure.Group, owners map[string]tenure.Ownership,
 ) (consume.Stream, error) {
@@ -51,13 +52,13 @@ func (a *app) openStream( //nolint:ireturn // --source selects the type.
 	return stream, nil
 }
 
-// request returns a request for a stream that is only read.
+// request returns a request for read-only access to a stream.
 func (a *app) request(group tenure.Group, owners map[string]tenure.Ownership) consume.Request {
 	return consume.Request{Group: group, Owners: owners, Lookup: a.lookup.get, Log: a.log}
 }
 
-// ownedByMembers returns the ownerships of the group's members. It is never nil. Commands do not disconnect processors
-// of an Event Hubs SDK, whose checkpoints they cannot change anyway.
+// ownedByMembers returns the ownerships held by the group's members. The result is never nil. Event Hubs SDK processors
+// are excluded: commands cannot change their checkpoints, so they do not disconnect them.
 func ownedByMembers(s *groups.Snapshot) map[string]tenure.Ownership {
 	owned := make(map[string]tenure.Ownership)
 	for id, o := range s.Ownerships {

@@ -15,9 +15,9 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const topHelp = `Watch a group live: the partitions with their owners, rates and checkpoints, the members with their
-shares, and the latest changes with their reasons. Without GROUP, the command lists all groups,
-and enter opens one. The view of a group uses one watch and does not poll etcd.
+const topHelp = `Watch a group live: its partitions with their owners, rates and checkpoints, its members with their
+shares, and recent changes with their reasons. Without GROUP, the command lists all groups; press
+enter to open one. A group's view uses one watch and does not poll etcd.
 
 Keys:
   tab, 1 to 4           partitions, members, changes or problems
@@ -28,11 +28,11 @@ Keys:
   /                     filter by any word in a row
   q                     quit
 
-Failing partitions come first, and stay on the screen while you scroll. Names of owners are shown
-without their common prefix. "tenure member list" has them in full.
+Failing partitions are listed first and stay on screen while you scroll. Owner names are shown
+without their common prefix. "tenure member list" shows them in full.
 
-Rates come from the sequence numbers of checkpoints in the last ten seconds. With --source the
-command also shows the lag of each partition, and updates it every ten seconds.`
+Rates are computed from the sequence numbers checkpointed in the last ten seconds. With --source,
+the command also shows each partition's lag, updated every ten seconds.`
 
 func (a *app) topCommand() *cobra.Command {
 	var source consume.Flags
@@ -43,7 +43,7 @@ func (a *app) topCommand() *cobra.Command {
 			return a.top(command.Context(), &source, args)
 		},
 	}
-	source.Define(command.Flags(), "", "the stream, for the lag of each partition")
+	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
 	return command
 }
 
@@ -59,7 +59,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 	a.log = a.log.WithOptions(zap.IncreaseLevel(logged))
 	show := func(s *session) error {
 		if isTerminal(a.stderr) {
-			logged.SetLevel(zap.FatalLevel) // The log would garble the view, which says what is wrong.
+			logged.SetLevel(zap.FatalLevel) // Logs would garble the view, which shows errors itself.
 		}
 		config := top.Config{
 			Terminal: terminal, Colours: kind != "dumb" && plain == "", Title: func() string { return "tenure top" },

@@ -58,8 +58,8 @@ func (a *app) manCommand() *cobra.Command {
 	}
 }
 
-// keepLayout indents the help texts, so that man pages keep their lines. The pages are converted from Markdown, which
-// would join the lines of tables and lists.
+// keepLayout indents the help texts to preserve their line breaks in man pages. The pages are converted from Markdown,
+// which would otherwise join the lines of tables and lists.
 func keepLayout(command *cobra.Command) {
 	if command.Long != "" {
 		command.Long = "    " + strings.ReplaceAll(command.Long, "\n", "\n    ")

@@ -293,7 +293,7 @@ func TestWrongBlobsAreNamed(t *testing.T) {
 		"nothing was changed",
 		folded + `/checkpoint/1": its metadata have neither sequencenumber nor offset`,
 		folded + `/checkpoint/2": its sequencenumber is "one", not a decimal number`,
-		"has another position for the same partition",
+		"has a different position for the same partition",
 	} {
 		require.Contains(t, r.log, want)
 	}

@@ -44,7 +44,7 @@ func TestThePageSaysWhatIsWrong(t *testing.T) {
 	b.Run(`location.hash = "#/local/partition/fails/0"`, nil)
 	b.Shows("#partition dl", "certificate has expired")
 	b.Shows("#partition dl", "of db-1") // the rest of the error, as for workers that have written it
-	b.Shows("#partition dl", "To try again at once")
+	b.Shows("#partition dl", "To retry immediately")
 	look("detail")
 	etcd.FillUp(t)
 	for _, address := range []string{"#/", "#/local/partition/fails"} {

@@ -1,4 +1,4 @@
-// Package brokengroups has groups in which something is wrong. Each screen must name the cause and the next step.
+// Package brokengroups provides groups with known problems. Every screen must name the cause and the next step.
 package brokengroups
 
 import (
@@ -17,8 +17,8 @@ type Trouble struct {
 	Cause string // what the screens say
 	Next  string // what to do
 
-	records map[string]string
-	loose   string // the record that is on no lease although it should be
+	records  map[string]string
+	unleased string // the record that should have a lease but does not
 }
 
 // All returns the groups.
@@ -46,19 +46,19 @@ func All() []Trouble {
 	const none = `{"partitions":[]}`
 	return []Trouble{
 		{Group: "planner/blocked", records: with(group(none), "assignment/b", ""),
-			Cause: "the planner a does not act: it has assigned nothing to b", Next: "Restart a, and another member plans."},
+			Cause: "the planner a does not act: it has assigned nothing to b", Next: "Restart a so that another"},
 		{Group: "part/hangs", records: with(group(none), "member/a", member("a", `,"job":true`),
 			"condition/0", `{"owner_id":"a","count":2,"seconds":240}`),
 			Cause: "its handler has run for over 4m00s, on try 3", Next: "tenure partition release local/part/hangs 0 --force"},
 		{Group: "record/unleased", records: with(group(none), "member/c", member("c", ""), "assignment/c", none),
-			loose: "member/c",
-			Cause: "1 record has no lease, as after a copy from another etcd: member/c", Next: "The planner deletes them"},
+			unleased: "member/c",
+			Cause:    "1 record has no lease, as after a copy from another etcd: member/c", Next: "The planner deletes them"},
 		{Group: "partition/fails", records: with(group(none), "condition/0",
 			`{"owner_id":"a","count":7,"error":"certificate has expired\nof db-1","since":"`+at(-time.Hour)+`"}`),
 			Cause: "partition 0 is failing: certificate has expired", Next: "tenure partition release local/partition/fails 0"},
 		{Group: "clock/wrong", records: with(group(none),
 			"checkpoint/0", `{"sequence_number":1,"owner_id":"a","last_modified_time":"`+at(29*time.Hour+30*time.Minute)+`"}`),
-			Cause: "the clock of a is ahead of this machine's by 1d05h", Next: "Set the clock that is wrong"},
+			Cause: "the clock of a is ahead of this machine's by 1d05h", Next: "Correct the clock"},
 	}
 }
 
@@ -71,7 +71,7 @@ func Put(tb testing.TB, client *clientv3.Client) {
 	for _, t := range All() {
 		for key, value := range t.records {
 			var options []clientv3.OpOption
-			if key != t.loose {
+			if key != t.unleased {
 				options = append(options, clientv3.WithLease(granted.ID))
 			}
 			_, err := client.Put(ctx, "/tenure/v1/local/"+t.Group+"/"+key, value, options...)

@@ -1,4 +1,4 @@
-// Package auth gives a server its certificate, and verifies its clients by certificates or tokens.
+// Package auth loads a server's TLS certificate, and authenticates its clients by certificate or token.
 package auth
 
 import (
@@ -23,21 +23,21 @@ import (
 type Files struct {
 	Cert, Key string // the server's certificate (PEM)
 	ClientCA  string // the CA of the clients' certificates (PEM)
-	Tokens    string // a name and a token on each line; lines that begin with # are ignored
+	Tokens    string // a name and a token on each line; lines that start with # are ignored
 }
 
-// Define defines the flags. when begins their descriptions.
+// Define defines the flags. when is a prefix for their usage texts.
 func (f *Files) Define(flags *pflag.FlagSet, when string) {
 	flags.StringVar(&f.Cert, "tls-cert", "", when+"use TLS with the certificate in this `file` (PEM)")
 	flags.StringVar(&f.Key, "tls-key", "", when+"`file` with the key of --tls-cert (PEM)")
-	flags.StringVar(&f.ClientCA, "client-ca", "", when+"`file` with the CA of the certificates of clients (PEM)")
-	flags.StringVar(&f.Tokens, "token-file", "", when+"`file` with a name and its token on each line, for clients")
+	flags.StringVar(&f.ClientCA, "client-ca", "", when+"`file` with the CA that verifies client certificates (PEM)")
+	flags.StringVar(&f.Tokens, "token-file", "", when+"`file` with one client name and token per line")
 }
 
-// TLS returns the server's configuration, or nil if it has no certificate. With a ClientCA, clients says whether
-// certificates of clients are required. The files are read again for each connection.
+// TLS returns the server's TLS configuration, or nil if it has no certificate. With a ClientCA, clients determines
+// whether client certificates are required. The files are reread for each connection.
 //
-// Call VerifyConnection of the configuration to check an established connection against the current ClientCA.
+// Call the configuration's VerifyConnection to check an established connection against the current ClientCA.
 func (f Files) TLS(clients tls.ClientAuthType, log *zap.Logger) (*tls.Config, error) {
 	if f.Cert == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no TLS.
@@ -73,8 +73,8 @@ func (f Files) readTLS(clients tls.ClientAuthType) (*tls.Config, error) {
 	return config, nil
 }
 
-// verify returns an error if the client has sent a certificate that none of the authorities has signed. It accepts a
-// certificate that has expired since the connection was made.
+// verify returns an error if the client sent a certificate that none of the authorities signed. It accepts a
+// certificate that expired after the connection was established.
 func verify(state tls.ConnectionState, authorities *x509.CertPool) error {
 	if len(state.PeerCertificates) == 0 {
 		return nil
@@ -97,18 +97,18 @@ func verify(state tls.ConnectionState, authorities *x509.CertPool) error {
 	return nil
 }
 
-// minLength is the smallest number of characters. Shorter tokens could be guessed.
+// minLength is the minimum length of a token. Shorter tokens could be guessed.
 const minLength = 20
 
-// Tokens has the names of clients by the hashes of their tokens.
+// Tokens maps token hashes to client names.
 type Tokens map[[sha256.Size]byte]string
 
-// Name returns the name that belongs to a token, or "" if the token is unknown. The time that this takes depends only
-// on the token's hash, which does not help to guess a token.
+// Name returns the name for a token, or "" if the token is unknown. The lookup time depends only on the token's hash,
+// so it does not help an attacker guess tokens.
 func (t Tokens) Name(token string) string { return t[sha256.Sum256([]byte(token))] }
 
-// OpenTokens reads the tokens. It returns nil if there is no file for them. latest reads the file again, see
-// [reload.Files]. Errors name the file and the line, but not the token.
+// OpenTokens reads the token file. It returns nil if none is configured. latest rereads the file; see [reload.Files].
+// Errors name the file and line, but never the token.
 func (f Files) OpenTokens(log *zap.Logger) (latest func() Tokens, err error) {
 	if f.Tokens == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no tokens.
@@ -125,7 +125,7 @@ func readTokens(file string) (Tokens, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the tokens: %w", err)
 	}
-	if len(text) == 0 { // A program may be about to write it. That must not end all sessions.
+	if len(text) == 0 { // The file may be in the middle of a rewrite, which must not close all sessions.
 		return nil, fmt.Errorf("%s has no token", file)
 	}
 	all := make(Tokens)
@@ -137,7 +137,7 @@ func readTokens(file string) (Tokens, error) {
 		case len(words) != 2:
 			return nil, fmt.Errorf("line %d of %s has %d words, not a name and a token", i+1, file, len(words))
 		case trim.HasQuotes(words[1]):
-			return nil, fmt.Errorf("the token on line %d of %s is in quotation marks; leave them out", i+1, file)
+			return nil, fmt.Errorf("the token on line %d of %s is in quotation marks; remove them", i+1, file)
 		case len(words[1]) < minLength:
 			return nil, fmt.Errorf("the token on line %d of %s has fewer than %d characters; create one with: "+
 				"openssl rand -hex 20", i+1, file, minLength)

@@ -31,9 +31,9 @@ type Container struct {
 	name   string // the URL without a SAS token
 }
 
-// Open returns the container with that URL, without sending a request. Access is by the SAS token in the URL, otherwise
-// by the connection string, which has the account's key or a SAS token, or by this machine's Azure identity if that is
-// empty.
+// Open returns the container at address, without sending a request. It authenticates with the first of these that is
+// available: the SAS token in the URL, the account key or SAS token in connectionString, or this machine's Azure
+// identity.
 func Open(address, connectionString string) (*Container, error) {
 	parsed, err := url.Parse(address)
 	path := ""
@@ -91,7 +91,7 @@ func (c *Container) explain(ctx context.Context, err error) error {
 // parallelWrites is how many blobs Write writes at a time.
 const parallelWrites = 16
 
-// Check returns an error that names all checkpoints that the clients could not read.
+// Check returns an error that lists all checkpoints that Event Hubs clients would be unable to read.
 func Check(all []tenure.Checkpoint) error {
 	var problems []error
 	for _, c := range all {
@@ -105,9 +105,9 @@ func Check(all []tenure.Checkpoint) error {
 	return errors.Join(problems...)
 }
 
-// Write writes checkpoints in the format of the clients. Most clients read names in lower case, but the client for Go
-// reads them as configured. So Write writes each checkpoint in lower case, and in every spelling of the group's names
-// that occurs in the container or in names. If it fails, some checkpoints may have been written.
+// Write writes checkpoints in the format of the Event Hubs clients. Most clients read lowercase names, but the Go
+// client reads them as configured. Write therefore stores each checkpoint under the lowercase name, and under every
+// spelling of the group that occurs in the container or in names. If it fails, some checkpoints may have been written.
 func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.Checkpoint) error {
 	store, err := checkpoints.NewBlobStore(c.client, nil)
 	if err != nil {
@@ -153,7 +153,7 @@ type Contents struct {
 	// LatestClaim is when an owner last claimed or renewed a partition, by the service's clock.
 	LatestClaim time.Time
 
-	// Older are partitions that have a blob only in the older layout, which is not read.
+	// Older lists the partitions that have a blob only in the legacy layout, which is not read.
 	Older []string
 
 	// Others are other groups with checkpoints in the container.
@@ -237,15 +237,15 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 	}
 }
 
-// addCheckpoint adds a checkpoint. It fails if the partition has another one with a different position, which happens
-// if two clients spell the group's names differently.
+// addCheckpoint adds a checkpoint. It fails if the partition already has one with a different position, which happens
+// when two clients spell the group's name differently.
 func (l *Contents) addCheckpoint(name, partition string, metadata map[string]*string) error {
 	c, err := parseMetadata(metadata)
 	if err != nil {
 		return err
 	}
 	if other, found := l.Checkpoints[partition]; found && !inspect.SamePosition(other, c) {
-		return fmt.Errorf("blob %q has another position for the same partition: delete the older of the two blobs",
+		return fmt.Errorf("blob %q has a different position for the same partition: delete the older of the two blobs",
 			l.names[partition])
 	}
 	c.Group, c.PartitionID = l.group, partition
@@ -273,7 +273,7 @@ func parseMetadata(metadata map[string]*string) (tenure.Checkpoint, error) {
 	return c, nil
 }
 
-// valueOf returns a value of the metadata, or nil if there is none. The client for Python writes None for no value.
+// valueOf returns a metadata value, or nil if there is none. The Python client writes None for a missing value.
 func valueOf(metadata map[string]*string, key string) *string {
 	for name, value := range metadata {
 		if strings.EqualFold(name, key) && value != nil && *value != "" && *value != "None" {
@@ -283,9 +283,9 @@ func valueOf(metadata map[string]*string, key string) *string {
 	return nil
 }
 
-// olderPartition returns the partition of a blob in the older layout, by its name. ok is false for other blobs. Azure
-// Functions writes namespace, hub and group into the name. EventProcessorHost writes only the group, because it uses a
-// container for each hub.
+// olderPartition returns the partition of a blob in the legacy layout, given its name. ok is false for other blobs.
+// Azure Functions includes the namespace, hub and group in the name. EventProcessorHost includes only the group,
+// because it uses one container per hub.
 func (l *Contents) olderPartition(name string) (partition string, ok bool) {
 	folder, partition := path.Split(name)
 	group := l.group.Name + "/"

@@ -15,13 +15,13 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
-// statusTimeout limits each request for the status of a member.
+// statusTimeout bounds each request for the status of an etcd node.
 const statusTimeout = 2 * time.Second
 
 // slowCommit is how long a commit may take. Members that wait longer for their checkpoints fall behind.
 const slowCommit = 2 * time.Second
 
-// Check examines whether a fleet can use etcd now: whether etcd reads, and whether it commits. It changes nothing.
+// Check tests whether a fleet can currently use etcd: whether it serves reads and commits writes. It changes nothing.
 func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found inspect.Etcd) {
 	key := s.Prefix + "/"
 	_, err := client.Get(ctx, key, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
@@ -46,7 +46,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 		found.ReadOnly, _ = errors.AsType[*problem.Error](asProblem(s.Rejection(err)))
 	case bounded.Err() != nil:
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd answers, but needs more than %v to store a write", slowCommit),
-			"Its disks or the network between its members are too slow. See etcd_disk_wal_fsync_duration_seconds.")
+			"Its disks or the network between its nodes are too slow. See etcd_disk_wal_fsync_duration_seconds.")
 	default:
 		found.Blocked = &problem.Error{Kind: problem.Etcd, What: "etcd accepts no writes", Err: err,
 			Do: "See: etcdctl endpoint status --cluster"}
@@ -54,7 +54,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	return found
 }
 
-// alarm returns the problem if etcd has raised an alarm. It asks one member, because all know of it.
+// alarm returns a problem if etcd has raised an alarm. Alarms are cluster-wide, so one node's answer is enough.
 func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 	for _, endpoint := range client.Endpoints() {
 		bounded, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -67,19 +67,19 @@ func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 	return nil
 }
 
-// AlarmIn returns the problem if a member's status has an alarm that stops all writes, or nil.
+// AlarmIn returns a problem if a node's status reports an alarm that blocks all writes, and nil otherwise.
 func AlarmIn(status *clientv3.StatusResponse) *problem.Error {
 	switch text := strings.Join(status.Errors, " "); {
 	case strings.Contains(text, "NOSPACE"):
 		return NoSpace(status.Header.Revision)
 	case strings.Contains(text, "CORRUPT"):
-		return problem.InEtcd("the data of etcd's members differ (CORRUPT alarm), and it accepts no writes",
-			"Replace the member that this names: etcdctl alarm list. Then run: etcdctl alarm disarm")
+		return problem.InEtcd("the data on etcd's nodes differs (CORRUPT alarm), and it accepts no writes",
+			"Replace the node named by: etcdctl alarm list. Then run: etcdctl alarm disarm")
 	}
 	return nil
 }
 
-// NoSpace returns the problem that etcd is out of space. revision is etcd's latest one, or 0 if it is not known.
+// NoSpace returns the problem for an etcd that is out of space. revision is etcd's current revision, or 0 if unknown.
 func NoSpace(revision int64) *problem.Error {
 	number := "REVISION"
 	if revision > 0 {

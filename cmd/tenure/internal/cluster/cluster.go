@@ -32,7 +32,7 @@ type Cluster struct {
 	Client *clientv3.Client
 
 	settings Settings
-	revision int64            // of etcd when Connect checked it
+	revision int64            // etcd's revision when Connect checked it
 	session  *devetcd.Session // nil without --dev
 }
 
@@ -44,7 +44,7 @@ func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster,
 		if err == nil {
 			return c, nil
 		}
-		// The etcd of --dev may have died, and then it has to be started again.
+		// The --dev etcd may have died, in which case it must be restarted.
 		again := settings.Dev && settings.Wait && errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil
 		if err = errors.Join(asProblem(err), c.Close()); !again {
 			return nil, err
@@ -56,7 +56,7 @@ func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 	settings := c.settings.Settings
 	if c.settings.Dev {
 		if c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, log); err != nil {
-			return &problem.Error{Kind: problem.Etcd, What: "the etcd of --dev cannot be used", Err: err}
+			return &problem.Error{Kind: problem.Etcd, What: "the --dev etcd cannot be used", Err: err}
 		}
 		settings.Endpoints, settings.Wait, settings.Unmonitored = []string{c.session.Endpoint()}, false, true
 	}
@@ -86,7 +86,7 @@ func CheckVersion(endpoint, version string) (advice string, err error) {
 	return advice, asProblem(err)
 }
 
-// Explain returns a [problem.Error] for an error of a later request, or the error itself if it has no explanation.
+// Explain converts the error of a request made after Connect to a [problem.Error]. It returns other errors unchanged.
 func (c *Cluster) Explain(err error) error {
 	if refused := c.settings.Rejection(err); refused != nil {
 		return asProblem(refused)
@@ -103,7 +103,7 @@ func (c *Cluster) Explain(err error) error {
 	return err
 }
 
-// Close closes the client, and the session of the etcd of --dev. It can be called more than once.
+// Close closes the client and the session with the --dev etcd. It can be called more than once.
 func (c *Cluster) Close() error {
 	var errs []error
 	if c.Client != nil {

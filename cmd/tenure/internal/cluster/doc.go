@@ -1,3 +1,3 @@
-// Package cluster connects a command to its etcd, or starts the etcd of --dev, and explains why etcd does not serve a
-// request. It returns problems as a [problem.Error].
+// Package cluster connects a command to its etcd, or starts the --dev etcd, and explains why requests fail. It returns
+// problems as a [problem.Error].
 package cluster

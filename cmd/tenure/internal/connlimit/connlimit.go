@@ -1,9 +1,10 @@
 // Package connlimit limits the connections of a server and the memory that it uses for them, so that unauthenticated
 // clients cannot exhaust the process's memory and file descriptors.
 //
-// At the limit, a new connection replaces another one: the limit closes the largest connection of the client address
-// that has the most. If several are equally large, it closes the one that has been so for longest, because its client
-// may not read. So a single machine can only displace its own connections, and health checks still get through.
+// At the limit, a new connection evicts another one: the largest connection of the client address that uses the most.
+// Among connections of equal size, it evicts the one that has had that size longest, because its client may have
+// stopped reading. A single machine can therefore only displace its own connections, and health checks still get
+// through.
 package connlimit
 
 import (
@@ -21,11 +22,11 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 )
 
-// bytesPerConnection is how much memory a server may use for each connection. A connection that needs more counts as
-// several connections. So a limit of 128 connections is also one of 32 MiB.
+// bytesPerConnection is the memory budget of one connection. A connection that needs more counts as several, so a limit
+// of 128 connections is also a limit of 32 MiB.
 const bytesPerConnection = 256 << 10
 
-// socketBuffer is the size of the system's buffers for a connection, in each direction. Linux doubles it.
+// socketBuffer is the size of a connection's kernel buffers in each direction. Linux doubles it.
 const socketBuffer = 64 << 10
 
 // Limit is a maximum number of connections. Its methods are safe for concurrent use.
@@ -40,7 +41,7 @@ type connection struct {
 	limit  *Limit
 	client netip.Prefix
 	close  func()
-	count  int // as how many connections it counts; 0 when it is closed
+	count  int // how many connections it counts as; 0 once closed
 }
 
 // New returns a limit of this many connections, reduced by [Clamp].
@@ -48,11 +49,11 @@ func New(connections int) *Limit { return newLimit(Clamp(connections)) }
 
 func newLimit(connections int) *Limit { return &Limit{max: connections} }
 
-// Clamp reduces a number of connections to a quarter of the files that the process may open.
+// Clamp caps a number of connections at a quarter of the process's file descriptor limit.
 func Clamp(connections int) int { return min(connections, max(1, pipes.MaxFiles()/4)) }
 
-// Add counts a connection until remove is called. If there are too many connections, Add calls closeConnection of one
-// of them, which must not block.
+// Add counts a connection until remove is called. If that exceeds the limit, Add evicts a connection by calling its
+// closeConnection, which must not block.
 func (l *Limit) Add(client netip.Prefix, closeConnection func()) (remove func()) {
 	return l.add(client, closeConnection).remove
 }
@@ -71,8 +72,8 @@ func (c *connection) remove() {
 	c.resize(0)
 }
 
-// resize sets as how many connections this one counts, and closes others if there are too many then. The caller must
-// hold the mutex.
+// resize sets how many connections c counts as, and evicts connections if that exceeds the limit. The caller must hold
+// the mutex.
 func (c *connection) resize(count int) {
 	l := c.limit
 	c.count = count
@@ -85,7 +86,7 @@ func (c *connection) resize(count int) {
 		all += c.count
 		byClient[c.client] += c.count
 	}
-	if all > l.max && len(l.connections) > 1 { // One client may see something that is larger than the limit.
+	if all > l.max && len(l.connections) > 1 { // A single connection may exceed the limit.
 		largest := slices.MaxFunc(l.connections, func(a, b *connection) int {
 			return cmp.Or(cmp.Compare(byClient[a.client], byClient[b.client]), cmp.Compare(a.count, b.count))
 		})
@@ -106,7 +107,8 @@ func (l *Limit) Attach(server *http.Server) {
 			raw = secure.NetConn() // Closing it does not wait for the client.
 		}
 		if tcp, ok := raw.(*net.TCPConn); ok {
-			// By default, the system keeps megabytes for a client that does not read. They count for the process's container.
+			// By default, the kernel buffers megabytes for a client that does not read, and charges them to the
+			// container.
 			_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer)) // It may be closed already.
 		}
 		added := l.add(Network(conn.RemoteAddr()), func() { _ = raw.Close() })
@@ -129,8 +131,8 @@ func Client(ctx context.Context) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// Use sets how much memory the server uses for the client of an HTTP/1.1 request, such as a response that the client
-// reads slowly. ctx is the request's context.
+// Use records how much memory the server holds for the client of an HTTP/1.1 request, such as a response that the
+// client reads slowly. ctx is the request's context.
 func Use(ctx context.Context, bytes int) {
 	if c, found := ctx.Value(connectionKey{}).(*connection); found {
 		c.limit.mu.Lock()
@@ -160,7 +162,7 @@ func Network(client net.Addr) netip.Prefix {
 	return network
 }
 
-// Truncate shortens a text from a client to 200 bytes, for the log.
+// Truncate shortens client-supplied text to 200 bytes for logging.
 func Truncate(text string) string {
 	const maxBytes = 200
 	if len(text) <= maxBytes {

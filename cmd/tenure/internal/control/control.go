@@ -1,4 +1,4 @@
-// Package control changes the controls of a group for operators, with a command or on the monitor's page.
+// Package control applies operators' changes to the controls of a group, from a command or the monitor's page.
 package control
 
 import (
@@ -19,19 +19,19 @@ import (
 // releaseExclusion is how long the former owner of a released partition is excluded from it.
 const releaseExclusion = time.Minute
 
-// Change is what an operator asks for. The monitor's page sends it as JSON.
+// Change is an operator's request. The monitor's page sends it as JSON.
 type Change struct {
-	// Control has the reason and the operator. For "pin", its OwnerID is the member.
+	// Control holds the reason and the operator's name. For "pin", its OwnerID is the target member.
 	groups.Control
 
 	Action string   `json:"action"` // the name of the command, such as "drain"
 	Names  []string `json:"names"`  // of members or partitions
 
-	// Force lets "release" delete the ownerships at once.
+	// Force makes "release" delete the ownerships immediately.
 	Force bool `json:"-"`
 }
 
-// Kinds returns the kinds of controls that an action sets or removes. There are none if the action is unknown.
+// Kinds returns the kinds of controls that an action sets or removes, or nil for an unknown action.
 func Kinds(action string) []groups.ControlKind {
 	return map[string][]groups.ControlKind{
 		"cordon": {groups.Cordon}, "drain": {groups.Drain}, "uncordon": {groups.Drain, groups.Cordon},
@@ -40,7 +40,7 @@ func Kinds(action string) []groups.ControlKind {
 	}[action]
 }
 
-// Apply makes the change. now is what the operator has seen. Apply does not wait until members have followed.
+// Apply makes the change. now is the state that the operator saw. Apply does not wait for members to act on it.
 func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snapshot) (err error) {
 	kinds, what := Kinds(c.Action), "partition"
 	switch c.Action {
@@ -105,8 +105,8 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 	return store.DeleteOwnerships(ctx, owned...)
 }
 
-// Undo restores the controls that the operator had seen, after a change whose outcome is unknown. After that, etcd
-// rejects delayed copies of the change.
+// Undo restores the controls that the operator saw, after a change with an unknown outcome. From then on, etcd rejects
+// delayed copies of the change.
 func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
 	kinds := Kinds(c.Action)
 	if c.Action == "release" {
@@ -128,8 +128,8 @@ func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Sn
 	return err
 }
 
-// Check returns an error if the group does not have one of the partitions or members. It accepts those that only have a
-// control left, so that operators can remove the control.
+// Check returns an error if one of the partitions or members is not in the group. It accepts names that only have a
+// control left, so that operators can remove that control.
 func Check(now *groups.Snapshot, what string, names ...string) error {
 	known, kinds := inspect.PartitionNames(now), []groups.ControlKind{groups.Pause, groups.Pin}
 	if what == "member" {

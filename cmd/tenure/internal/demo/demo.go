@@ -39,7 +39,7 @@ const (
 	// ttl is the members' lease TTL. It is the shortest that etcd grants by default.
 	ttl = 2 * time.Second
 
-	// phaseDelay is how long the demo waits between two phases, so that people can see the result.
+	// phaseDelay is the pause between phases, so that viewers can see the result.
 	phaseDelay = 5 * time.Second
 
 	// checkpointInterval is how often members checkpoint. It limits how many events a crash repeats.
@@ -55,32 +55,32 @@ type Config struct {
 	// Program is the path of the tenure command, which the members run.
 	Program string
 
-	// Command is how the user calls this program. The demo prints it in its suggestions.
+	// Command is how the user invokes this program. The demo prints it in its suggestions.
 	Command string
 
 	// Terminal shows the group with "tenure top" while the demo runs. It may be nil.
 	Terminal screen.Terminal
 
-	// Output gets a line for each change, and the final table.
+	// Output receives a line for each change, and the final table.
 	Output io.Writer
 }
 
 const nextSteps = `
-  All checks passed. Next, create a stream of your own, and read it in two terminals:
+  All checks passed. Next, create your own stream and read it in two terminals:
     mkdir -p orders; for i in 1 2 3 4; do date >> orders/$i; done
     %s consume --dev --source files:orders --group orders/readers
 `
 
-// Run runs the demo. It returns nil if all checks passed, and [context.Canceled] if ctx or the user ended it early.
-// When it returns, all of its processes and its etcd have ended. Run removes its folder; if something failed, it keeps
-// the folder and names it in the error.
+// Run runs the demo. It returns nil if all checks passed, and [context.Canceled] if ctx was canceled or the user quit
+// early. By the time it returns, its processes and its etcd have stopped. Run removes its temporary folder, unless
+// something failed, in which case the error names the folder.
 func Run(ctx context.Context, config Config) error {
 	folder, err := os.MkdirTemp("", "tenure-demo-")
 	if err != nil {
 		return fmt.Errorf("create a folder for logs: %w", err)
 	}
 	r := &runner{Config: config, folder: folder}
-	var lines bytes.Buffer // that are printed at the end, because the view fills the terminal
+	var lines bytes.Buffer // printed at the end, because the view fills the terminal
 	log := config.Output
 	if config.Terminal != nil {
 		log = &lines
@@ -145,7 +145,8 @@ func (r *runner) script() []*phase {
 	}
 }
 
-// pauseDave stops dave while some of its checkpoints are in transit. They arrive when other members own its partitions.
+// pauseDave stops dave while some of its checkpoints are in flight. They reach etcd after other members have taken over
+// its partitions.
 func (r *runner) pauseDave() {
 	r.update(func() { r.delayed = "dave" })
 	background.Pause(r.ctx, checkpointInterval*3/2)
@@ -216,14 +217,14 @@ func (r *runner) stream(partition string) string {
 	return filepath.Join(r.folder, "orders", partition)
 }
 
-// check ends the demo if there is an error.
+// check fails the demo if err is not nil.
 func (r *runner) check(what string, err error) {
 	if err != nil {
 		r.fail(fmt.Errorf("%s: %w", what, err))
 	}
 }
 
-// appendEvents appends events to random partitions until ctx ends.
+// appendEvents appends events to random partitions until ctx is canceled.
 func (r *runner) appendEvents(ctx context.Context) {
 	ids := slices.Collect(maps.Keys(r.partitions))
 	for background.Pause(ctx, time.Second/batchesPerSecond) {
@@ -277,7 +278,7 @@ func (r *runner) start(name string) {
 		"--owner-id", name, "--ttl", ttl.String(), "--checkpoint-interval", checkpointInterval.String(),
 		"--endpoints", r.etcd.Endpoints()[0], "--log-format", "json")
 	process.Env = []string{}                 // The user's environment may name another etcd.
-	process.SysProcAttr = guard.Attributes() // Ctrl-C in the terminal must not end the members.
+	process.SysProcAttr = guard.Attributes() // Ctrl-C in the terminal must not reach the members.
 	process.Stderr = log
 	stdout, err := process.StdoutPipe()
 	if err == nil {
@@ -301,7 +302,7 @@ func (r *runner) start(name string) {
 	})
 }
 
-// signal sends a signal to a member. The change of the current phase begins then.
+// signal sends a signal to a member, and records that as the start of the current phase.
 func (r *runner) signal(name string, signal syscall.Signal) {
 	exits := map[syscall.Signal]string{syscall.SIGTERM: "exit status 0", syscall.SIGKILL: "signal: killed"}
 	m := r.members[name]

@@ -30,8 +30,8 @@ const (
 	waitTimeout = 30 * time.Second
 )
 
-// tracker records what happens in the demo, for the checks. The caller of a method holds the mutex, unless the method's
-// comment says that it locks it.
+// tracker records what happens in the demo, for the checks. Callers must hold the mutex, unless a method's comment
+// states that it locks it.
 type tracker struct {
 	ctx   context.Context
 	fail  context.CancelCauseFunc // ends the demo
@@ -43,10 +43,10 @@ type tracker struct {
 	phases     []*phase
 	current    int // index of the current phase
 	partitions map[string]*partition
-	members    map[string]*member // that have not ended
+	members    map[string]*member // running members
 
-	claims map[start]bool // where members may begin, by their claims
-	starts []start        // where members began
+	claims map[start]bool // where members may start, according to their claims
+	starts []start        // where members started
 
 	delayed  string          // the member whose checkpoints are held back before they reach etcd
 	late     map[string]bool // checkpoints that were held back, by write_id
@@ -58,13 +58,13 @@ type tracker struct {
 type phase struct {
 	what   string // a short sentence, such as "dave joins"
 	change func()
-	owners string // who shares the partitions after the change, separated by spaces, or "" for nobody
+	owners string // who shares the partitions after the change, separated by spaces, or "" for no member
 
 	// planned means that the change must not repeat events. The other changes are crashes.
 	planned bool
 
-	// mustMove is how many partitions have to move: the share of the member that joins or leaves. 0 means any number,
-	// because it depends on which process starts first.
+	// mustMove is the number of partitions that must move: the share of the member that joins or leaves. It is 0 if any
+	// number is acceptable, because the result depends on which process starts first.
 	mustMove int
 
 	began    time.Time     // when the change was made
@@ -88,7 +88,7 @@ type partition struct {
 
 const unprinted = -1
 
-// start is the event at which a member begins a partition.
+// start is the event at which a member starts reading a partition.
 type start struct {
 	member, partition string
 	event             int
@@ -98,13 +98,13 @@ type start struct {
 type member struct {
 	process *exec.Cmd
 	runs    map[string]run // the latest run of each partition
-	exits   string         // how the process must end, or "" if it must not
+	exits   string         // the expected exit status, or "" if the process must keep running
 }
 
 // run is a sequence of a partition's events that a member prints without a gap.
 type run struct {
 	next  int // the event that would continue the run
-	phase int // in which the run began
+	phase int // the phase in which the run started
 }
 
 func newTracker(phases []*phase, log io.Writer) *tracker {
@@ -147,7 +147,7 @@ func (t *tracker) await(condition string, holds func() bool) {
 	}
 }
 
-// isShared reports whether the owners of the current phase have equally many partitions, and no member is ending.
+// isShared reports whether the current phase's owners have equal shares and no member is still exiting.
 func (t *tracker) isShared() bool {
 	shares := make(map[string]int)
 	for _, p := range t.partitions {
@@ -197,10 +197,10 @@ func (t *tracker) title() string {
 	return "tenure demo: " + t.phases[t.current].what
 }
 
-// recordExit records that a member's process has ended.
+// recordExit records that a member's process exited.
 func (t *tracker) recordExit(name, how string) {
 	if how != t.members[name].exits {
-		t.fail(fmt.Errorf("%s ended unexpectedly: %s", name, how))
+		t.fail(fmt.Errorf("%s exited unexpectedly: %s", name, how))
 	}
 	delete(t.members, name)
 }
@@ -215,7 +215,7 @@ func (t *tracker) recordAppend(id string) (text string) {
 	return text
 }
 
-// body returns an event's body. It identifies the event, to detect a member that prints a wrong number or partition.
+// body returns an event's body. It identifies the event, so that a wrong sequence number or partition is detected.
 func body(partition string, number int) string {
 	return fmt.Sprintf("order %s-%06d", partition, number)
 }
@@ -242,8 +242,8 @@ func (t *tracker) recordPrint(name string, e event) {
 	}
 	r.next = n + 1
 	runs[e.Partition] = r
-	// If two members print an event, it was repeated in the later run, even if the member with the earlier run was paused
-	// and prints the event only now.
+	// If two members print an event, the repeat is attributed to the later run, even if the member with the earlier run
+	// was paused and prints the event only now.
 	phase := max(p.events[n], r.phase)
 	if p.events[n] == unprinted {
 		p.printed++
@@ -308,7 +308,7 @@ func (t *tracker) intercept(
 		if !isTxn || t.delayed == "" {
 			return
 		}
-		all, _ := proto.Marshal(txn) // It has the values of all records, also in nested transactions.
+		all, _ := proto.Marshal(txn) // This includes the values in nested transactions.
 		checkpoint := regexp.MustCompile(`"owner_id":"` + t.delayed + `"[^}]*"write_id":"([^"]+)"`)
 		for _, found := range checkpoint.FindAllSubmatch(all, -1) {
 			late, t.late[string(found[1])] = true, true

@@ -12,7 +12,8 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// writeWindow is how long the doctor counts the checkpoints of running fleets. It is their default interval.
+// writeWindow is how long the doctor counts the checkpoints of running fleets. It equals the default checkpoint
+// interval.
 const writeWindow = 5 * time.Second
 
 // In seconds.
@@ -34,7 +35,7 @@ func (e *examination) sample(ctx context.Context, previous quota.Sample) (s quot
 	return s, slices.ContainsFunc(all, func(s *groups.Snapshot) bool { return len(s.Ownerships) > 0 }), err
 }
 
-// compaction examines whether etcd compacts its history, and how long its quota lasts otherwise.
+// compaction checks whether etcd compacts its history and, if not, how soon it will reach its quota.
 func (e *examination) compaction(ctx context.Context) {
 	first, owned, err := e.sample(ctx, quota.Sample{})
 	last := first
@@ -66,10 +67,10 @@ func judgeCompaction(f quota.Forecast) inspect.Finding {
 		return found
 	case f.Compacted == 0:
 		found.What = "etcd has never compacted its history"
-		found.Do += "If it has these flags, it first compacts when it has run for the retention."
+		found.Do += "If these flags are set, the first compaction runs after one retention period."
 	default:
 		found.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
-		found.Do += "If it has these flags, shorten the retention, or raise --quota-backend-bytes."
+		found.Do += "If these flags are set, shorten the retention, or raise --quota-backend-bytes."
 	}
 	if f.BytesPerSecond == 0 || f.Quota == 0 {
 		return found

@@ -1,3 +1,3 @@
-// Package doctor examines an etcd and the groups in it. Each finding says what to do. Everything that the examination
-// writes belongs to no group, and is deleted at the end.
+// Package doctor checks an etcd cluster and the groups in it, and suggests a fix for each finding. The keys that it
+// writes belong to no group and are deleted afterwards.
 package doctor

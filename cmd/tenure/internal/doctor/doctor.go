@@ -10,18 +10,18 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Config has the etcd to examine, and the settings of its fleets.
+// Config specifies the etcd to examine and the settings of its fleets.
 type Config struct {
 	Client *clientv3.Client
 	Store  *groups.Store
-	Prefix string // of all keys, without a slash at its end
-	User   string // of etcd; "" without a password
+	Prefix string // key prefix, without a trailing slash
+	User   string // etcd user; "" without a password
 	Own    bool   // only this user can connect to the etcd
 
 	// TTL is the TTL of the fleet's leases, or 0 for the default.
 	TTL time.Duration
 
-	// Stale is how long a handler may write no checkpoint, while others do.
+	// Stale is how long a handler may go without a checkpoint while others write theirs.
 	Stale time.Duration
 
 	// Etcd is the state of etcd.
@@ -41,7 +41,7 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 	if blocked := config.Etcd.Blocked; blocked != nil {
 		e.found(inspect.Problem, "etcd", blocked.What, blocked.Do)
 	}
-	e.members(ctx)
+	e.nodes(ctx)
 	e.latency(ctx)
 	e.renewals(ctx)
 	e.transactions(ctx)

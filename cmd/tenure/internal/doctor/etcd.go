@@ -24,8 +24,8 @@ import (
 // answerTimeout bounds each request.
 const answerTimeout = 3 * time.Second
 
-// members examines each member of etcd.
-func (e *examination) members(ctx context.Context) {
+// nodes examines each etcd node.
+func (e *examination) nodes(ctx context.Context) {
 	leaders := make(map[uint64]bool)
 	for _, endpoint := range e.Client.Endpoints() {
 		bounded, cancel := context.WithTimeout(ctx, answerTimeout)
@@ -33,23 +33,24 @@ func (e *examination) members(ctx context.Context) {
 		cancel()
 		if err != nil {
 			e.found(inspect.Warning, endpoint, "does not answer: "+err.Error(),
-				"Clients use the others. See why: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
+				"Clients use the other nodes. To investigate: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
 			continue
 		}
 		leaders[status.Leader] = true
-		e.member(endpoint, status)
+		e.node(endpoint, status)
 	}
 	if len(leaders) > 1 || leaders[0] {
-		e.found(inspect.Problem, "etcd", "its members do not agree on a leader",
-			"See: etcdctl endpoint status --cluster. The network between them may be cut.")
+		e.found(inspect.Problem, "etcd", "its nodes do not agree on a leader",
+			"See: etcdctl endpoint status --cluster. The network between them may be partitioned.")
 	}
 }
 
-func (e *examination) member(endpoint string, status *clientv3.StatusResponse) {
-	about := fmt.Sprintf("version %s, database %s of %s, term %d", status.Version, bytes(status.DbSizeInUse),
+func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
+	about := fmt.Sprintf("version %s, database %s of %s, Raft term %d", status.Version, bytes(status.DbSizeInUse),
 		bytes(status.DbSizeQuota), status.RaftTerm)
 	if status.DbSizeQuota == 0 { // before 3.6
-		about = fmt.Sprintf("version %s, database %s, term %d", status.Version, bytes(status.DbSizeInUse), status.RaftTerm)
+		about = fmt.Sprintf("version %s, database %s, Raft term %d",
+			status.Version, bytes(status.DbSizeInUse), status.RaftTerm)
 	}
 	advice, err := cluster.CheckVersion(endpoint, status.Version)
 	switch {
@@ -96,10 +97,10 @@ func (e *examination) latency(ctx context.Context) {
 	e.TTL = cmp.Or(e.TTL, leasettl.Default(shortest))
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
 	if len(commits) == 0 && e.Etcd.Blocked != nil {
-		return // That says why there were none.
+		return // Etcd.Blocked explains why there were none.
 	}
 	e.judgeLatency("a commit", commits, 100*time.Millisecond,
-		"etcd's disks are slow to sync, or the network between its members is slow. See "+
+		"etcd's disks are slow to sync, or the network between its nodes is slow. See "+
 			"etcd_disk_wal_fsync_duration_seconds and etcd_network_peer_round_trip_time_seconds.")
 	if shortest > 0 {
 		e.ttl(ctx, shortest)
@@ -126,13 +127,13 @@ func (e *examination) judgeLatency(what string, took []time.Duration, slow time.
 	}
 }
 
-// renewals renews a lease that has a key, as members do. With authentication, etcd renews a lease only for users that
-// may write its keys.
+// renewals renews a lease with an attached key, as members do. With authentication enabled, etcd renews a lease only
+// for users that may write its keys.
 func (e *examination) renewals(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	keeper, err := lease.NewKeeper(bounded, e.Client, &lease.Options{
-		TTL: e.TTL, ReadKey: e.Prefix + "/", Logger: zap.NewNop(), // The report says what was found.
+		TTL: e.TTL, ReadKey: e.Prefix + "/", Logger: zap.NewNop(), // The findings report the results.
 	})
 	if errors.Is(err, tenure.ErrUnsupported) {
 		e.found(inspect.Problem, "renewals", err.Error(), "docs/operations.md lists the endpoints that work.")
@@ -152,7 +153,7 @@ func (e *examination) renewals(ctx context.Context) {
 	}
 	key := fmt.Sprintf("%s/doctor/%x", e.Prefix, int64(term.ID())) // It belongs to no group.
 	if _, err := e.Client.Put(bounded, key, "", clientv3.WithLease(term.ID())); err != nil {
-		return // members and permissions report why
+		return // nodes and permissions report why
 	}
 	began := time.Now()
 	answers, err := e.Client.KeepAlive(bounded, term.ID())
@@ -188,12 +189,12 @@ func (e *examination) transactions(ctx context.Context) {
 		case errors.Is(err, rpctypes.ErrTooManyOps):
 			continue
 		}
-		return // The other findings say why it failed.
+		return // The other findings explain any failure.
 	}
 }
 
-// authentication examines whether etcd has authentication enabled. Only the root user may ask. If etcd refuses the
-// request, authentication is enabled.
+// authentication checks whether etcd has authentication enabled. Only root may query that, so a permission error also
+// means that it is enabled.
 func (e *examination) authentication(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -202,7 +203,7 @@ func (e *examination) authentication(ctx context.Context) {
 	switch {
 	case errors.Is(err, rpctypes.ErrPermissionDenied), err == nil && status.Enabled:
 		e.found(inspect.OK, "authentication", "is enabled", "")
-	case err != nil: // Findings about etcd's members say why.
+	case err != nil: // The findings about etcd's nodes explain it.
 	case e.User != "":
 		e.found(inspect.Warning, "authentication", fmt.Sprintf("is disabled: etcd ignores user %q and its password, and "+
 			"every client that can connect may read and write all keys", e.User), how)
@@ -212,7 +213,7 @@ func (e *examination) authentication(ctx context.Context) {
 	}
 }
 
-// permissions says whether the user may read and write the prefix.
+// permissions reports whether the user may read and write the prefix.
 func (e *examination) permissions() {
 	if denied := e.Etcd.ReadOnly; denied != nil {
 		e.found(inspect.Problem, "permissions", denied.What, denied.Do)

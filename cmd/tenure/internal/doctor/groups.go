@@ -21,8 +21,7 @@ import (
 // rebalanceTime is how long a group may have unowned or moving partitions, or no planner.
 const rebalanceTime = 3 * time.Second
 
-// groups examines all groups. If there is trouble, it looks again after [rebalanceTime]: some of it is normal for a
-// moment.
+// groups examines all groups. If it finds problems, it checks again after [rebalanceTime], because some are transient.
 func (e *examination) groups(ctx context.Context) {
 	all, err := e.Store.ListGroups(ctx)
 	if err != nil {
@@ -99,7 +98,7 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 		"prefix. For a fleet with a longer prefix, run this command with its --prefix.")
 }
 
-// similarNames reports groups that people may confuse.
+// similarNames reports groups whose names differ only in case.
 func (e *examination) similarNames(all []*groups.Snapshot) {
 	seen := make(map[string]string)
 	for _, s := range all {
@@ -108,7 +107,7 @@ func (e *examination) similarNames(all []*groups.Snapshot) {
 		if other := seen[folded]; other != "" {
 			e.found(inspect.Warning, name, "differs from "+other+" in letter case only",
 				"They are two groups with separate members and checkpoints. Event Hubs ignores case, so clients must write "+
-					"names as docs/wire-format.md says.")
+					"names as described in docs/wire-format.md.")
 		}
 		seen[folded] = name
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/internal/leasettl"
 )
 
-// ttl examines which outages of etcd the fleet's TTL outlasts. shortest is the shortest TTL that etcd grants.
+// ttl checks which etcd outages the fleet's TTL outlasts. shortest is the minimum TTL that etcd grants.
 func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 	text := fmt.Sprintf("the shortest lease is %v", shortest)
 	if shortest > e.TTL {
@@ -23,21 +23,22 @@ func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 	if granted < needed {
 		e.found(inspect.Warning, "elections",
 			fmt.Sprintf("with --ttl %v, handlers may stop when etcd loses its leader", e.TTL),
-			fmt.Sprintf("Omit --ttl for the default, give at least %v, or shorten etcd's --election-timeout.", needed))
+			fmt.Sprintf("Omit --ttl for the default, set it to at least %v, or shorten etcd's --election-timeout.", needed))
 	} else {
 		e.found(inspect.OK, "elections",
 			fmt.Sprintf("with a TTL of %v or more, handlers keep running when etcd loses its leader", needed), "")
 	}
 
-	if needed := leasettl.ForRestart(shortest); granted < needed && !e.Own && e.hasOneMember(ctx) {
+	if needed := leasettl.ForRestart(shortest); granted < needed && !e.Own && e.isSingleNode(ctx) {
 		e.found(inspect.Note, "restarts",
-			"etcd has one member, so handlers may stop when it restarts while other programs watch it",
-			fmt.Sprintf("etcd waits for their streams before it exits. Run three members, or give --ttl %v.", needed))
+			"etcd has one node, so handlers may stop when it restarts while other programs watch it",
+			fmt.Sprintf("etcd waits for their watch streams before it exits. Run three nodes, or use --ttl %v.", needed))
 	}
 }
 
-// hasOneMember returns false behind a gRPC proxy, which lists itself with the ID 0 instead of etcd's members.
-func (e *examination) hasOneMember(ctx context.Context) bool {
+// isSingleNode reports whether etcd has a single node. It returns false behind a gRPC proxy, which lists itself with ID
+// 0 instead of etcd's nodes.
+func (e *examination) isSingleNode(ctx context.Context) bool {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	listed, err := e.Client.MemberList(bounded)

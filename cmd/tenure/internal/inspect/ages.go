@@ -6,8 +6,8 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// writeTimes has the times at which the checkpoints of a group were written, by partition. It uses this machine's clock
-// where it can, because the writer's may be wrong. It is nil before the first snapshot.
+// writeTimes records when each partition's checkpoint was written. It uses the local clock where possible, because the
+// writer's may be wrong. It is nil before the first snapshot.
 type writeTimes map[string]writeTime
 
 type writeTime struct {
@@ -15,7 +15,7 @@ type writeTime struct {
 	at       time.Time // zero if it is unknown
 }
 
-// next returns the times after the group's next snapshot.
+// next returns the times updated with the group's next snapshot.
 func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
 	next := make(writeTimes, len(s.Written))
 	for id, revision := range s.Written {
@@ -32,8 +32,8 @@ func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
 	return next
 }
 
-// CheckpointAges returns the time since each checkpoint was written, by partition. For a checkpoint that the history
-// has not seen change, it relies on the writer's clock.
+// CheckpointAges returns the time since each checkpoint was written, by partition. If the history has not seen a
+// checkpoint change, its age relies on the writer's clock.
 func (h *History) CheckpointAges(now time.Time) map[string]time.Duration {
 	ages := make(map[string]time.Duration, len(h.written))
 	for id, written := range h.written {

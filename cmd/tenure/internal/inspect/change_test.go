@@ -26,7 +26,7 @@ func TestHowAMemberHasLeft(t *testing.T) {
 	now := time.Now()
 	require.Equal(t, "has stopped", MemberChanges(of(stops), gone(stops), now)[0].Text)
 	require.Equal(t, "a -> unowned: a has stopped", PartitionChanges(of(stops), gone(stops), now)[0].Text)
-	require.Contains(t, MemberChanges(of(was), gone(was), now)[0].Text, "its process has died, or was cut off from etcd")
+	require.Contains(t, MemberChanges(of(was), gone(was), now)[0].Text, "its process died, or was cut off from etcd")
 	require.Equal(t, "a -> unowned: the lease of a ended", PartitionChanges(of(was), gone(was), now)[0].Text)
 
 	back := of(was)

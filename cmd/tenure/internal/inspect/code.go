@@ -7,7 +7,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// Span is a part of a text.
+// Span is a run of either prose or code.
 type Span struct {
 	Text string `json:"text"`
 	Code bool   `json:"code,omitempty"` // it is a command or a flag
@@ -21,8 +21,8 @@ var (
 	arguments = regexp.MustCompile(`\B--?[a-z][\w-]* (?:[^\s'-]\S*)|(?:'[^']*'|\S)+`) // a flag stays with its value
 )
 
-// Spans splits advice into prose and code. A command begins with "tenure" or "etcdctl", and ends with its clause, so
-// prose must not follow it without punctuation.
+// Spans splits advice into prose and code. A command starts with "tenure" or "etcdctl" and runs to the end of its
+// clause, so any prose after it must be set off by punctuation.
 func Spans(advice string) (all []Span) {
 	end := 0
 	for _, at := range code.FindAllStringSubmatchIndex(advice, -1) {
@@ -35,13 +35,13 @@ func Spans(advice string) (all []Span) {
 	return all
 }
 
-// wrapAdvice returns advice as lines that fit into a width. A command stays on one line. One that is too long for that
-// continues after a backslash, as in a shell. A width of 0 is no limit.
+// wrapAdvice wraps advice to width, or not at all if width is 0. It keeps each command on one line if it fits, and
+// otherwise continues it after a backslash, as in a shell.
 func wrapAdvice(advice string, width int) (lines []string) {
 	if width == 0 {
 		return []string{advice}
 	}
-	const glue = "\n" // for the spaces in commands; printable texts have no line breaks
+	const glue = "\n" // stands in for spaces in commands; printable text has no line breaks
 	var glued strings.Builder
 	for _, span := range Spans(advice) {
 		if span.Code {
@@ -65,7 +65,7 @@ func wrapAdvice(advice string, width int) (lines []string) {
 	return lines
 }
 
-// fill joins words to lines of at most a width. A longer word has a line of its own.
+// fill joins words into lines of at most width columns. A longer word gets its own line.
 func fill(words []string, width int) (lines []string) {
 	for _, word := range words {
 		if last := len(lines) - 1; last >= 0 && ansi.StringWidth(lines[last])+1+ansi.StringWidth(word) <= width {

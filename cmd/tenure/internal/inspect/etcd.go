@@ -8,22 +8,22 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
-// Etcd is what a reader knows about etcd, besides the records.
+// Etcd describes the health of etcd as seen by a reader.
 type Etcd struct {
-	// Silent is why etcd does not answer this user, or nil.
+	// Silent is the reason why etcd does not answer this user, or nil.
 	Silent error
 
-	// Blocked is why a fleet can write nothing, or nil. etcd may still answer readers and renew leases.
+	// Blocked is the reason why a fleet cannot write, or nil. etcd may still serve reads and renew leases.
 	Blocked *problem.Error
 
-	// ReadOnly is set if this user may only read. That is fine for a monitor, and not for a fleet.
+	// ReadOnly is set if this user has only read access, which is enough for a monitor but not for a fleet.
 	ReadOnly *problem.Error
 
-	// Last is when etcd has answered last, and Since when that began which is wrong now. Both may be zero.
+	// Last is when etcd last answered, and Since is when the current problem started. Either may be zero.
 	Last, Since time.Time
 }
 
-// Banner returns the problem with etcd, which every screen shows at the top. If etcd works, its What is empty.
+// Banner returns the etcd problem that every screen shows at the top. Its What is empty if etcd is healthy.
 func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	f := Finding{Severity: Problem, About: "etcd"}
 	switch {
@@ -36,11 +36,11 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	case e.Silent != nil:
 		f.What = fmt.Sprintf("etcd has not answered for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
-		f.Do = "Handlers stop when their leases end, and continue when etcd is back. For details: tenure doctor"
+		f.Do = "Handlers stop when their leases expire, and resume when etcd is back. For details: tenure doctor"
 	case e.ReadOnly != nil && slices.ContainsFunc(all, func(v *View) bool {
 		return v.Summary.Unowned > 0 && v.Summary.Members == 0
 	}):
-		f.What, f.Do = e.ReadOnly.What+". If the fleet has the same user, it cannot work.", e.ReadOnly.Do
+		f.What, f.Do = e.ReadOnly.What+". If the fleet runs as the same user, it cannot work.", e.ReadOnly.Do
 	}
 	return f
 }

@@ -13,11 +13,11 @@ const (
 	// changesKept is how many changes a [History] keeps.
 	changesKept = 200
 
-	// lasting is how long states must last that are normal for a moment.
-	lasting = 3 * time.Second
+	// settleTime is how long a transient state must persist to be reported.
+	settleTime = 3 * time.Second
 )
 
-// History follows a group, for live screens. The zero value is ready to use.
+// History tracks a group over time, for live screens. The zero value is ready to use.
 type History struct {
 	latest  func() *View // without lags and rates, computed at the first call
 	names   func() Names // likewise
@@ -26,7 +26,7 @@ type History struct {
 	written writeTimes
 	changes []Change // oldest first
 
-	// These views are some seconds old. A finding is shown if the group already had it then.
+	// These views are a few seconds old. A finding is shown only if the group already had it then.
 	before, next *View
 	nextSince    time.Time // when next was the latest
 }
@@ -36,11 +36,11 @@ type Live struct {
 	*View
 
 	Names   Names
-	Found   []Finding // the worst first
-	Changes []Change  // the latest, oldest first, with the names that owners had then
+	Found   []Finding // most severe first
+	Changes []Change  // recent changes, oldest first, with the owners' names at the time
 }
 
-// Add adds the group's next snapshot, which must not change any more.
+// Add adds the group's next snapshot, which must not be modified afterwards.
 func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.rates.add(s, now)
 	h.written = h.written.next(s, now)
@@ -59,10 +59,10 @@ func (h *History) Latest() *View { return h.latest() }
 // Snapshot returns the latest snapshot.
 func (h *History) Snapshot() *groups.Snapshot { return h.last }
 
-// Live returns the group as it was at a time. lags may be nil.
+// Live returns the state of the group at the given time. lags may be nil.
 func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 	v := h.latest().Measure(lags, h.rates.all(at))
-	if h.next != nil && at.Sub(h.nextSince) >= lasting {
+	if h.next != nil && at.Sub(h.nextSince) >= settleTime {
 		h.before, h.next = h.next, nil
 	}
 	if h.next == nil {

@@ -7,14 +7,14 @@ import (
 	"github.com/tenure-go/tenure/internal/plan"
 )
 
-// Load says how busy a partition or a member is.
+// Load measures how busy a partition or a member is.
 type Load struct {
 	Arrivals int64   `json:"arrivals"` // events that arrive per minute
-	Share    float64 `json:"share"`    // 1 is the load of the mean member if the load were divided evenly
+	Share    float64 `json:"share"`    // relative to an average member's load under an even split
 }
 
-// busy is the share from which a partition counts as too busy for one member. Moving it to another member does not
-// help. If there are about as many partitions as members, a share near 1 is normal.
+// busy is the share at which a partition is too busy for one member, so that moving it does not help. With about as
+// many partitions as members, a share near 1 is normal.
 const busy = 1.5
 
 // Text returns the load for a table.

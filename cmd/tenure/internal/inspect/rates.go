@@ -10,29 +10,29 @@ import (
 )
 
 const (
-	// rateSpan is the time over which a rate is averaged if there are checkpoints more often.
+	// rateSpan is the window over which a rate is averaged if checkpoints are more frequent than that.
 	rateSpan = 5 * time.Second
 
-	// minSpan is the shortest time between two checkpoints that gives a rate.
+	// minSpan is the shortest interval between two checkpoints from which a rate is computed.
 	minSpan = time.Second
 
-	// idleAfter is the time without a new checkpoint after which the rate is 0 if it was unknown before.
+	// idleAfter is how long without a new checkpoint it takes for an unknown rate to become 0.
 	idleAfter = time.Minute
 )
 
 // UnknownRate is the rate of a partition without enough checkpoints yet.
 const UnknownRate float64 = -1
 
-// rates measures how many events per second the partitions of a group handle, from the sequence numbers of their
-// checkpoints. It is by partition. The zero value is ready to use.
+// rates measures the events handled per second in each partition of a group, from the sequence numbers of its
+// checkpoints. The zero value is ready to use.
 type rates map[string]rate
 
-// rate is that of one partition, at its latest checkpoint.
+// rate is one partition's rate as of its latest checkpoint.
 type rate struct {
 	position  int64
 	at        time.Time     // when the checkpoint was first seen
-	isNew     bool          // it was also written then, and not before the first call of add
-	every     time.Duration // since the checkpoint before
+	isNew     bool          // it was written at that time, not before the first call to add
+	every     time.Duration // since the previous checkpoint
 	perSecond float64
 }
 

@@ -6,10 +6,11 @@ import (
 	"github.com/tenure-go/tenure/internal/ledger"
 )
 
-// restoreShown is for how long findings mention that a consumer's database has changed. A rewind may take only seconds.
+// restoreShown is how long findings keep reporting a change to a consumer's database. The rewind itself may take only
+// seconds.
 const restoreShown = 24 * time.Hour
 
-// restores returns the findings about databases that did not have what the checkpoints said.
+// restores returns the findings about databases that were missing events covered by the checkpoints.
 func (v *View) restores(now time.Time) (all []Finding) {
 	var rewound, missing []string
 	for _, p := range v.Partitions {
@@ -29,7 +30,7 @@ func (v *View) restores(now time.Time) (all []Finding) {
 	if len(missing) > 0 {
 		all = append(all, Finding{
 			Warning, group, "the database had no record of earlier events within the last day, and these partitions " +
-				"continued at their checkpoints: " + Some(missing, mostNamed),
+				"continued at their checkpoints: " + Some(missing, maxNamed),
 			"That is expected after the handler was renamed. If the database lacks the earlier events: tenure checkpoint " +
 				"reset " + Quoted(group) + " --all --to earliest --force",
 		})
@@ -37,7 +38,7 @@ func (v *View) restores(now time.Time) (all []Finding) {
 	if len(rewound) > 0 {
 		all = append(all, Finding{
 			Note, group, "the database has lost events within the last day, as after a restore, and these partitions " +
-				"were rewound: " + Some(rewound, mostNamed),
+				"were rewound: " + Some(rewound, maxNamed),
 			"Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
 		})
 	}

@@ -43,7 +43,7 @@ func (t *Table) Drop(heads ...string) {
 	}
 }
 
-// dropEmpty removes the columns that have no value in any row, except for the first one.
+// dropEmpty removes the columns that are empty in every row, except for the first one.
 func (t *Table) dropEmpty() {
 	for column := len(t.Head) - 1; column > 0 && len(t.Rows) > 0; column-- {
 		if !slices.ContainsFunc(t.Rows, func(row []string) bool { return row[column] != "" && row[column] != "-" }) {
@@ -52,15 +52,16 @@ func (t *Table) dropEmpty() {
 	}
 }
 
-// Named returns the table with names instead of owner IDs. The first column stays, because it identifies the row.
+// Named returns the table with names instead of owner IDs. The first column is unchanged, because it identifies the
+// row.
 func (t *Table) Named(names Names) Table {
 	return Table{Head: t.Head, Rows: lists.Map(t.Rows, func(row []string) []string {
 		return append([]string{row[0]}, lists.Map(row[1:], names.In)...)
 	})}
 }
 
-// Fit removes the columns that matter least until the table fits into a width, except for the column keep. WHY does not
-// count, because it has no limit.
+// Fit drops the least important columns, but never keep, until the table fits in width. The WHY column is not counted,
+// because its width is unbounded.
 func (t *Table) Fit(width int, keep string) {
 	for _, head := range []string{"WEIGHT", "LOAD", "SINCE", "SEQUENCE", "VERSION", "RATE"} {
 		if t.Width() <= width {
@@ -95,24 +96,24 @@ func countOrDash(n int) string {
 	return strconv.Itoa(n)
 }
 
-// Page is a text for people.
+// Page is human-readable output.
 type Page struct {
 	bytes.Buffer
 
-	// Width is that of the terminal, where words must not be broken. 0 means that lines may have any length.
+	// Width is the terminal's width, at which lines wrap between words. 0 disables wrapping.
 	Width int
 
 	// Names replace the owner IDs in tables and findings.
 	Names Names
 }
 
-// NamesOf returns the names for the page: short ones on a terminal, and otherwise those that programs can search for.
+// NamesOf returns the display names for the page: short names on a terminal, and otherwise full, searchable ones.
 func (p *Page) NamesOf(snapshots ...*groups.Snapshot) Names { return namesOf(snapshots, p.Width > 0) }
 
 // Linef adds a line. It replaces control characters.
 func (p *Page) Linef(format string, values ...any) { p.line(0, fmt.Sprintf(format, values...)) }
 
-// line adds a line that is wrapped between words. The further lines are indented.
+// line adds a line, wrapped between words. Continuation lines are indented.
 func (p *Page) line(indent int, text string) {
 	for i, line := range Wrap(screen.Printable(text), p.Width, indent) {
 		if i > 0 {
@@ -122,8 +123,8 @@ func (p *Page) line(indent int, text string) {
 	}
 }
 
-// Wrap returns a text as lines that fit into a width, if each of the further ones is indented. It breaks lines only at
-// spaces, so that commands can be copied. A width of 0 is no limit.
+// Wrap splits text into lines that fit in width once continuation lines are indented by indent. It breaks only at
+// spaces, so that commands can be copied. A width of 0 disables wrapping.
 func Wrap(text string, width, indent int) (lines []string) {
 	for width > 0 && ansi.StringWidth(text) > width {
 		end := strings.LastIndex(ansi.Truncate(text, width+1, ""), " ")
@@ -140,7 +141,7 @@ func Wrap(text string, width, indent int) (lines []string) {
 	return append(lines, text)
 }
 
-// Findings adds findings, with what to do.
+// Findings adds findings and their advice.
 func (p *Page) Findings(all []Finding) {
 	const indent = 9
 	for _, f := range p.Names.Findings(all) {
@@ -154,7 +155,8 @@ func (p *Page) Findings(all []Finding) {
 	}
 }
 
-// Troubles adds an empty line and what is wrong with groups, if anything is. It does not list more than a screen shows.
+// Troubles adds an empty line followed by the groups' problems and warnings, if there are any. It lists only the first
+// few, to fit on a screen.
 func (p *Page) Troubles(now time.Time, views ...*View) {
 	const most = 5
 	var all []Finding
@@ -176,8 +178,8 @@ func (p *Page) Troubles(now time.Time, views ...*View) {
 	}
 }
 
-// Table adds a table without its last columns that are empty in every row. Texts that do not fit into the width are
-// below their rows.
+// Table adds a table, omitting trailing columns that are empty in every row. Cells that do not fit in the width are
+// printed below their row.
 func (p *Page) Table(t Table) {
 	t = t.Named(p.Names)
 	columns := len(t.Head)
@@ -249,8 +251,8 @@ func addKeys[V any](to map[string]bool, of map[string]V) {
 	}
 }
 
-// Near returns at most three names that are similar to a mistyped one, the most similar first. A name with other digits
-// is another partition or pod, and not a likely mistake.
+// Near returns up to three names that resemble a mistyped one, closest first. A name with different digits is a
+// different partition or pod rather than a likely typo.
 func Near(name string, names []string) []string {
 	notDigits := regexp.MustCompile(`\D`)
 	digits := func(text string) string { return notDigits.ReplaceAllString(text, "") }
@@ -276,8 +278,8 @@ func Near(name string, names []string) []string {
 	return near[:min(len(near), 3)]
 }
 
-// Unknown returns the error for a name that does not exist, with similar ones that do. list is the command that lists
-// them.
+// Unknown returns the error for a name that does not exist, and suggests similar names. list is the command that lists
+// the valid ones.
 func Unknown(what, name, where string, names []string, list string) error {
 	do := "See: " + list
 	if near := Near(name, names); len(near) > 0 {
@@ -286,7 +288,7 @@ func Unknown(what, name, where string, names []string, list string) error {
 	return problem.Misuse(fmt.Sprintf("there is no %s %q %s", what, name, where), do)
 }
 
-// Some returns at most so many names, and the number of the others.
+// Some joins the first most names, followed by a count of the rest.
 func Some(names []string, most int) string {
 	if len(names) <= most {
 		return strings.Join(names, " ")

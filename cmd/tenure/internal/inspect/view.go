@@ -10,18 +10,18 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// UnknownLag is the lag of a group whose stream was not asked.
+// UnknownLag is the lag of a group whose stream was not queried.
 const UnknownLag int64 = -1
 
-// View has everything that commands and the monitor's page show of a group at one revision. Views are not changed after
-// they were returned.
+// View holds everything that the commands and the monitor's page show about a group at one revision. It is immutable
+// once returned.
 type View struct {
 	Snapshot   *groups.Snapshot
 	Summary    Group
 	Partitions []Partition // sorted, see [Natural]
 	Members    []Member    // likewise
 
-	// Lag is the sum of all lags, without those of paused partitions. It is [UnknownLag] until [View.Measure] adds lags.
+	// Lag is the total lag, excluding paused partitions. It is [UnknownLag] until [View.Measure] adds lags.
 	Lag int64
 
 	// Rate is the number of events that the group handles per second, or [UnknownRate].
@@ -30,7 +30,7 @@ type View struct {
 	unassigned Finding // about partitions that are not assigned to any member
 }
 
-// New returns the view of a snapshot, without lags and rates. The snapshot must have checkpoints.
+// New returns the view of a snapshot, without lags and rates. The snapshot must include checkpoints.
 func New(s *groups.Snapshot) *View {
 	v := &View{Snapshot: s, Members: membersOf(s), Lag: UnknownLag, Rate: UnknownRate}
 	v.unassigned = whyUnassigned(s, v.Members)
@@ -41,7 +41,7 @@ func New(s *groups.Snapshot) *View {
 	return v
 }
 
-// Measure returns a copy of the view with lags and rates, which are by partition. Either may be nil.
+// Measure returns a copy of the view with the given per-partition lags and rates. Either may be nil.
 func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 	measured := *v
 	measured.Partitions, measured.Members = slices.Clone(v.Partitions), slices.Clone(v.Members)
@@ -71,8 +71,8 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 	return &measured
 }
 
-// markAttention sets NeedsAttention of the group and of its partitions. A group that has neither members nor events to
-// handle may be scaled to zero, and then its partitions need no owners.
+// markAttention sets NeedsAttention on the group and its partitions. A group with no members and no pending events may
+// have been scaled to zero, so its partitions need no owners.
 func (v *View) markAttention() {
 	g := &v.Summary
 	atRest := g.Members+g.Clients == 0 && v.Lag == 0
@@ -90,7 +90,7 @@ func (v *View) markAttention() {
 	}
 }
 
-// whyUnassigned returns why partitions of the group stay unowned that are not assigned to any member.
+// whyUnassigned explains why partitions of the group are not assigned to any member.
 func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	var unavailable []string // members that accept no partitions
 	present, clients := 0, false
@@ -124,9 +124,9 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	case len(unavailable) < present:
 		return Finding{Severity: Problem, What: "the planner " + s.Planner.OwnerID + " has not assigned it yet",
 			Do: restart(s.Planner.OwnerID)}
-	case present > mostNamed:
-		unavailable = append(unavailable[:mostNamed],
-			fmt.Sprintf("and the other %d members are not available either", present-mostNamed))
+	case present > maxNamed:
+		unavailable = append(unavailable[:maxNamed],
+			fmt.Sprintf("and the other %d members are not available either", present-maxNamed))
 	}
 	return Finding{Severity: Problem, What: strings.Join(unavailable, ", "), Do: see}
 }
@@ -134,7 +134,7 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 // Partitions returns the partitions of a group.
 func Partitions(s *groups.Snapshot) []Partition { return New(s).Partitions }
 
-// Members returns the members of a group, SDK clients that own partitions, and members that are away.
+// Members returns a group's members, SDK clients that own partitions, and absent members.
 func Members(s *groups.Snapshot) []Member { return New(s).Members }
 
 // PartitionNames returns the ids of [Partitions].

@@ -80,7 +80,7 @@ func TestAClockIsWrong(t *testing.T) {
 	now := time.Now()
 	for by, want := range map[time.Duration]string{
 		0: "", time.Hour: "the clock of b is ahead of this machine's by 1h00m",
-		-time.Hour: "the clock of b is behind those of others by 1h00m",
+		-time.Hour: "the clock of b is behind the other clocks by 1h00m",
 	} {
 		s := &groups.Snapshot{Members: map[string]groups.Member{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}}}
 		s.Planner.OwnerID, s.Assignments = "a", map[string]groups.Assignment{"a": {}, "b": {}}

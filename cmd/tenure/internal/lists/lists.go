@@ -1,4 +1,4 @@
-// Package lists has helpers for slices that the standard library lacks.
+// Package lists provides slice helpers that the standard library lacks.
 package lists
 
 import "slices"
@@ -17,7 +17,7 @@ func Filter[T any](all []T, holds func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(value T) bool { return !holds(value) })
 }
 
-// KeyBy returns a map of the values by a key.
+// KeyBy returns a map of the values, indexed by key.
 func KeyBy[K comparable, T any](all []T, key func(T) K) map[K]T {
 	keyed := make(map[K]T, len(all))
 	for _, value := range all {

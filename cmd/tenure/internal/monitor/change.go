@@ -43,8 +43,8 @@ func rejectf(format string, args ...any) error {
 	return problem.Misuse(fmt.Sprintf(format, args...), "")
 }
 
-// handle returns the handler of /login and /change. It rejects requests from pages of other sites, which browsers would
-// send with the user's client certificate.
+// handle returns the handler for /login and /change. It rejects cross-origin requests, which browsers would send with
+// the user's client certificate.
 func (p *Page) handle(do func(who string, request *http.Request) error) http.Handler {
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(
 		func(response http.ResponseWriter, request *http.Request) {
@@ -54,7 +54,7 @@ func (p *Page) handle(do func(who string, request *http.Request) error) http.Han
 				http.Error(response, err.Error(), http.StatusUnauthorized)
 				return
 			}
-			// The server's timeouts are for clients that have not logged in. Changes have their own.
+			// The server's timeouts are meant for unauthenticated clients. Changes have their own timeouts.
 			connection := http.NewResponseController(response)
 			_ = errors.Join(connection.SetReadDeadline(time.Time{}), connection.SetWriteDeadline(time.Time{}))
 			if err = do(who, request); err != nil {
@@ -108,7 +108,7 @@ func (p *Page) change(who string, request *http.Request) error {
 	}
 	err = r.Apply(ctx, p.Store, now.Snapshot)
 	if errors.Is(err, tenure.ErrOutcomeUnknown) {
-		// The operator has cancelled the change or seen an error, so it must not happen later.
+		// The operator canceled the change or saw an error, so it must not take effect later.
 		undoing, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 		defer cancel()
 		if undoErr := r.Undo(undoing, p.Store, now.Snapshot); undoErr != nil {

@@ -16,11 +16,11 @@ import (
 
 // Secrets implements [Credentials] with connection strings and an Azure identity.
 type Secrets struct {
-	// Folder has a file for each connection string, such as a mounted Kubernetes Secret. The files are read again for
-	// each connection. Folder may be empty.
+	// Folder holds one connection string per file, as in a mounted Kubernetes Secret. The files are reread for each
+	// connection. Folder may be empty.
 	Folder string
 
-	// Hub may have another connection string.
+	// Hub optionally provides one more connection string.
 	Hub consume.Hub
 
 	// Identity enables this machine's Azure identity for hubs without a connection string.
@@ -52,7 +52,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
 			group.Stream, group.Namespace)
 	case !azure.MatchString(strings.ToLower(group.Namespace)):
-		return nil, fmt.Errorf("%s is not a namespace of Event Hubs, and must not get a token of the Azure identity",
+		return nil, fmt.Errorf("%s is not an Event Hubs namespace, and must not receive an Azure identity token",
 			group.Namespace)
 	}
 	client, err := consume.Hub{}.Client(group, "")
@@ -71,13 +71,13 @@ func (s Secrets) hubs() ([]consume.Hub, error) {
 	files, err := os.ReadDir(s.Folder)
 	if err != nil {
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			err = failed.Err // Everybody can ask for replicas, and the path may be a connection string by mistake.
+			err = failed.Err // /replicas is public, and the path may be a misplaced connection string.
 		}
 		return nil, fmt.Errorf("list the files in --connection-string-dir: %w", err)
 	}
 	for _, file := range files {
 		if strings.HasPrefix(file.Name(), ".") {
-			continue // Kubernetes has the versions of a Secret there.
+			continue // Kubernetes keeps the versions of a Secret there.
 		}
 		hub := consume.Hub{File: filepath.Join(s.Folder, file.Name())}
 		if text, err := os.ReadFile(hub.File); err == nil {
@@ -88,6 +88,6 @@ func (s Secrets) hubs() ([]consume.Hub, error) {
 	return all, nil
 }
 
-// azure matches Azure's namespaces. Anybody who can write a group name to etcd, or connect to the monitor, could
-// otherwise get a token of the identity.
+// azure matches Azure's namespaces. Without this check, anyone who can write a group name to etcd or connect to the
+// monitor could obtain a token for the identity.
 var azure = regexp.MustCompile(`^[a-z0-9-]+\.servicebus\.(windows\.net|usgovcloudapi\.net|chinacloudapi\.cn)$`)

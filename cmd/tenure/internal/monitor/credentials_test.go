@@ -57,6 +57,6 @@ func TestCredentialsAreFound(t *testing.T) {
 		"example.com:5671/.servicebus.windows.net", "example.com#.servicebus.windows.net",
 	} {
 		_, err = open(namespace, "orders")
-		require.ErrorContains(t, err, "must not get a token", namespace)
+		require.ErrorContains(t, err, "must not receive an Azure identity token", namespace)
 	}
 }

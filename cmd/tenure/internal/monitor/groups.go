@@ -14,14 +14,14 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Groups has the latest state of each group that shares an etcd, and what happened in the last minutes. It has only
-// what every client may read, see [publicSnapshot].
+// Groups holds the latest state and recent history of each group in an etcd. It contains only the fields that any
+// client may read; see [publicSnapshot].
 type Groups struct {
-	complete *Groups // the same with all fields, such as the errors of handlers; nil if no client may see them
+	complete *Groups // the same with all fields, including handler errors; nil if no client may see them
 
 	mu      sync.Mutex
 	all     map[tenure.Group]*inspect.History
-	updates int // their number
+	updates int // the number of updates so far
 }
 
 // NewGroups returns an empty Groups.
@@ -29,11 +29,11 @@ func NewGroups() *Groups {
 	return &Groups{all: make(map[tenure.Group]*inspect.History)}
 }
 
-// KeepErrors keeps the errors of handlers too, for the clients that may see them. Call it before the first update.
+// KeepErrors makes g also keep handler errors, for the clients that may see them. Call it before the first update.
 func (g *Groups) KeepErrors() { g.complete = NewGroups() }
 
-// Follow follows all groups of a store until ctx ends. It calls loaded once it has read them. Its errors are those of
-// [groups.Store.WatchGroups].
+// Follow follows all groups of a store until ctx is canceled. It calls loaded after the initial read. It returns the
+// error from [groups.Store.WatchGroups].
 func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func()) error {
 	loaded = sync.OnceFunc(loaded)
 	return store.WatchGroups(ctx, func(changed []*groups.Snapshot) {
@@ -47,7 +47,7 @@ func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func())
 // updatePause is the minimum time between two updates of a group. Checkpoints change all the time.
 const updatePause = 100 * time.Millisecond
 
-// followOne follows one group until ctx ends or the store is closed. It forgets the earlier state first, which is old.
+// followOne follows one group until ctx is canceled or the store is closed. It first discards any earlier, stale state.
 func (g *Groups) followOne(ctx context.Context, store *groups.Store, group tenure.Group) {
 	g.clear()
 	mirror, err := store.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
@@ -76,7 +76,7 @@ func (g *Groups) clear() {
 	clear(g.all)
 }
 
-// Update adds or replaces a group. The snapshot must not change any more.
+// Update adds or replaces a group. The snapshot must not be modified afterwards.
 func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
 	if g.complete != nil {
 		g.complete.update(s, now)
@@ -97,7 +97,7 @@ func (g *Groups) update(s *groups.Snapshot, now time.Time) {
 	g.updates++
 }
 
-// count returns how often groups have changed.
+// count returns the number of updates so far.
 func (g *Groups) count() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -147,7 +147,7 @@ func (g *Groups) checkpointAges(group tenure.Group, now time.Time) map[string]ti
 	return nil
 }
 
-// live is [inspect.History.Live] for a group. Without a group, it has an empty view.
+// live is [inspect.History.Live] for a group. It returns an empty view if the group does not exist.
 func (g *Groups) live(group tenure.Group, lags map[string]*int64, at time.Time) inspect.Live {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -157,5 +157,5 @@ func (g *Groups) live(group tenure.Group, lags map[string]*int64, at time.Time) 
 	return inspect.Live{View: new(inspect.View)}
 }
 
-// errNotCurrent means that the snapshots may be old.
-var errNotCurrent = errors.New("etcd does not answer, and the state of the groups may be old")
+// errNotCurrent means that the snapshots may be stale.
+var errNotCurrent = errors.New("etcd does not answer, and the state of the groups may be stale")

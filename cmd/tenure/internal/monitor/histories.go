@@ -23,27 +23,27 @@ const (
 	// historyTimeout bounds how long a page waits for a partition's history.
 	historyTimeout = 10 * time.Second
 
-	// unownedLasts is how long the cached history of an unowned partition is valid at most.
-	unownedLasts = time.Minute
+	// unownedTTL is the maximum age of the cached history of an unowned partition.
+	unownedTTL = time.Minute
 
 	// scanPauseFactor is the pause after a scan, relative to the scan's duration.
 	scanPauseFactor = 3
 
-	// maxMoves bounds the size of a history, and maxHistories that of the cache.
+	// maxMoves bounds the length of a history, and maxHistories the size of the cache.
 	maxMoves     = 100
 	maxHistories = 1000
 )
 
-// histories serves the past owners of partitions. For each request, etcd scans its history since the last compaction.
-// That can take a second, and anybody can send requests. So there is one scan at a time with a pause after it, and
+// histories serves the past owners of partitions. Each lookup makes etcd scan its history since the last compaction,
+// which can take a second, and anyone can send requests. Scans therefore run one at a time with a pause after each, and
 // responses are cached until the partition moves.
 type histories struct {
 	page     *Page
 	list     func(context.Context, tenure.Group, string) ([]groups.Move, int64, error)
 	scanning *semaphore.Weighted // is held during a scan and the pause after it
 
-	// Each client waits for one of these, and only the first request for each of them waits for the next scan. So a client
-	// that sends many requests delays another one by one scan.
+	// Each client is hashed to one of these queues, and only the head of each queue waits for the next scan. A client
+	// that sends many requests therefore delays another client by one scan.
 	queues [64]*semaphore.Weighted
 	seed   maphash.Seed
 
@@ -84,7 +84,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		http.Error(response, fmt.Sprintf("there is no partition %.100q in the group", id), http.StatusNotFound)
 		return
 	}
-	of := tenure.Ownership{Group: group, PartitionID: id, Since: time.Now().Truncate(unownedLasts)}
+	of := tenure.Ownership{Group: group, PartitionID: id, Since: time.Now().Truncate(unownedTTL)}
 	if o := now.Snapshot.Ownerships[id]; o.OwnerID != "" {
 		of.OwnerID, of.Since = o.OwnerID, o.Since.UTC() // They stay the same when the owner renews its ownership.
 	}

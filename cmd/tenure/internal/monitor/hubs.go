@@ -24,26 +24,27 @@ const (
 	// hubInterval is the minimum time between two queries of a hub.
 	hubInterval = 30 * time.Second
 
-	// hubTimeout bounds a query. Its result is valid for endsLast if there is no newer one.
+	// hubTimeout bounds a query. Its result stays valid for endsTTL unless a newer one replaces it.
 	hubTimeout = hubInterval
-	endsLast   = 3 * hubInterval
+	endsTTL    = 3 * hubInterval
 
-	// partitionsAtOnce is how many partitions of a hub are queried at the same time, and hubsAtOnce how many hubs.
-	partitionsAtOnce = 8
-	hubsAtOnce       = 4
+	// partitionConcurrency limits the concurrent queries for one hub's partitions, and hubConcurrency the number of
+	// hubs that are queried concurrently.
+	partitionConcurrency = 8
+	hubConcurrency       = 4
 
-	// The monitor forgets a hub hubLasts after the last request. Anybody can ask for any name of a hub. So if there are
-	// maxHubs, it forgets those that no group under the prefix reads.
-	maxHubs  = 2000
-	hubLasts = 10 * time.Minute
+	// Anyone can request any hub name, so hubs that no group under the prefix reads are evicted: hubIdleTimeout after
+	// their last request, or as soon as there are maxHubs hubs.
+	maxHubs        = 2000
+	hubIdleTimeout = 10 * time.Minute
 
-	// maxNames is the largest size of a group's names in bytes. Event Hubs allows fewer than 400.
+	// maxNames is the maximum length of a group's full name in bytes. Event Hubs allows fewer than 400.
 	maxNames = 512
 
 	// maxUnknownHubs is how many hubs without a group are queried at the same time.
 	maxUnknownHubs = 64
 
-	// closeTimeout bounds the closing of a client, and of all of them.
+	// closeTimeout bounds closing one client, and also closing all of them.
 	closeTimeout = time.Second
 )
 
@@ -64,21 +65,21 @@ type Credentials interface {
 	Open(group tenure.Group) (Hub, error)
 }
 
-// Ends has the first and last events of an event hub's partitions at one time.
+// Ends holds the first and last events of an event hub's partitions at one point in time.
 type Ends struct {
 	At         time.Time
 	Revision   int64 // the latest revision of the groups before the query
 	Stream     string
 	Partitions map[string]azeventhubs.PartitionProperties
 
-	// Lags has the lags of the hub's groups, by partition. The checkpoints are from just before the query: with later
-	// ones, a group that keeps up would seem to have nothing to do.
+	// Lags holds the lags of the hub's groups, by partition. They use the checkpoints from just before the query. With
+	// later ones, a group that keeps up would appear to have no work.
 	Lags map[tenure.Group]map[string]*int64
 
-	// Arrived has the events that have arrived since the previous query, by partition. It is nil after the first query.
+	// Arrived counts the events that arrived since the previous query, by partition. It is nil for the first query.
 	Arrived map[string]int64
 
-	// Arrivals has the events that arrive per minute, by partition, in the last five minutes. It is nil after the first
+	// Arrivals is the number of events per minute over the last five minutes, by partition. It is nil for the first
 	// query.
 	Arrivals map[string]float64
 }
@@ -114,26 +115,26 @@ type hub struct {
 	askedAt time.Time // the last request
 	latest  atomic.Pointer[Ends]
 
-	turn      chan struct{} // has an element while a caller uses the following fields
+	turn      chan struct{} // semaphore that guards the following fields
 	client    Hub           // nil before the first query, after an error, and if no group reads the hub
 	queriedAt time.Time
-	past      []*Ends // of the last minutes, with the latest
+	past      []*Ends // results of the last few minutes, including the latest
 	err       error   // of the last query
 }
 
-// NewHubs returns a Hubs for the lags of these groups. Call Close when it is not used any more. ctx is only used for
-// its values.
+// NewHubs returns a Hubs that measures the lags of these groups. The caller must call Close. ctx is used only for its
+// values.
 func NewHubs(ctx context.Context, credentials Credentials, groups *Groups, log *zap.Logger) *Hubs {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	return &Hubs{
 		credentials: credentials, groups: groups, log: log, ctx: ctx, cancel: cancel,
-		unknown: connlimit.New(maxUnknownHubs), unknownLog: log.Named("unknown"), // with limits of its own
+		unknown: connlimit.New(maxUnknownHubs), unknownLog: log.Named("unknown"), // rate-limited separately
 		hubs: make(map[hubName]*hub),
 	}
 }
 
-// Ends returns the ends of a group's hub, at most 30 s old. Once it has begun to query the hub, it does not end with
-// ctx, because the result is also for others.
+// Ends returns the ends of a group's hub, at most 30 s old. Canceling ctx does not cancel a query in progress, because
+// other callers share its result.
 func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	if len(group.String()) > maxNames {
 		return nil, fmt.Errorf("there is no event hub with such a long name: %.100s…", group.String())
@@ -164,14 +165,15 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	return one.latest.Load(), one.err
 }
 
-// hub returns a hub. It forgets those without recent requests, and those without a group if there are too many.
+// hub returns the entry for a hub, creating it if needed. It evicts hubs without a group if they are idle or there are
+// too many.
 func (h *Hubs) hub(name hubName, own bool) *hub {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.hubs[name] == nil {
 		tooMany := len(h.hubs) >= maxHubs
 		maps.DeleteFunc(h.hubs, func(_ hubName, one *hub) bool {
-			return !one.own && len(one.turn) == 0 && (tooMany || time.Since(one.askedAt) > hubLasts)
+			return !one.own && len(one.turn) == 0 && (tooMany || time.Since(one.askedAt) > hubIdleTimeout)
 		})
 		h.hubs[name] = &hub{turn: make(chan struct{}, 1)}
 	}
@@ -189,7 +191,7 @@ func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if one := h.hubs[hubOf(group)]; one != nil {
-		if ends := one.latest.Load(); ends != nil && time.Since(ends.At) <= endsLast {
+		if ends := one.latest.Load(); ends != nil && time.Since(ends.At) <= endsTTL {
 			return ends.Lags[group]
 		}
 	}
@@ -247,7 +249,7 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	ends.Stream = hubclient.GenerationOf(properties)
 	var mu sync.Mutex
 	queries, ctx := errgroup.WithContext(ctx)
-	queries.SetLimit(partitionsAtOnce)
+	queries.SetLimit(partitionConcurrency)
 	for _, id := range properties.PartitionIDs {
 		queries.Go(func() error {
 			return background.Contain(log, func() error {
@@ -295,7 +297,7 @@ func (h *Hubs) Start() { h.running.Go(func() { h.follow(h.ctx) }) }
 func (h *Hubs) follow(ctx context.Context) {
 	for pause := time.Duration(0); background.Pause(ctx, pause); {
 		var queries errgroup.Group
-		queries.SetLimit(hubsAtOnce)
+		queries.SetLimit(hubConcurrency)
 		pause = time.Second // Do not wait a whole interval after the start.
 		for _, v := range h.groups.All() {
 			if group := v.Snapshot.Group; IsHub(group) && ctx.Err() == nil {
@@ -316,7 +318,7 @@ func (h *Hubs) Close() {
 	h.mu.Lock()
 	for _, one := range h.hubs {
 		h.running.Go(func() {
-			one.turn <- struct{}{} // It is not returned: the hub is not used any more.
+			one.turn <- struct{}{} // Never released, because the hub is no longer used.
 			h.close(one.client)
 		})
 	}
@@ -332,7 +334,7 @@ func (h *Hubs) close(client Hub) {
 	_ = background.Contain(h.log, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
-		return client.Close(ctx) // The hub was only read, and nobody needs the error.
+		return client.Close(ctx) // The hub was only read, so the error does not matter.
 	})
 }
 

@@ -22,7 +22,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 		(checkpoint.Position.Generation() == "" || checkpoint.Position.Generation() == ends.Stream):
 		return 0, nil
 	case checkpoint.Position.Generation() == "" && s.Revision > ends.Revision:
-		// It can be past the end just because it is newer.
+		// The checkpoint may be past the end merely because it is newer than the query.
 		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
 	// The record was validated.
@@ -30,7 +30,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }
 
-// lagsAt returns the lags of a group's partitions, without those that are unknown.
+// lagsAt returns the known lags of a group's partitions.
 func lagsAt(s *groups.Snapshot, ends *Ends) map[string]*int64 {
 	lags := make(map[string]*int64, len(ends.Partitions))
 	for id := range ends.Partitions {
@@ -41,20 +41,20 @@ func lagsAt(s *groups.Snapshot, ends *Ends) map[string]*int64 {
 	return lags
 }
 
-// errLagUnknown means that one query of the hub does not tell what a working group has to do.
+// errLagUnknown means that a single query of the hub is not enough to tell how much work a running group has.
 var errLagUnknown = errors.New("whether events arrive, and the members keep up, is known 30 s after the first request")
 
-// demand is how many replicas a group's events keep busy. Each partition counts for at most one replica, because others
-// would have nothing to do. Paused and finished partitions do not count.
+// demand is the number of replicas that a group's events keep busy. Each partition counts for at most one replica,
+// because more would be idle. Paused and finished partitions do not count.
 type demand struct {
 	lag, load float64 // load is only valid if the rate of arriving events is known
-	busy      bool    // there are events to handle, or new ones all the time; a fleet that keeps up must not stop
+	busy      bool    // events are pending or keep arriving; a fleet that keeps up must not stop
 }
 
-// demandOf returns what a group needs if each replica has of.lag events, or handles of.load events per minute.
+// demandOf returns a group's demand if each replica takes of.lag events of lag, or handles of.load events per minute.
 //
-// Owners write checkpoints only now and then. So the latest events of an owned partition, which have arrived since the
-// previous query, do not count for the lag yet.
+// Owners checkpoint only periodically, so the events that arrived in an owned partition since the previous query do not
+// count as lag yet.
 func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err error) {
 	for id, partition := range ends.Partitions {
 		_, paused := s.Controls.Paused[id]
@@ -71,9 +71,10 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 			s.Revision > ends.Revision && (c.Position.Generation() == "" || c.Position.Generation() == ends.Stream)
 		needed.busy = needed.busy || lag > 0 || ends.Arrived[id] > 0 || isNewer
 		if before := ends.Lags[s.Group][id]; before != nil {
-			lag = min(lag, *before) // The checkpoint may be newer, and that of a hub that was created again since.
+			lag = min(lag, *before) // The checkpoint may be newer, and belong to a hub that was since recreated.
 		}
-		// Events that wait for a failing one of their key would keep no other replica busy. But the last one must not stop.
+		// Events blocked behind a failing event with the same key would not keep another replica busy. The last replica
+		// must keep running, though.
 		_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
 		if s.Ownerships[id].OwnerID != "" && lag > 0 {

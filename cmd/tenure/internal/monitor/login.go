@@ -18,8 +18,8 @@ const failureDelay = time.Second
 
 var errNoLogin = errors.New("log in first: with a token, or with a client certificate")
 
-// Logins are those of operators. They log in with one of the Tokens, or with a client certificate. Their name is that
-// of the token, or the certificate's common name. Either may be nil.
+// Logins authenticates operators with one of the Tokens or with a client certificate. The operator's name is the
+// token's name or the certificate's common name. Either Tokens or TLS may be nil.
 type Logins struct {
 	Tokens func() auth.Tokens
 	TLS    *tls.Config // the server's configuration
@@ -27,7 +27,7 @@ type Logins struct {
 	Log *zap.Logger
 }
 
-// name returns the name of the operator who has sent a request.
+// name authenticates a request and returns the operator's name.
 func (l *Logins) name(request *http.Request) (string, error) {
 	if secret, given := strings.CutPrefix(request.Header.Get("Authorization"), "Bearer "); given && l.Tokens != nil {
 		if name := l.Tokens().Name(secret); name != "" {

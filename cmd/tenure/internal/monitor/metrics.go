@@ -21,7 +21,7 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-	gauge(to, "etcd_answers", "1 if etcd has answered within the last 15 s. Otherwise the other metrics are old.",
+	gauge(to, "etcd_answers", "1 if etcd has answered within the last 15 s. Otherwise the other metrics are stale.",
 		flag(m.Pulse.Err() == nil), nil)
 	m.Quota.collect(to)
 	now := time.Now()
@@ -57,7 +57,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 					age.Seconds(), partition)
 			}
 			if p.Load != nil {
-				gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to those of the mean member.",
+				gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to the average member.",
 					p.Load.Share, partition)
 			}
 		}

@@ -30,16 +30,16 @@ import (
 var files embed.FS
 
 const (
-	// refreshInterval is the time after which the state of a page is computed again although no group has changed.
+	// refreshInterval is how often the state of a page is recomputed even if no group has changed.
 	refreshInterval = 5 * time.Second
 
-	// The state of a large group takes some milliseconds, and anybody can ask for it. So it is valid for restFactor times
-	// as long, and at most longestRest.
-	restFactor  = 100
-	longestRest = time.Second
+	// Computing the state of a large group takes several milliseconds, and anyone can request it. The result is
+	// therefore cached for cacheFactor times as long as it took, up to maxCacheTime.
+	cacheFactor  = 100
+	maxCacheTime = time.Second
 
-	// lingers is how long a member follows its group after a page has asked for it.
-	lingers = 10 * time.Second
+	// followTimeout is how long a member keeps following its group after the last request from a page.
+	followTimeout = 10 * time.Second
 )
 
 // Page serves a web page that shows groups live. The page loads nothing from other servers.
@@ -52,22 +52,22 @@ type Page struct {
 	// Read parses the name of a group.
 	Read func(name string) (tenure.Group, error)
 
-	// Logins are for operators, who also see the errors of handlers. It is nil if nobody can log in.
+	// Logins authenticates operators, who also see handler errors. It is nil if authentication is not configured.
 	Logins *Logins
 
-	// AllowChanges lets operators do what "tenure member" and "tenure partition" do.
+	// AllowChanges allows operators to make the changes of "tenure member" and "tenure partition".
 	AllowChanges bool
 
-	// PublicErrors shows the errors of handlers to everybody.
+	// PublicErrors shows handler errors to all clients.
 	PublicErrors bool
 
 	follow func(context.Context) // follows the group of a member; nil if the groups are always followed
-	mu     sync.Mutex            // also held while a state is computed, so that pages do not use all processors
-	idle   *time.Timer           // ends follow
-	states map[view]state        // of the last seconds
+	mu     sync.Mutex            // also held while a state is computed, so that pages cannot use all CPUs
+	idle   *time.Timer           // cancels follow
+	states map[view]state        // cache of recent states
 }
 
-// view is what a page can show: a group, or all for the zero value, with or without the errors of handlers.
+// view identifies what a page shows: one group, or all groups for the zero value, with or without handler errors.
 type view struct {
 	group  tenure.Group
 	errors bool
@@ -94,8 +94,7 @@ func GroupPage(
 	return page
 }
 
-// Routes returns all handlers of a page, by their patterns for [http.ServeMux]. Those that this page does not serve are
-// nil.
+// Routes returns all handlers of a page, keyed by [http.ServeMux] pattern. Disabled routes have a nil handler.
 func (p *Page) Routes() map[string]http.Handler {
 	assets, err := fs.Sub(files, "page")
 	if err != nil {
@@ -141,14 +140,14 @@ func (p *Page) Handler() http.Handler {
 	})
 }
 
-// state is the JSON of what pages show, a [content]. Pages that show the same share it.
+// state is a [content] encoded as JSON. Pages with the same view share it.
 type state struct {
-	text    []byte // compressed, because that of a large group has megabytes
+	text    []byte // compressed, because a large group takes megabytes
 	etag    string
 	at      time.Time
-	rests   time.Duration // it is valid for at least that long
-	updates int           // of the groups until then
-	since   time.Time     // of the state of etcd
+	minTTL  time.Duration // it is valid for at least that long
+	updates int           // the groups' update count at that time
+	since   time.Time     // inspect.Etcd.Since at that time
 }
 
 // state serves the state of all groups, or of one. Pages ask for it several times a second.
@@ -180,26 +179,26 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	of := view{group, groups != p.Groups}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.follow != nil && (p.idle == nil || !p.idle.Reset(lingers)) {
+	if p.follow != nil && (p.idle == nil || !p.idle.Reset(followTimeout)) {
 		ctx, end := context.WithCancel(p.Store.Context())
-		p.idle = time.AfterFunc(lingers, end)
+		p.idle = time.AfterFunc(followTimeout, end)
 		p.Store.Go(func() { p.follow(ctx) })
 	}
 	etcd, last := p.Pulse.State(), p.states[of]
 	now := state{at: time.Now(), updates: groups.count(), since: etcd.Since}
-	if age := now.at.Sub(last.at); age < last.rests ||
+	if age := now.at.Sub(last.at); age < last.minTTL ||
 		age < refreshInterval && now.updates == last.updates && now.since.Equal(last.since) {
 		return last
 	}
 	shown := p.content(groups, group, etcd, now.at)
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
-	_ = errors.Join(json.NewEncoder(compressed).Encode(shown), compressed.Close()) // It has only plain values.
+	_ = errors.Join(json.NewEncoder(compressed).Encode(shown), compressed.Close()) // Plain values always encode.
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
-	now.rests = min(restFactor*time.Since(now.at), longestRest)
+	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
 	maps.DeleteFunc(p.states, func(_ view, old state) bool { return now.at.Sub(old.at) > refreshInterval })
-	if group == (tenure.Group{}) || shown.Group != nil { // Anybody can ask for any name.
+	if group == (tenure.Group{}) || shown.Group != nil { // Anyone can request any name.
 		p.states[of] = now
 	}
 	return now
@@ -243,7 +242,7 @@ type partitionRow struct {
 
 	Rate  float64        `json:"rate"`
 	Moved string         `json:"reason"` // why it has its owner
-	Why   string         `json:"why"`    // it has its state
+	Why   string         `json:"why"`    // why it is in this state
 	Next  []inspect.Span `json:"next"`   // what to do
 	Ended bool           `json:"ended"`
 }
@@ -254,7 +253,7 @@ type memberRow struct {
 	State string `json:"state"` // with its controls
 }
 
-// ownersIn returns the owners that partitions have had before changes.
+// ownersIn returns the previous owners named in changes.
 func ownersIn(changes []inspect.Change) (ids []string) {
 	for _, c := range changes {
 		if c.PreviousOwner != nil {
@@ -299,7 +298,7 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 			})
 			return now
 		}
-		if len(found) > 0 && !row.NeedsAttention { // Otherwise the notes have it.
+		if len(found) > 0 && !row.NeedsAttention { // Otherwise the notes already mention it.
 			row.Notes = strings.TrimSuffix(found[0].What+"; "+row.Notes, "; ")
 			row.NeedsAttention = found[0].Severity == inspect.Problem
 		}

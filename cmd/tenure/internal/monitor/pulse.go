@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// pulseInterval is the interval of requests to etcd, and also their timeout.
+	// pulseInterval is both the interval between probes of etcd and their timeout.
 	pulseInterval = 5 * time.Second
 
-	// pulseLasts is how long after etcd's last answer the state of the groups counts as current.
-	pulseLasts = 3 * pulseInterval
+	// staleAfter is how long after etcd's last answer the state of the groups becomes stale.
+	staleAfter = 3 * pulseInterval
 )
 
-// Pulse knows whether etcd answers, and whether a fleet can write. A watch cannot tell: it is silent while nothing
-// changes, and also while etcd is away or out of space.
+// Pulse tracks whether etcd answers and whether a fleet can write. A watch cannot tell, because it is equally silent
+// when nothing changes and when etcd is down or out of space.
 type Pulse struct {
-	// Log gets a line when that changes. Defaults to none.
+	// Log receives a line whenever the state changes. Defaults to no logging.
 	Log   *zap.Logger
 	Delay time.Duration // before the first request
 
@@ -33,12 +33,12 @@ type Pulse struct {
 	now inspect.Etcd
 }
 
-// NewPulse returns the pulse of an etcd that has just answered. ask examines it.
+// NewPulse returns a Pulse for an etcd that has just answered. ask probes it.
 func NewPulse(ask func(context.Context) inspect.Etcd) *Pulse {
 	return &Pulse{ask: ask, Log: zap.NewNop(), now: inspect.Etcd{Last: time.Now()}}
 }
 
-// Follow sends requests until ctx ends. After a failure it sends more, to notice soon that etcd works again.
+// Follow probes etcd until ctx is canceled. After a failure it probes more often, to detect recovery quickly.
 func (p *Pulse) Follow(ctx context.Context) {
 	for pause := p.Delay; background.Pause(ctx, pause); {
 		asked := time.Now()
@@ -89,11 +89,11 @@ func trouble(e inspect.Etcd) string {
 	return ""
 }
 
-// Err returns an error if the state of the groups may be old.
+// Err returns an error if the state of the groups may be stale.
 func (p *Pulse) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.now.Last) > pulseLasts {
+	if time.Since(p.now.Last) > staleAfter {
 		return fmt.Errorf("%w: its last answer was at %s", errNotCurrent, p.now.Last.Format(time.TimeOnly))
 	}
 	return nil

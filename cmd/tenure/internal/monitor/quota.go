@@ -20,7 +20,7 @@ const (
 	samplesKept    = 21
 )
 
-// Quota follows whether etcd compacts its history, and when it reaches its quota.
+// Quota tracks whether etcd compacts its history, and when it will reach its quota.
 type Quota struct {
 	Store  *groups.Store
 	Groups *Groups
@@ -30,8 +30,8 @@ type Quota struct {
 	samples []quota.Sample // oldest first
 }
 
-// Follow takes samples until ctx is canceled. The groups must have been read, because otherwise all their checkpoints
-// would count as new.
+// Follow takes samples until ctx is canceled. The groups must already be loaded, or all their checkpoints would count
+// as new writes.
 func (q *Quota) Follow(ctx context.Context) {
 	for pause := time.Duration(0); background.Pause(ctx, pause); pause = sampleInterval {
 		if err := q.sample(ctx); err != nil && ctx.Err() == nil {
@@ -69,7 +69,7 @@ func (q *Quota) collect(to chan<- prometheus.Metric) {
 	if !known {
 		return
 	}
-	gauge(to, "etcd_compacts", "1 if etcd has compacted its history, and has room for as much again as it keeps.",
+	gauge(to, "etcd_compacts", "1 if etcd has compacted its history, and has room for the retained history to double.",
 		flag(f.Compacts()), nil)
 	gauge(to, "etcd_quota_remaining_seconds",
 		"Time until etcd reaches its quota without another compaction, at the write rate of the last ten minutes.",

@@ -15,10 +15,10 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// scaling has the parameters of a request for the replicas that a group needs.
+// scaling holds the parameters of a request to /replicas.
 type scaling struct {
 	group     tenure.Group
-	lag, load int64 // that a replica handles: events, and events per minute; load is 0 to scale only by the lag
+	lag, load int64 // per replica, in events and events per minute; load is 0 to scale by lag only
 }
 
 func (p *Page) readScaling(query url.Values) (s scaling, err error) {
@@ -48,8 +48,8 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 	return s, err
 }
 
-// replicas serves how many replicas a group needs, for KEDA and other autoscalers. It is above 0 while there are events
-// to handle. If the number is unknown, the response is an error: a 0 would stop the fleet.
+// replicas serves the number of replicas that a group needs, for KEDA and other autoscalers. It is positive while there
+// are events to handle. If the number is unknown, the response is an error, because 0 would stop the fleet.
 func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 	s, err := p.readScaling(request.URL.Query())
 	status := http.StatusBadRequest
@@ -70,7 +70,7 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 	writeJSON(response, map[string]float64{"replicas": needed})
 }
 
-// errHubFailed is all that clients learn of a failed query. The errors of Event Hubs and of Azure's identities can name
+// errHubFailed is all that clients learn about a failed query. Errors from Event Hubs and Azure identities can reveal
 // tenants, principals and addresses.
 var errHubFailed = errors.New("the event hub cannot be queried, see the monitor's log")
 

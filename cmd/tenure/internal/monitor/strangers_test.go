@@ -55,7 +55,7 @@ func TestInventedHubsAreForgotten(t *testing.T) {
 		_, err := hubs.Ends(t.Context(), long)
 		require.ErrorContains(t, err, "such a long name")
 		require.NotNil(t, hubs.lagsOf(hubGroup), "hubs without a group are forgotten first")
-		<-time.After(hubLasts + time.Second)
+		<-time.After(hubIdleTimeout + time.Second)
 		ask(invented(-1))
 		require.Len(t, hubs.hubs, 2)
 	})
@@ -120,18 +120,18 @@ func TestClosingHubsIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := NewGroups(), &stuckHub{release: make(chan struct{})}
 		defer close(hub.release)
-		for i := range 3 * hubsAtOnce {
+		for i := range 3 * hubConcurrency {
 			all.Update(&groups.Snapshot{Group: invented(i), Controls: groups.Controls{Partitions: []string{"0"}}}, time.Now())
 		}
 		hubs := NewHubs(t.Context(), hub, all, zap.NewNop())
 		hubs.Start()
 		synctest.Wait()
-		require.Equal(t, int32(hubsAtOnce), hub.queries.Load())
+		require.Equal(t, int32(hubConcurrency), hub.queries.Load())
 		began := time.Now()
 		hubs.Close()
 		require.LessOrEqual(t, time.Since(began), closeTimeout)
 		require.Zero(t, hub.queries.Load())
-		require.Equal(t, int32(hubsAtOnce), hub.closing.Load())
+		require.Equal(t, int32(hubConcurrency), hub.closing.Load())
 	})
 }
 
@@ -261,7 +261,7 @@ func TestStatesAreShared(t *testing.T) {
 		all.Update(&groups.Snapshot{
 			Group: hubGroup, Ownerships: map[string]tenure.Ownership{"0": {PartitionID: "0", OwnerID: owner}},
 		}, time.Now())
-		<-time.After(longestRest)
+		<-time.After(maxCacheTime)
 		return page.latest(all, hubGroup)
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package problem defines the errors that commands print. They say what is wrong and how to fix it.
+// Package problem defines the errors that commands print. Each describes what is wrong and how to fix it.
 package problem
 
 import "errors"
@@ -30,7 +30,7 @@ type Error struct {
 	// What describes the problem and names the flag that causes it. It must not contain secrets.
 	What string
 
-	// Do says how to fix it. It may be empty.
+	// Do describes how to fix it. It may be empty.
 	Do string
 
 	// Err is the underlying error. Leave it nil if it adds nothing to What.

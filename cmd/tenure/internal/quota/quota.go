@@ -1,6 +1,6 @@
-// Package quota determines whether etcd compacts its history, and when it reaches its quota otherwise. etcd does not
+// Package quota determines whether etcd compacts its history and, if not, when it will reach its quota. etcd does not
 // report its flags, so both are derived from two samples. The package only reads: Tenure never compacts an etcd that it
-// has not started.
+// did not start.
 package quota
 
 import (
@@ -22,11 +22,13 @@ const (
 	// defaultQuota is etcd's default. etcd 3.5 does not report its quota.
 	defaultQuota = 2 << 30
 
-	// A revision of a key takes its key, its value and revisionOverhead bytes, in pages that etcd fills to pageFill.
+	// Each revision of a key occupies its key, its value and revisionOverhead bytes, in pages that etcd fills to
+	// pageFill.
 	revisionOverhead = 50
 	pageFill         = 0.9
 
-	// minGrowth is the least growth of the database that gives a rate. Its size also varies by some pages at rest.
+	// minGrowth is the smallest database growth from which a rate is computed. Even at rest, the size varies by a few
+	// pages.
 	minGrowth = 256 << 10
 )
 
@@ -45,8 +47,8 @@ type Sample struct {
 	writes map[tenure.Group]groups.Writes
 }
 
-// Take takes a sample. The client's user must be allowed to read key. all are the current snapshots of all groups.
-// previous may be zero; it saves requests.
+// Take takes a sample. The client's user must be allowed to read key. all holds the current snapshots of all groups.
+// previous may be zero, but passing the last sample saves requests.
 func Take(
 	ctx context.Context, client *clientv3.Client, key string, all []*groups.Snapshot, previous Sample,
 ) (Sample, error) {
@@ -62,10 +64,10 @@ func Take(
 	if s.Compacted, err = findCompacted(ctx, client, key, previous.Compacted, s.Revision); err != nil {
 		return Sample{}, err
 	}
-	// Any member will do. The client's own method would open a connection, and authenticate for it.
+	// Any node will do. The client's Status method would open and authenticate a new connection.
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
-		return s, nil //nolint:nilerr // Some releases of etcd tell only root. The quota is then unknown.
+		return s, nil //nolint:nilerr // Some etcd releases answer only root. The quota is then unknown.
 	}
 	s.Used, s.Quota = status.GetDbSizeInUse(), max(0, status.GetDbSizeQuota())
 	if status.GetDbSizeQuota() == 0 && status.GetDbSize() < defaultQuota {
@@ -74,8 +76,9 @@ func Take(
 	return s, nil
 }
 
-// findCompacted returns the oldest revision that can be read, or 0 if all can. It searches between 1 and latest, and
-// starts with guess. A watch would report the revision too, but makes etcd scan its history if there is none.
+// findCompacted returns the oldest readable revision, or 0 if etcd has never compacted. It does a binary search between
+// 1 and latest, starting at guess. A watch would also report the revision, but would make etcd scan its history if
+// there was no compaction.
 func findCompacted(ctx context.Context, client *clientv3.Client, key string, guess, latest int64) (int64, error) {
 	low, high := int64(1), latest
 	guesses := []int64{max(1, guess), guess - 1}
@@ -100,7 +103,7 @@ func findCompacted(ctx context.Context, client *clientv3.Client, key string, gue
 	return low, nil
 }
 
-// Forecast assumes that writes continue as they were between two samples.
+// Forecast extrapolates the write rate between two samples.
 type Forecast struct {
 	Sample // the later one
 
@@ -111,12 +114,12 @@ type Forecast struct {
 	// written, or if the quota is unknown.
 	SecondsLeft float64
 
-	// HistorySeconds is how long it takes to write the history that etcd keeps. It is 0 if nothing is written.
+	// HistorySeconds is how many seconds of writes etcd's history covers at this rate. It is 0 if nothing is written.
 	HistorySeconds float64
 }
 
-// Between returns the forecast from two samples. It uses the checkpoints that the groups have written, or the growth
-// of the database if that is faster, as on an etcd that other programs use too.
+// Between returns the forecast from two samples. It uses the checkpoints that the groups wrote, or the growth of the
+// database if that is larger, as on an etcd shared with other programs.
 func Between(from, to Sample) Forecast {
 	f := Forecast{Sample: to, SecondsLeft: math.Inf(1)}
 	var written float64
@@ -141,6 +144,6 @@ func Between(from, to Sample) Forecast {
 	return f
 }
 
-// Compacts reports whether etcd compacts often enough. One compaction does not prove that, because an operator may have
-// run it by hand. So there must also be room for as much history again as etcd keeps now.
+// Compacts reports whether etcd compacts often enough. A single compaction does not prove that, because an operator may
+// have run it by hand, so there must also be room for the retained history to double.
 func (f Forecast) Compacts() bool { return f.Compacted > 0 && f.HistorySeconds <= f.SecondsLeft }

@@ -1,5 +1,5 @@
-// Package screen has the common parts of live views in a terminal: coloured names, numbers, tables and lists that
-// scroll. Without colours the output is plain text.
+// Package screen provides the building blocks of live terminal views: colored names, numbers, tables and scrolling
+// lists. Without colors, the output is plain text.
 package screen
 
 import (
@@ -31,8 +31,8 @@ func Count(n int, one, many string) string {
 	return Number(n) + " " + many
 }
 
-// Printable returns a text for one line. It replaces control characters and characters that change the direction of
-// text. Otherwise a name could break the layout, move the cursor or look like a different name.
+// Printable makes text safe to print on one line. It replaces control characters and bidirectional controls, with which
+// a name could break the layout, move the cursor or pass for a different name.
 func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -45,7 +45,7 @@ func Printable(text string) string {
 	}, LeftToRight(text))
 }
 
-// LeftToRight replaces characters that change the direction of text. It keeps newlines and colours.
+// LeftToRight replaces bidirectional control characters. It keeps newlines and colors.
 func LeftToRight(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Bidi_Control, r) {
@@ -55,7 +55,7 @@ func LeftToRight(text string) string {
 	}, text)
 }
 
-// Cut shortens a text to a width, and marks that with an ellipsis. The text may have colours.
+// Cut truncates text to width, and marks the cut with an ellipsis. The text may contain colors.
 func Cut(text string, width int) string { return ansi.Truncate(text, max(0, width), "…") }
 
 // Justify returns a line with one text at each end.
@@ -68,10 +68,10 @@ type Ink struct {
 	Names []string // each name has the colour of its index
 }
 
-// colours returns colours of the Okabe-Ito palette, which colour-blind people can distinguish.
+// colors returns colors of the Okabe-Ito palette, which color-blind people can distinguish.
 func colours() []string { return []string{"#56B4E9", "#E69F00", "#009E73", "#CC79A7"} }
 
-// Name returns a text in the colour of a name. If Names does not contain the name, the text stays unchanged.
+// Name returns a text in the color of a name. If Names does not contain the name, the text stays unchanged.
 func (i Ink) Name(name, text string) string {
 	n := slices.Index(i.Names, name)
 	if n < 0 || text == "" {
@@ -83,11 +83,11 @@ func (i Ink) Name(name, text string) string {
 // Strong returns a text in bold.
 func (i Ink) Strong(text string) string { return i.draw(text, lipgloss.NewStyle().Bold(true)) }
 
-// Faint returns a text in a fainter colour.
+// Faint returns a text in a fainter color.
 func (i Ink) Faint(text string) string { return i.draw(text, lipgloss.NewStyle().Faint(true)) }
 
-// Chosen returns the selected line of a list with inverted colours. Callers must also mark it in another way, because
-// there may be no colours.
+// Chosen returns the selected line of a list with inverted colors. Callers must also mark it in another way, because
+// there may be no colors.
 func (i Ink) Chosen(text string) string {
 	return i.draw(ansi.Strip(text), lipgloss.NewStyle().Reverse(true)) // The end of a colour would end the inversion.
 }
@@ -106,7 +106,7 @@ type Column struct {
 }
 
 // Grid returns the lines of a table: a header and the rows. Columns are as wide as their widest cell. There is one
-// space before the first column and two between columns. Lines are cut off at width. Cells may have colours.
+// space before the first column and two between columns. Lines are cut off at width. Cells may have colors.
 func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 	widths := make([]int, len(columns))
 	for i, c := range columns {
@@ -135,8 +135,7 @@ func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 	return append([]string{ink.Faint(line(heads))}, lists.Map(rows, line)...)
 }
 
-// Window returns the range of a list's rows to show when there is room for only some of them. It includes the chosen
-// row.
+// Window returns the range of a list's rows to show when only room of them fit. The range includes the chosen row.
 func Window(rows, chosen, room int) (from, to int) {
 	room = max(0, room)
 	from = min(max(0, chosen-room/2), max(0, rows-room))
@@ -169,8 +168,8 @@ type Terminal interface {
 	Fd() uintptr
 }
 
-// Show runs a model on a terminal until the model quits or ctx ends. It does not handle signals. If standard input is
-// not a terminal, the model gets no key presses.
+// Show runs a model on a terminal until the model quits or ctx is canceled. It does not handle signals. If standard
+// input is not a terminal, the model receives no key presses.
 func Show(ctx context.Context, terminal Terminal, model tea.Model) error {
 	options := []tea.ProgramOption{tea.WithOutput(terminal), tea.WithoutSignalHandler()}
 	if !term.IsTerminal(int(os.Stdin.Fd())) {

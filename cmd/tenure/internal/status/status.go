@@ -1,5 +1,5 @@
 // Package status serves the status of a process over HTTP: /metrics for Prometheus, and /healthz and /readyz for
-// probes. The server starts before the process connects to etcd, so that probes are answered from the beginning.
+// probes. The server starts before the process connects to etcd, so that it answers probes from the start.
 package status
 
 import (
@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// Clients need no login, so the server limits the time to send the header of a request, to send its body and read the
-	// response, and to send the next request.
+	// Clients are unauthenticated, so the server limits the time to send a request's header, to send its body and read
+	// the response, and to send the next request.
 	headerTimeout  = 5 * time.Second
 	requestTimeout = 30 * time.Second
 	idleTimeout    = 2 * time.Minute
@@ -66,8 +66,8 @@ type Server struct {
 	server   *http.Server
 	served   chan struct{}
 
-	source   atomic.Pointer[Source]
-	refusals *authfail.Log
+	source       atomic.Pointer[Source]
+	authFailures *authfail.Log
 }
 
 // Access configures who can connect to a server.
@@ -75,9 +75,9 @@ type Access struct {
 	// TLS is the server's TLS configuration. Defaults to nil: the server uses plain HTTP.
 	TLS *tls.Config
 
-	// Hosts are further host names that requests may use. IP addresses, localhost, this machine's own name, names without
-	// a dot, and the names of Kubernetes' services that end with .svc or .svc.cluster.local are always allowed. A name
-	// such as *.example.com allows all names below example.com.
+	// Hosts lists additional host names that requests may use. IP addresses, localhost, this machine's name, names
+	// without a dot, and Kubernetes service names ending in .svc or .svc.cluster.local are always allowed. A name such
+	// as *.example.com allows all subdomains of example.com.
 	Hosts []string
 }
 
@@ -95,7 +95,7 @@ func Listen(ctx context.Context, address string, access Access, log *zap.Logger)
 func serve(ctx context.Context, listener net.Listener, access Access, log *zap.Logger) *Server {
 	s := &Server{
 		url: "http://" + listener.Addr().String(), registry: prometheus.NewRegistry(), served: make(chan struct{}),
-		refusals: authfail.Of(ctx),
+		authFailures: authfail.Of(ctx),
 	}
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),
@@ -129,7 +129,7 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 	return s
 }
 
-// Routes returns the server's own handlers, by their patterns for [http.ServeMux]. [Source].Page serves other paths.
+// Routes returns the server's own handlers, keyed by [http.ServeMux] pattern. [Source].Page serves all other paths.
 func (s *Server) Routes() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET /metrics": http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
@@ -140,7 +140,7 @@ func (s *Server) Routes() map[string]http.Handler {
 	}
 }
 
-// countedResponse counts a text toward the limit of its connection while the client reads it.
+// countedResponse charges a response to its connection's memory limit while the client reads it.
 type countedResponse struct {
 	http.ResponseWriter
 
@@ -153,9 +153,9 @@ func (r countedResponse) Write(text []byte) (int, error) {
 	return r.ResponseWriter.Write(text) //nolint:wrapcheck // It is an io.Writer.
 }
 
-// checkHost rejects requests for unknown host names. This prevents DNS rebinding: another site can point its own name
-// to this server, and the browser of somebody who can connect then lets that site's scripts read the responses. The
-// names that are always allowed are not public. A service's short name, such as monitor.shop, can be.
+// checkHost rejects requests for unknown host names, to prevent DNS rebinding: another site could point its own name at
+// this server, and a browser that can reach the server would then let that site's scripts read the responses. The names
+// that are always allowed cannot be public. A service's short name, such as monitor.shop, can be.
 func (a Access) checkHost(next http.Handler) http.Handler {
 	allowed := a.Hosts
 	if own, err := os.Hostname(); err == nil {
@@ -213,14 +213,14 @@ func (s *Server) Close() {
 	<-s.served
 }
 
-// process is the only member of a server's [health.Handler]. It is there before the server has a source.
+// process is the only member of a server's [health.Handler]. It is registered before the server has a source.
 type process struct{ *Server }
 
 func (p process) Alive(ctx context.Context) (err error) {
 	if alive := p.source.Load().Alive; alive != nil {
 		err = alive(ctx)
 	}
-	return errors.Join(err, p.refusals.Err())
+	return errors.Join(err, p.authFailures.Err())
 }
 
 func (p process) Ready() error { return p.source.Load().Ready() }

@@ -1,3 +1,3 @@
-// Package top is the live view of a group: "tenure top". It follows the group with one watch and does not poll etcd.
-// While etcd does not answer, the view shows the latest state that it knows, and since when.
+// Package top implements "tenure top", the live view of a group. It follows the group with one watch and does not poll
+// etcd. While etcd is unreachable, the view shows the last known state and its time.
 package top

@@ -20,7 +20,7 @@ type frame struct {
 	etcd   inspect.Etcd
 	lagErr error
 
-	// Keys change the other fields.
+	// The remaining fields change in response to key presses.
 	tab      tab
 	sort     [tabs]string // the column, "" for the first one
 	reversed [tabs]bool
@@ -36,7 +36,7 @@ type frame struct {
 type detail struct {
 	partition string
 	moves     []inspect.Move
-	since     int64 // the first revision of which etcd still has the history
+	since     int64 // the oldest revision that etcd has not compacted
 	loaded    bool
 	err       error
 }
@@ -105,13 +105,13 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 		return " " + ink.Strong("lag unknown: "+first)
 	}
 	hint := " " + ink.Strong(f.Summary.Notes())
-	if f.Summary.Planner != "" { // The notes say if there should be one.
+	if f.Summary.Planner != "" { // The notes report a missing planner.
 		hint = screen.Justify(hint, ink.Faint(f.Names.In(f.Summary.PlannerText(f.at))), width-1)
 	}
 	return hint
 }
 
-// trouble returns the worst of what is wrong, with what to do. The others are in a tab of their own.
+// trouble returns the most severe finding and its advice. The problems tab lists the others.
 func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
 	const most, enough = 5, 18
 	found := lists.Filter(f.Found, inspect.Finding.IsTrouble)
@@ -127,7 +127,7 @@ func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
 	return lines
 }
 
-// text returns the lines of a view that is no table, or nil.
+// text returns the lines of the current view, or nil if the view is a table.
 func (f *frame) text(width int) []string {
 	if f.detail != nil {
 		return f.details(width)
@@ -153,7 +153,7 @@ func linesOf(page *inspect.Page) []string {
 	})
 }
 
-// grid draws the rows around the selected one that fit in the room, and how many others there are. Pinned rows do not
+// grid draws the rows around the selected one that fit in room, and a count of the hidden rows. Pinned rows do not
 // scroll, unless they need more than half of the room.
 func (f *frame) grid(width, room int, ink screen.Ink) []string {
 	t := f.table(width)
@@ -207,7 +207,7 @@ func (f *frame) details(width int) []string {
 	}
 	switch {
 	case i < 0:
-		page.Linef("The group has no partition %s any more.", d.partition)
+		page.Linef("The group no longer has partition %s.", d.partition)
 	case d.err != nil:
 		page.Linef("Its moves cannot be read: %v", d.err)
 	case !d.loaded:

@@ -102,7 +102,7 @@ func details(at time.Time) *detail {
 	}}
 }
 
-// Colours change nothing but the colour, and nothing is wider or higher than the screen.
+// Colours change nothing but the color, and nothing is wider or higher than the screen.
 func TestFramesFit(t *testing.T) {
 	t.Parallel()
 	colours := regexp.MustCompile("\x1b\\[[0-9;]*m")

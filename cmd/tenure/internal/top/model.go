@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// redrawInterval is the minimum time between two frames. A large group is drawn less often: the view rests
-	// redrawFactor times as long as it has taken to draw.
+	// redrawInterval is the minimum time between two frames. Large groups are redrawn less often: after each frame, the
+	// view waits redrawFactor times as long as the frame took.
 	redrawInterval = 250 * time.Millisecond
 	redrawFactor   = 10
 
@@ -23,12 +23,12 @@ const (
 	lagInterval = 10 * time.Second
 )
 
-// Config has the group to show and the terminal.
+// Config specifies the group to show and the terminal.
 type Config struct {
 	Terminal screen.Terminal
 	Colours  bool
 
-	// Title returns what the first line begins with.
+	// Title returns the text at the start of the first line.
 	Title func() string
 
 	Store  *groups.Store
@@ -41,7 +41,7 @@ type Config struct {
 	Lags func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error)
 }
 
-// Run shows a group until the user quits or ctx ends. It returns an error if the mirror stops.
+// Run shows a group until the user quits or ctx is canceled. It returns an error if the mirror stops.
 func Run(ctx context.Context, config Config) error {
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
@@ -219,7 +219,7 @@ func (m *model) View() tea.View {
 	return screen.View("tenure top "+m.frame.Summary.Group, m.frame.render(m.width, m.height, m.ink()))
 }
 
-// ink returns the colours of the members.
+// ink returns the colors of the members.
 func (m *model) ink() screen.Ink {
 	var ink screen.Ink
 	if m.Colours {

@@ -20,21 +20,21 @@ const (
 	members
 	changes
 	problems
-	tabs // their number
+	tabs // the number of tabs
 )
 
 func (t tab) String() string { return [...]string{"partitions", "members", "changes", "problems"}[t] }
 
-// table is the content of a tab. The first column has the name of the partition or member.
+// table is the content of a tab. The first column holds the name of the partition or member.
 type table struct {
 	columns []screen.Column
 	rows    [][]string
-	pinned  int    // the number of first rows that stay on the screen, because their partitions fail
+	pinned  int    // the number of leading rows, for failing partitions, that do not scroll
 	next    string // the column that the sort key selects next
 }
 
-// table returns the content of the current tab: the rows of the command's table that match the filter, sorted. A *
-// marks the column by which they are sorted. Failing partitions come first.
+// table returns the content of the current tab: the rows of the corresponding command's table, filtered and sorted. A *
+// marks the sort column. Failing partitions come first.
 func (f *frame) table(width int) (t table) {
 	var all inspect.Table
 	switch f.tab {
@@ -84,7 +84,7 @@ func (f *frame) table(width int) (t table) {
 		}
 		return false
 	})
-	if by > 0 { // Otherwise they are sorted.
+	if by > 0 { // Otherwise they are already sorted.
 		slices.SortStableFunc(t.rows, func(a, b []string) int {
 			if t.columns[by].Right {
 				x, _ := number(a[by])

@@ -51,12 +51,12 @@ func Write(w io.Writer, s *groups.Snapshot) error {
 	return nil
 }
 
-// maxLine is the maximum length of a line in bytes. A record has at most 256 KiB, and JSON escapes a byte with at most
-// six.
+// maxLine is the maximum length of a line in bytes. A record is at most 256 KiB, and JSON escaping expands a byte to at
+// most six.
 const maxLine = 2 << 20
 
-// Read reads the checkpoints of a file, which all belong to the same group. If lines are invalid, it returns no
-// checkpoints, and an error that names up to twenty of these lines.
+// Read reads the checkpoints in a file, which must all belong to the same group. If any lines are invalid, it returns
+// no checkpoints and an error that lists up to twenty of them.
 func Read(r io.Reader) ([]tenure.Checkpoint, error) {
 	var all []tenure.Checkpoint
 	var invalid []error

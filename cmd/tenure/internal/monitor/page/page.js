@@ -1,5 +1,5 @@
 "use strict";
-// The page inserts all texts as text, never as HTML.
+// The page inserts all strings as text, never as HTML.
 
 const $ = (selector, within = document) => within.querySelector(selector);
 
@@ -46,7 +46,7 @@ const natural = new Intl.Collator("en", { numeric: true }).compare;
 const decoded = (part) => { try { return decodeURIComponent(part); } catch { return part; } };
 
 let ahead = 0; // how far the monitor's clock is ahead of this one
-let stopped = 0; // since when the page is cut off. Times stand still then, because nothing is known about the time since
+let stopped = 0; // when the page was disconnected. Times are frozen from then on, because nothing newer is known
 const now = () => stopped || Date.now() + ahead;
 
 // Colours that colour-blind people can distinguish (Okabe and Ito), and some others.
@@ -164,7 +164,7 @@ const groups = new Table($("#groups"), [
   } },
 ], "group", (g) => {
   if (g.failing || g.failed || g.corrupt) return -1;
-  if (!(g.members + g.clients)) return 2; // Nobody runs it, perhaps on purpose.
+  if (!(g.members + g.clients)) return 2; // It is not running, perhaps on purpose.
   return g.needs_attention ? 0 : 1;
 });
 
@@ -210,7 +210,7 @@ let layout = null;
 const noteOwner = (p, first, began) => {
   const spans = past.get(p.partition_id) || [], owner = p.owner_id;
   if (!past.has(p.partition_id)) past.set(p.partition_id, spans);
-  if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // It is not known since when.
+  if (!spans.length && p.previous_owner) spans.push({ since: 0, owner: p.previous_owner }); // The start time is unknown.
   const since = first ? Math.min(time(p.since) || began, now()) : now();
   if (spans.at(-1)?.owner !== owner) spans.push({ since, owner });
   while (spans.length > 1 && spans[1].since < now() - 600000) spans.shift();
@@ -347,7 +347,7 @@ const showSummary = () => {
   $("#planner").classList.toggle("bad", Boolean(g.unplanned));
 };
 
-// What is wrong: a line for each finding, with what to do about it.
+// Problems: one line per finding, with its advice.
 const showFindings = (list, all) => {
   const key = JSON.stringify(all);
   if (list.dataset.key === key) return;
@@ -370,7 +370,7 @@ let user = "", token = sessionStorage.getItem("token") || "", tried = false, cha
 const authorization = () => (token ? { Authorization: `Bearer ${token}` } : {});
 const actions = {
   drain: { title: (n) => `Drain ${n}?`, hint: "It releases all its partitions, and gets no others.", lasts: true },
-  uncordon: { title: (n) => `Uncordon ${n}?`, hint: "It gets partitions again. This ends a drain or a cordon.", bare: true },
+  uncordon: { title: (n) => `Uncordon ${n}?`, hint: "It gets partitions again. This lifts a drain or a cordon.", bare: true },
   pause: { title: (n) => `Pause partition ${n}?`, hint: "Its handler finishes its work. Then no member owns the partition.", lasts: true },
   resume: { title: (n) => `Resume partition ${n}?`, hint: "A member claims it and continues from its checkpoint.", bare: true },
   pin: { title: (n) => `Pin partition ${n}?`, hint: "It moves to that member and stays there.", lasts: true, to: true },
@@ -415,7 +415,7 @@ const actButton = (action, name, owner = "") => {
   };
   return button;
 };
-// openDialog opens a dialog. What was sent from it before is cancelled and no longer changes it.
+// openDialog opens a dialog. Earlier requests from it are canceled and can no longer change it.
 const openDialog = (dialog) => {
   dialog.cancel?.abort();
   dialog.cancel = null;
@@ -514,7 +514,7 @@ const askMoves = async () => {
 };
 $("#close").onclick = () => { location.hash = `#/${group}`; };
 
-// The page asks the monitor for its state again and again. It does not keep a connection, because browsers open only six
+// The page polls the monitor for its state. It does not hold a connection open, because browsers open only six
 // to a host, for all tabs together.
 let group = null, polls = 0, latest = "", heard = 0, cut = false, etcdSince = 0, banner = null, dirty = true;
 const pollInterval = 100;
@@ -533,7 +533,7 @@ const poll = async () => {
       const text = await answer.text();
       if (mine !== polls) return;
       const date = Date.parse(answer.headers.get("Date")), passed = date - Date.now();
-      if (Math.abs(passed) > 2000) ahead = passed; // It has no fractions of a second.
+      if (Math.abs(passed) > 2000) ahead = passed; // The header has a resolution of one second.
       heard = Date.now();
       cut = false;
       if (text !== latest) receive(JSON.parse(text), !latest);
@@ -555,7 +555,7 @@ const receive = (m, first) => {
   const all = m.partitions ?? [], changed = m.changes ?? [];
   [summary, rate] = [m.group ?? null, m.rate];
   for (const id of (m.members ?? []).map((member) => member.owner_id)) names.delete(id);
-  for (const [id, name] of Object.entries(m.names ?? {})) if (!names.has(id)) names.set(id, name); // Former owners keep theirs.
+  for (const [id, name] of Object.entries(m.names ?? {})) if (!names.has(id)) names.set(id, name); // Former owners keep their names.
   showFindings($("#findings"), m.findings ?? []);
   members.set(m.members ?? []);
   partitions.set(all);
@@ -564,7 +564,7 @@ const receive = (m, first) => {
   if (first) [past, marks].forEach((spans) => spans.clear());
   for (const c of first ? changed : []) {
     if (c.condition !== undefined) marks.set(c.partition, [...marks.get(c.partition) ?? [], { since: time(c.time), state: c.condition }]);
-    if (c.owner_id === undefined) continue; // It is no move.
+    if (c.owner_id === undefined) continue; // Not a move.
     if (!past.has(c.partition)) past.set(c.partition, [{ since: c.previous_owner ? 0 : began, owner: c.previous_owner }]);
     past.get(c.partition).push({ since: time(c.time), owner: c.owner_id });
   }
@@ -583,7 +583,7 @@ const draw = () => {
   stopped = etcdSince || (cut ? heard + ahead : 0);
   document.body.classList.toggle("old", old);
   $("#live").className = old || banner ? "off" : heard ? "on" : "";
-  setText($("#live"), cut ? "disconnected" : old ? "etcd is away" : banner ? "nothing is stored" : heard ? "live" : "connecting");
+  setText($("#live"), cut ? "disconnected" : old ? "etcd is unreachable" : banner ? "nothing is stored" : heard ? "live" : "connecting");
   const lost = { what: `Disconnected from the monitor since ${clock(stopped)}. The page shows how it was then.`, do: [{ text: "Reconnecting ..." }] };
   showFindings($("#cut"), cut ? [lost] : banner ? [banner] : []);
   if (!heard) return;
