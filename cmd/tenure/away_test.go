@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
-// "tenure top" says that etcd is silent, instead of showing an old state as if it were the present one.
+// "tenure top" reports that etcd is silent, instead of showing stale state as current.
 func TestTopSaysThatEtcdIsAway(t *testing.T) {
 	t.Parallel()
 	testenv.SkipUnlessLong(t)
@@ -32,7 +32,7 @@ func TestTopSaysThatEtcdIsAway(t *testing.T) {
 	top.shows("8 partitions, 4 owned")
 }
 
-// SIGTERM ends every command while etcd is silent or down, within the termination grace period in deploy/README.md.
+// SIGTERM stops every command while etcd is silent or down, within the termination grace period in deploy/README.md.
 func TestSIGTERMWhileEtcdIsAway(t *testing.T) {
 	t.Parallel()
 	const drainTimeout = 2 * time.Second
@@ -86,7 +86,7 @@ func TestSIGTERMWhileEtcdIsAway(t *testing.T) {
 	}
 }
 
-// Commands that start while etcd is away say why they wait, are not ready, and continue when it is back.
+// Commands that start while etcd is down log why they are waiting, are not ready, and continue when it is back.
 func TestCommandsWaitForEtcd(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// fullPipe returns the writing end of a pipe that is full and that nobody reads.
+// fullPipe returns the write end of a full pipe that is never read.
 func fullPipe(t *testing.T) *os.File {
 	t.Helper()
 	reader, writer, err := os.Pipe()
@@ -30,7 +30,7 @@ func fullPipe(t *testing.T) *os.File {
 	return writer
 }
 
-// startUnread starts a command whose output nobody reads.
+// startUnread starts a command whose output is never read.
 func startUnread(t *testing.T, f *fleet, args ...string) (process *exec.Cmd, ended chan error) {
 	t.Helper()
 	args = slices.Insert(args, 1, "--endpoints", f.endpoints, "--ttl", f.ttl.String(), "--log-level", "debug")
@@ -45,7 +45,7 @@ func startUnread(t *testing.T, f *fleet, args ...string) (process *exec.Cmd, end
 	return process, ended
 }
 
-// requireEnd requires that a command ends in the time that deploy/README.md gives it.
+// requireEnd requires that a command exits within the time that deploy/README.md allows.
 func requireEnd(t *testing.T, f *fleet, drainTimeout time.Duration, ended chan error) error {
 	t.Helper()
 	select {
@@ -57,8 +57,8 @@ func requireEnd(t *testing.T, f *fleet, drainTimeout time.Duration, ended chan e
 	}
 }
 
-// Nobody reads the log and the output of the first process, which plans for its group. Others can join nevertheless,
-// and the first one can leave.
+// The log and output of the first process, the group's planner, are never read. Others can still join, and the first
+// one can leave.
 func TestAGroupWorksWhileNobodyReadsTheOutputOfItsPlanner(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
@@ -73,7 +73,7 @@ func TestAGroupWorksWhileNobodyReadsTheOutputOfItsPlanner(t *testing.T) {
 	f.requireCountsOn()
 }
 
-// Nobody reads the events that a process prints, and its log. It ends in time, and the next one prints all events.
+// A process whose events and log are never read still exits in time, and the next one prints all events.
 func TestConsumeEndsWhileNobodyReadsItsOutput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
@@ -112,7 +112,7 @@ func TestDevEndsWhileNobodyReadsItsOutput(t *testing.T) {
 	}
 }
 
-// Images for containers have different stop signals. Each of them lets the command finish its work.
+// Container images use different stop signals. Each of them triggers a graceful shutdown.
 func TestStopSignals(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []syscall.Signal{

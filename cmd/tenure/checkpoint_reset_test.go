@@ -103,8 +103,8 @@ func TestAFleetReplays(t *testing.T) {
 	}
 }
 
-// No events arrive in a partition, so its worker writes no checkpoints. The owner still notices a command that takes
-// the partition, long before its next audit of the lease, and says why the worker ends.
+// A partition receives no events, so its worker writes no checkpoints. The owner still notices that a command took the
+// partition, long before its next lease audit, and logs why it stops the worker.
 func TestAQuietPartitionIsReplayed(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)

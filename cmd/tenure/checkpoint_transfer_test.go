@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/golden"
 )
 
-// An import restores an export, also in an empty etcd. An invalid file changes nothing.
+// An import restores an export, even in an empty etcd. An invalid file changes nothing.
 func TestCheckpointsAreExportedAndImported(t *testing.T) {
 	t.Parallel()
 	from, to := see(t), see(t)
@@ -55,7 +55,7 @@ func TestCheckpointsAreExportedAndImported(t *testing.T) {
 	require.Equal(t, before.Header.Revision, after.Header.Revision)
 }
 
-// A restore of the database is still noticed after an import, but another group has another record.
+// A database restore is still detected after an import, except into another group, which has its own database record.
 func TestAnImportKeepsTheMarkOfALedger(t *testing.T) {
 	t.Parallel()
 	const mark = `"ledger":"record=shop applied=0,42,0"`
@@ -73,8 +73,8 @@ func TestAnImportKeepsTheMarkOfALedger(t *testing.T) {
 	require.NotContains(t, other, "ledger")
 }
 
-// An event hub's group moves to an empty etcd as docs/operations.md says, under its short name. Its consumers use the
-// full one, which the file has.
+// An event hub's group is imported into an empty etcd under its short name, as docs/operations.md describes. Its
+// consumers use the full name, which comes from the file.
 func TestAHubsGroupMovesUnderItsShortName(t *testing.T) {
 	t.Parallel()
 	from, to := see(t), see(t)
@@ -101,7 +101,7 @@ func TestAHubsGroupMovesUnderItsShortName(t *testing.T) {
 	require.Len(t, moved.Kvs, 1)
 	require.Contains(t, string(moved.Kvs[0].Value), `"sequence_number":42`)
 
-	// Under another name, the command finds the existing group, or says loudly that there is none.
+	// Under another name, the command finds the existing group, or warns that there is none.
 	to.put("/tenure/v1/ns.servicebus.windows.net/orders/copy/control/partitions", `{"partitions":["0"]}`)
 	to.command("checkpoint", "import", "orders/copy", file, "--any-group").
 		require(t, exitOK, "using group ns.servicebus.windows.net/orders/copy for orders/copy")

@@ -37,8 +37,8 @@ const (
 	operatorToken = "a-token-of-the-operator" // made up
 )
 
-// Each group fails in another way, with the marker. Operators find it, and no route of the monitor or of a member shows
-// it to anonymous clients.
+// Each group fails in a different way, with the marker in its error. Operators see it, and no route of the monitor or
+// of a member shows it to anonymous clients.
 func TestFailuresAreConfidential(t *testing.T) {
 	t.Parallel()
 	s := startSurvey(t)
@@ -191,7 +191,7 @@ func (s *survey) await(what string, condition func() bool) {
 	}
 }
 
-// request returns the status and the whole response. Without a token, it must not have the marker.
+// request returns the status and the whole response. Without a token, the response must not contain the marker.
 func (s *survey) request(method, url, token string) (int, string) {
 	s.t.Helper()
 	request, err := http.NewRequestWithContext(s.t.Context(), method, url, nil)
@@ -247,8 +247,8 @@ func (s *survey) crawl(name, path, text string) {
 	}
 }
 
-// requireOnlyInErrorFields checks all records that etcd has ever had: apart from the checkpoints in which the test has
-// planted it, the marker is only in fields named "error".
+// requireOnlyInErrorFields checks every record in etcd's history: apart from the checkpoints in which the test planted
+// it, the marker appears only in fields named "error".
 func (s *survey) requireOnlyInErrorFields() {
 	s.t.Helper()
 	const last = defaultPrefix + "/end-of-the-test"

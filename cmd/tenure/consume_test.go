@@ -121,7 +121,7 @@ func TestConsumeFilesWithDev(t *testing.T) {
 	require.NoError(t, err, "etcd must end before the test deletes its folder")
 }
 
-// The etcd of --dev outlives the command. It must not keep open what the command has inherited, such as a pipe.
+// The --dev etcd outlives the command. It must not keep the command's inherited descriptors open, such as a pipe.
 func TestDevEtcdInheritsNoDescriptors(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

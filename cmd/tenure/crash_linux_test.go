@@ -10,11 +10,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
-// deafBeater is a beater that ignores SIGTERM, and that nobody reads its checkpoints.
+// deafBeater is a beater that ignores SIGTERM, and keeps running when its checkpoints are no longer read.
 var deafBeater = "trap '' TERM PIPE\n" + strings.Replace(beater, "trap 'draining=yes' TERM", "", 1)
 
-// A process that is killed and started again with its owner id has workers long before its old lease would have ended,
-// and keeps its partitions.
+// A process that is killed and restarted with the same owner ID keeps its partitions, and starts workers long before
+// its old lease would have expired.
 func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)

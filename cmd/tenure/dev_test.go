@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// devFolder returns a folder for --dev-dir. The test deletes it only when its etcd has ended.
+// devFolder returns a folder for --dev-dir. The test deletes it only after its etcd has exited.
 func devFolder(t *testing.T) string {
 	t.Helper()
 	folder := t.TempDir()
@@ -46,8 +46,8 @@ func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *sync
 	return dev, output
 }
 
-// "tenure dev" opens a port for the etcd that commands with --dev use. It continues when the etcd is killed, ends
-// cleanly and keeps the data.
+// "tenure dev" opens a port for the etcd that commands with --dev use. It survives a killed etcd, exits cleanly and
+// keeps the data.
 func TestDev(t *testing.T) {
 	t.Parallel()
 	address, folder := etcdtest.FreeAddress(t), devFolder(t)
@@ -69,7 +69,7 @@ func TestDev(t *testing.T) {
 }
 
 // A website in the user's browser can send HTTP requests to the port of "tenure dev". It gets no answer, because the
-// port serves only gRPC. etcd's pages, such as its metrics, are only at a socket of this user.
+// port serves only gRPC. etcd's HTTP endpoints, such as its metrics, are served only on a socket that this user owns.
 func TestWebsitesCannotReadTheDevEtcd(t *testing.T) {
 	t.Parallel()
 	address, folder := etcdtest.FreeAddress(t), devFolder(t)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// For a mistyped name, commands list the names that exist, write nothing, and exit with a status of its own.
+// For a mistyped name, commands list the names that exist, write nothing, and exit with a distinct status.
 func TestWhatIsNotThereIsNamed(t *testing.T) {
 	t.Parallel()
 	s := see(t)

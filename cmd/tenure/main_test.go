@@ -189,7 +189,7 @@ func TestWrongUse(t *testing.T) {
 	require.Contains(t, last["error"], "no etcd endpoints")
 }
 
-// prepared runs a command that does nothing but read the global flags.
+// prepared runs a command that only reads the global flags.
 func prepared(t *testing.T, environment map[string]string, args ...string) (*app, string, error) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -351,7 +351,7 @@ func TestHubThatCannotBeReached(t *testing.T) {
 	require.Contains(t, wrong.stderr.String(), "the name no-such-host.invalid cannot be resolved")
 }
 
-// While the command waits for an event hub, it has no work to finish. So a signal ends it with status 0.
+// While the command waits for an event hub, it has no work to finish, so a signal makes it exit with status 0.
 func TestSignals(t *testing.T) {
 	t.Parallel()
 	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -383,7 +383,7 @@ func TestSignals(t *testing.T) {
 		require.NoError(t, process.Process.Signal(test.signal))
 		_ = process.Wait()
 		require.Equal(t, test.status, process.ProcessState.ExitCode())
-		// Wait for etcd to end before the test deletes its folder.
+		// Wait for etcd to exit before the test deletes its folder.
 		_, err = flock.New(filepath.Join(dir, "server")).TryLockContext(t.Context(), 20*time.Millisecond)
 		require.NoError(t, err)
 	}
@@ -424,7 +424,7 @@ func TestOutputWaitsForItsReader(t *testing.T) {
 	require.Equal(t, text+text, string(read))
 }
 
-// waitForSignals runs a command that ignores the end of its context.
+// waitForSignals runs a command that ignores the cancellation of its context.
 func waitForSignals() {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()

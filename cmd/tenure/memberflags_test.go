@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
-// The chart sets these flags by variables. Workers do not inherit them.
+// The chart sets these flags through environment variables. Workers do not inherit them.
 func TestVariablesSetTheFlagsOfAMember(t *testing.T) {
 	t.Setenv("TENURE_OWNER_ID", "pod-1")
 	t.Setenv("TENURE_METRICS_ADDR", "localhost:0")
@@ -33,7 +33,7 @@ func TestVariablesSetTheFlagsOfAMember(t *testing.T) {
 	}
 }
 
-// Members have the version of their image, and their random owner id begins with the host name.
+// Members report the version of their image, and their random owner ID starts with the host name.
 func TestMemberRecords(t *testing.T) {
 	t.Setenv("TENURE_PROGRAM_VERSION", "1.4.2")
 	f := newFleet(t, 1)

@@ -18,8 +18,8 @@ import (
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
-// No command shows a secret that was given in the place of a file or an address, by any flag or variable. The error
-// says which setting must be a file.
+// No command reveals a secret that was passed instead of a file or an address, in any flag or variable. The error names
+// the setting that must be a file.
 func TestMisplacedSecretsAreNotShown(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
-// The page needs logins for changes, and logins need TLS. Its names are host names.
+// Changes require authentication, and authentication requires TLS. --allowed-hosts accepts only host names.
 func TestTheMonitorIsProtected(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")

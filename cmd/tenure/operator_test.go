@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
 
-// operate gives a command of an operator's.
+// operate runs an operator command.
 func (f *fleet) operate(args string) result {
 	f.t.Helper()
 	return command(f.t, nil, append(strings.Fields(args), "--endpoints", f.endpoints)...)
@@ -121,7 +121,7 @@ func TestAFleetIsSteered(t *testing.T) {
 	f.requireCountsOn()
 }
 
-// Without waiting, commands do not say that members have followed a control.
+// If they do not wait, commands do not claim that members have acted on a control.
 func TestAnOperatorWhoDoesNotWait(t *testing.T) {
 	t.Parallel()
 	s := see(t)
@@ -132,7 +132,7 @@ func TestAnOperatorWhoDoesNotWait(t *testing.T) {
 	r.require(t, exitOK)
 	require.Contains(t, r.stdout, "pod-2 was asked to release it")
 
-	// Nor do they say that a control has ended if there was none.
+	// Nor do they claim to have removed a control that did not exist.
 	r = s.command("partition", "unpin", "orders/billing", "0", "1")
 	r.require(t, exitOK)
 	require.Equal(t, "partition 0 was not pinned\npartition 1 is no longer pinned\n", r.stdout)

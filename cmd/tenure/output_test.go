@@ -101,7 +101,7 @@ func (s *seen) command(args ...string) result {
 
 var times = regexp.MustCompile(`"20\d\d-\d\d-\d\dT[^"]+"`)
 
-// The texts for people and the JSON for scripts.
+// Commands print human-readable text, and JSON for scripts.
 func TestAFleetIsSeen(t *testing.T) {
 	t.Parallel()
 	s := see(t)
@@ -129,7 +129,7 @@ func TestAFleetIsSeen(t *testing.T) {
 	}
 }
 
-// --watch prints a line for each change until a signal ends it.
+// --watch prints a line for each change until a signal stops it.
 func TestChangesAreFollowed(t *testing.T) {
 	t.Parallel()
 	s := see(t)

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If a worker does not end, the drain is late, and the command says so. --force still moves the partition, and the next
-// owner continues from the last checkpoint.
+// If a worker does not exit, the drain times out and the command reports that. --force still moves the partition, and
+// the next owner resumes from the last checkpoint.
 func TestAStuckPartitionIsTakenAway(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)

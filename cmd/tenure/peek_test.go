@@ -22,7 +22,7 @@ func folderWith(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// The command prints the selected lines and exits. It has no etcd.
+// The command prints the selected lines and exits. It needs no etcd.
 func TestPeekAtFiles(t *testing.T) {
 	t.Parallel()
 	dir := folderWith(t, map[string]string{"a": "a0\na1\na2\n", "b": "b0\nincomplete", "empty": ""})

@@ -94,14 +94,14 @@ func (p pod) probe(path string) int {
 	return response.StatusCode
 }
 
-// term stops a pod with SIGTERM, like the kubelet, and waits until it has ended.
+// term stops a pod with SIGTERM, like the kubelet, and waits until it has exited.
 func (p pod) term() {
 	p.t.Helper()
 	p.signal(syscall.SIGTERM)
 	require.NoError(p.t, p.ended(), p.name)
 }
 
-// settled waits until so many pods own the partitions, in equal shares.
+// settled waits until the given number of pods own equal shares of the partitions.
 func (f *fleet) settled(pods int) {
 	f.t.Helper()
 	require.Eventually(f.t, func() bool {

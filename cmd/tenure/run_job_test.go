@@ -20,7 +20,7 @@ echo $$ $PPID
 until [ -e "$BEATS/proceed" ]; do sleep 0.05; done
 echo "$TENURE_WORKER_PARTITION" >>"$BEATS/paid"`
 
-// runJob starts a process of a job that works on one part at a time, and gives a part up at its first failure.
+// runJob starts a job process that runs one part at a time, and gives up on a part after its first failure.
 func (f *fleet) runJob(script string, flags ...string) *runner {
 	f.t.Helper()
 	job := []string{"--on-exit", "finish", "--capacity", "1", "--max-attempts", "1", "--output", "raw"}
@@ -37,7 +37,7 @@ func (f *fleet) paid() []string {
 	return strings.Fields(string(text))
 }
 
-// awaitPayment waits until a worker has begun, and returns the process ids that it has printed.
+// awaitPayment waits until a worker has started, and returns the process IDs that it printed.
 func (r *runner) awaitPayment() (worker, guard int) {
 	r.t.Helper()
 	_, err := fmt.Fscanln(r.stdout, &worker, &guard)
@@ -45,7 +45,7 @@ func (r *runner) awaitPayment() (worker, guard int) {
 	return worker, guard
 }
 
-// requireStopped waits until the command has ended with parts left.
+// requireStopped waits until the command has exited with parts remaining.
 func (r *runner) requireStopped(left string) {
 	r.t.Helper()
 	require.Error(r.t, r.ended())
@@ -53,7 +53,7 @@ func (r *runner) requireStopped(left string) {
 	require.Contains(r.t, r.stderr.String(), " parts left ("+left+")\n")
 }
 
-// A deploy waits for the worker of a job, and what it has done is not repeated.
+// A rollout waits for a job's worker, and its work is not repeated.
 func TestADeployDoesNotInterruptAJob(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -94,7 +94,7 @@ func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
 	require.Equal(t, []string{"0"}, f.paid())
 }
 
-// The second signal ends a worker that the drain waits for, long before the lease would.
+// A second signal kills a worker that the drain is waiting for, long before the lease would expire.
 func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)

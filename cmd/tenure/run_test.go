@@ -23,8 +23,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
-// beater is a worker that counts. It writes each number to a file of its partition, with its fence and the time, and
-// checkpoints it. After SIGTERM it finishes the current number and ends.
+// beater is a worker that counts. It writes each number to its partition's file, with its fence and the time, and
+// checkpoints it. After SIGTERM it finishes the current number and exits.
 const beater = `
 trap 'draining=yes' TERM
 n=${TENURE_WORKER_SEQUENCE_NUMBER:-0}
@@ -147,7 +147,7 @@ func (r *runner) says(want string) {
 	}
 }
 
-// logged waits until the log contains a text at least so many times.
+// logged waits until the log contains a text at least the given number of times.
 func (r *runner) logged(word string, times int) {
 	r.t.Helper()
 	require.Eventually(r.t, func() bool { return strings.Count(r.stderr.String(), word) >= times }, time.Minute,
@@ -213,7 +213,7 @@ func (f *fleet) requireOneAtATime() {
 	}
 }
 
-// requireCountsOn checks that the workers of each partition together repeated and omitted no number.
+// requireCountsOn checks that, taken together, the workers of each partition neither repeated nor skipped a number.
 func (f *fleet) requireCountsOn() {
 	f.t.Helper()
 	for _, id := range f.ids {
@@ -223,7 +223,7 @@ func (f *fleet) requireCountsOn() {
 	}
 }
 
-// Partitions move when a process joins and when it ends. No number is repeated or omitted.
+// Partitions move when a process joins and when it exits. No number is repeated or skipped.
 func TestWorkersMoveWithoutRepeating(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
@@ -240,7 +240,7 @@ func TestWorkersMoveWithoutRepeating(t *testing.T) {
 	f.requireCountsOn()
 }
 
-// While "tenure run" is paused, its workers are killed when the lease ends, and another process starts new ones.
+// While "tenure run" is paused, its workers are killed when the lease expires, and another process starts new ones.
 func TestAStoppedSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -267,7 +267,7 @@ func TestAStoppedSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 	f.requireOneAtATime()
 }
 
-// When "tenure run" is killed, its workers get SIGTERM at once, and SIGKILL when the lease ends.
+// When "tenure run" is killed, its workers get SIGTERM immediately, and SIGKILL when the lease expires.
 func TestAKilledSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -292,7 +292,7 @@ func TestAKilledSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 	f.requireOneAtATime()
 }
 
-// The second signal ends the command and also a worker that ignores SIGTERM.
+// A second signal terminates the command, and even a worker that ignores SIGTERM.
 func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
@@ -338,7 +338,7 @@ func TestEndsOfWorkers(t *testing.T) {
 	require.Contains(t, r.stderr.String(), "ended by signal 9 (killed)")
 }
 
-// Without --on-exit finish, a worker that ends with status 0 has failed. With it, its part of the job is done.
+// Without --on-exit finish, a worker that exits with status 0 has failed. With it, its part of the job is done.
 func TestAJob(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
@@ -382,7 +382,7 @@ func TestAJobWithAPartThatFails(t *testing.T) {
 	require.Equal(t, "1 | done\n", string(printed))
 }
 
-// When tenure-guard dies, all workers end and restart from their checkpoints.
+// When tenure-guard dies, all workers stop and restart from their checkpoints.
 func TestWorkersRestartAfterTheirGuardHasDied(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -426,7 +426,7 @@ func TestRawOutput(t *testing.T) {
 	require.NoError(t, r.ended())
 }
 
-// The command ends when the reader of its output has closed the pipe.
+// The command exits when the reader of its output closes the pipe.
 func TestRunEndsWithTheReaderOfItsOutput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)

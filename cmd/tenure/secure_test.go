@@ -52,7 +52,7 @@ func secure(t *testing.T) *secured {
 	return s
 }
 
-// client returns a client that is logged in as user.
+// client returns a client that is authenticated as user.
 func (s *secured) client(user string) *clientv3.Client {
 	s.t.Helper()
 	info := transport.TLSInfo{

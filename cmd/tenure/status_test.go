@@ -79,8 +79,9 @@ func TestTheAddressOfMetricsIsTaken(t *testing.T) {
 	}
 }
 
-// A worker that fails prints the key of its event hub. Nothing that others can read has this key: etcd's records, the
-// member's page, its metrics and its probes. The rest of the text is for those who may read etcd, or have asked for it.
+// A failing worker prints the key of its event hub. The key appears in nothing that others can read: etcd's records,
+// the member's page, its metrics or its probes. The rest of the error is visible to readers of etcd, and on the page if
+// that is enabled.
 func TestOutputsOfFailedWorkers(t *testing.T) {
 	const key = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=" // made up
 	t.Setenv("EVENTHUB_CONNECTION_STRING", "Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)

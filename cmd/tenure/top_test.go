@@ -85,7 +85,7 @@ func (x *terminal) press(keys string) {
 	require.NoError(x.t, err)
 }
 
-// "tenure top" shows changes and follows keys on a real terminal.
+// "tenure top" shows changes and responds to keys on a real terminal.
 func TestTopOnATerminal(t *testing.T) {
 	t.Parallel()
 	s := see(t)
@@ -181,7 +181,7 @@ func TestPodNamesOnATerminal(t *testing.T) {
 	x.shows("only owned by …q8wzt", ">1 ")
 }
 
-// "tenure top" finds the only group, and ends after a signal.
+// "tenure top" finds the only group, and exits after a signal.
 func TestTopEndsWithASignal(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -230,8 +230,8 @@ func (x *terminal) says(texts ...string) {
 	}, time.Minute, 20*time.Millisecond)
 }
 
-// At 80 columns, "tenure top", the lists and the doctor name the cause of each trouble and the next step. When etcd is
-// out of space, they all say that too.
+// At 80 columns, "tenure top", the lists and the doctor name the cause of each problem and the next step. They all also
+// report when etcd is out of space.
 func TestAllScreensSayWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })

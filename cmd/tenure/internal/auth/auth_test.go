@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// A comment revokes all tokens. A file without any content does not, because a program may be about to write it.
+// A file with only a comment revokes all tokens. An empty file does not, because it may be in the middle of a rewrite.
 func TestTokensAreReadAgain(t *testing.T) {
 	t.Parallel()
 	token := strings.Repeat("x", minLength)

@@ -54,7 +54,7 @@ func TestLoopbackAddresses(t *testing.T) {
 	require.Equal(t, []string{"127.0.0.1:1", "[::1]:2"}, closed)
 }
 
-// A connection for which the server keeps much memory counts as several.
+// A connection that holds a lot of server memory counts as several.
 func TestMemory(t *testing.T) {
 	t.Parallel()
 	limit := newLimit(10)

@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// The doctor says what stops all writes, also if no member of etcd has an alarm, as with slow disks.
+// The doctor reports what blocks all writes, even if no etcd node has an alarm, as with slow disks.
 func TestBlockedWritesAreReported(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// The changes say whether a member has stopped, has died, or had only lost its lease.
+// The changes distinguish a member that stopped, one that died, and one that only lost its lease.
 func TestHowAMemberHasLeft(t *testing.T) {
 	t.Parallel()
 	of := func(m groups.Member) *groups.Snapshot {
@@ -36,7 +36,7 @@ func TestHowAMemberHasLeft(t *testing.T) {
 	require.Equal(t, "has joined", MemberChanges(gone(was), back, now)[0].Text)
 }
 
-// The history has failures and the ends of parts, even if no owner changes.
+// The history includes failures and finished parts, even if no owner changes.
 func TestOutcomesAreChanges(t *testing.T) {
 	t.Parallel()
 	members := map[string]groups.Member{"a": {OwnerID: "a", Job: true}}

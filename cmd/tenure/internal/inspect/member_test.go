@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// A newcomer that waits in a rollout is shown with the reason, and is no trouble.
+// A new member on standby during a rollout is shown with the reason, and is not a problem.
 func TestAStandbyIsShownWithItsReason(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{

@@ -106,7 +106,7 @@ func TestAClockIsWrong(t *testing.T) {
 	}
 }
 
-// Two programs in one group get half of the events each, which is rarely meant.
+// Two programs in one group get half of the events each, which is rarely intended.
 func TestProgramsShareAGroup(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{Members: map[string]groups.Member{
@@ -138,7 +138,7 @@ func TestARestoreIsShown(t *testing.T) {
 	require.NotContains(t, found(now.Add(25*time.Hour)), "database")
 }
 
-// A part of a job that takes long may hang. Its owner measures the time.
+// A slow part of a job may be hung. Its owner measures the time.
 func TestAPartIsSlow(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
@@ -193,7 +193,7 @@ func TestTheBlockingEventIsNamed(t *testing.T) {
 	}
 }
 
-// A planner that does not act is named, also if all partitions have owners.
+// A stalled planner is named, even if all partitions have owners.
 func TestThePlannerIsBlocked(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{

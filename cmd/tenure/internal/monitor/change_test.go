@@ -72,7 +72,7 @@ func (s served) change(t *testing.T, body string, headers ...string) (status int
 	return response.StatusCode, string(text)
 }
 
-// A change on the page does the same as the command. Its record has the login's name.
+// A change on the page has the same effect as the command, and records the operator's name.
 func TestChangesAreThoseOfTheCommands(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("control/partitions", `{"partitions":["0","1"]}`)
@@ -184,7 +184,7 @@ func TestACancelledChangeIsTakenBack(t *testing.T) {
 	require.Empty(t, found.Kvs)
 }
 
-// Changes need a login. Other sites cannot use the browser of an operator who is logged in.
+// Changes require authentication. Other sites cannot act through the browser of an authenticated operator.
 func TestOthersChangeNothing(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("control/partitions", `{"partitions":["0"]}`)

@@ -50,8 +50,8 @@ func issue(t *testing.T, name string) (certificate, key string) {
 	return certificate, key
 }
 
-// A client certificate of the right CA logs in with its common name. After the CA was replaced, the certificate is
-// rejected on open connections, too.
+// A client certificate from the right CA authenticates as its common name. After the CA is replaced, the certificate is
+// rejected even on open connections.
 func TestCertificatesLogIn(t *testing.T) {
 	serverCert, serverKey := issue(t, "server")
 	ann, annKey := issue(t, "ann")

@@ -19,7 +19,7 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 		// Texts of other programs.
 		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Offset",
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
-		// It leads past the load balancer.
+		// It would let clients bypass the load balancer.
 		"Ownership.Address",
 		// No page needs these.
 		"Failure.Replaces", "Member.Lock", "Member.Replaced", "Member.Process", "PlannerRecord.Lock", "Checkpoint.Ledger",

@@ -44,7 +44,7 @@ func TestReadingIsEnough(t *testing.T) {
 	following.Wait()
 }
 
-// Screens and the log say when etcd stops answering or accepting writes, and when it works again.
+// Screens and the log report when etcd stops answering or accepting writes, and when it recovers.
 func TestSilenceIsNoticed(t *testing.T) {
 	core, log := observer.New(zap.WarnLevel)
 	p := NewPulse(nil)

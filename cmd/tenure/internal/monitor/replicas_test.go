@@ -74,7 +74,7 @@ var hubGroup = tenure.Group{
 	Namespace: "ns.servicebus.windows.net", Stream: "orders", Name: "billing",
 }
 
-// Each partition counts with its lag, up to that of one replica.
+// Each partition contributes its lag, capped at one replica.
 func TestReplicasForLag(t *testing.T) {
 	at := func(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 	handled := map[string]tenure.Checkpoint{"0": at(120), "1": at(130)}
@@ -150,7 +150,7 @@ func TestReplicasForLag(t *testing.T) {
 	})
 }
 
-// Each partition counts with the events that arrive, up to those that one replica handles.
+// Each partition contributes its arrival rate, capped at one replica.
 func TestReplicasForLoad(t *testing.T) {
 	look := func(after time.Duration, lasts ...int64) *Ends {
 		ends, err := endsOf(t.Context(), &fakeHub{lasts: lasts}, zap.NewNop())
@@ -169,9 +169,9 @@ func TestReplicasForLoad(t *testing.T) {
 	require.InDelta(t, 0.5+1, got.load, 0, "partition 3 belongs to a new hub")
 }
 
-// A fleet keeps up with a steady stream. Whenever it is asked for, the number of replicas is one: neither none, because
-// the checkpoints are newer than the known ends of the hub, nor many, because they are written only now and then. The
-// metric has the lag of one moment.
+// A fleet that keeps up with a steady stream always needs one replica: not zero, although the checkpoints are newer
+// than the known ends of the hub, and not many, although checkpoints are only written periodically. The metric reports
+// the lag at a single point in time.
 func TestAFleetThatKeepsUpNeedsOneReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

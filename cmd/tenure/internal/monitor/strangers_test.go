@@ -167,7 +167,7 @@ func (h *brokenHub) GetPartitionProperties(
 
 func (h *brokenHub) Close(context.Context) error { panic("close") }
 
-// A defect that a request meets ends only that request.
+// A panic while serving a request fails only that request.
 func TestPanicsEndNoServer(t *testing.T) {
 	t.Parallel()
 	for _, hub := range []*brokenHub{{}, {opens: true}, {opens: true, lists: true}} {

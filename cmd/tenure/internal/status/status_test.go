@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/internal/authfail"
 )
 
-// /healthz fails when etcd has refused the process's requests for five minutes, and says why.
+// /healthz fails, with the reason, once etcd has rejected the process's requests for five minutes.
 func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 	t.Parallel()
 	var refusals authfail.Log
@@ -56,7 +56,7 @@ func (brokenCollector) Describe(chan<- *prometheus.Desc) {}
 
 func (brokenCollector) Collect(chan<- prometheus.Metric) { panic("a defect") }
 
-// A defect that a request meets ends only that request.
+// A panic while serving a request fails only that request.
 func TestPanicsEndNoServer(t *testing.T) {
 	t.Parallel()
 	server, err := Listen(t.Context(), "localhost:0", Access{}, zap.NewNop())

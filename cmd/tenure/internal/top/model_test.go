@@ -81,7 +81,7 @@ func TestKeys(t *testing.T) {
 	require.Contains(t, press("/", "n", "o", "n", "e", "enter", "enter", "down"), "only with none")
 }
 
-// While etcd does not answer, the view says so, and its times stand still.
+// While etcd does not answer, the view reports that and freezes its times.
 func TestSilenceIsShown(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
@@ -105,7 +105,7 @@ func BenchmarkRefresh(b *testing.B) {
 	}
 }
 
-// The view ends with an error, and does not show an old state forever.
+// The view exits with an error instead of showing stale state forever.
 func TestTopEndsWithTheMirror(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
