@@ -167,7 +167,7 @@ func All() []Defect {
 	}`),
 		}, simulation},
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
-			edit("balancer", "reconciler.go", `	rc.auditor.step(ctx, now, &w.slots)
+			edit("balancer", "reconciler.go", `	rc.auditor.step(ctx, now, &rc.slots)
 `, ``),
 		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
