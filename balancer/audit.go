@@ -11,12 +11,13 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// auditsPerTTL is how many times per lease TTL a member audits its lease while that is likely to find something: in a
-// group with processors of the Event Hubs SDKs, which take partitions from each other, and while a handler has not
-// stopped although its partition was taken away.
+// auditsPerTTL is how many times per lease TTL a member audits its lease while an audit is likely to find a loss: in a
+// group with Event Hubs SDK Processors, which steal partitions from each other, and while a handler is still running
+// although its partition was taken away.
 const auditsPerTTL = 3
 
-// auditor makes the store compare its ownerships with the keys on its lease, at intervals. Those that are lost end.
+// auditor periodically makes the store compare its ownerships with the keys on its lease. The store cancels the
+// ownerships that were lost.
 type auditor struct {
 	*env
 
@@ -31,7 +32,7 @@ func newAuditor(e *env) *auditor {
 	return &auditor{env: e}
 }
 
-// reset handles the start of a period of trust, when the store knows what it owns.
+// reset starts the audit interval at the start of a period of trust, when the store knows what it owns.
 func (a *auditor) reset(now time.Time, ttl time.Duration) { a.auditedAt, a.ttl = now, ttl }
 
 // soon makes the next step audit the lease, because records on it are likely to be missing.
@@ -62,7 +63,7 @@ func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
 		switch {
 		case err == nil:
 			if a.alerts == alerts { // Otherwise the audit may have been too early.
-				a.auditedAt = time.Now().Add(-backoff.Jitter(a.timing.audit / 4)) // Members that started together spread.
+				a.auditedAt = time.Now().Add(-backoff.Jitter(a.timing.audit / 4)) // Spread out members that start together.
 			}
 			a.refusals.Accepted(readsRefused)
 		case errors.Is(err, tenure.ErrPermissionDenied):

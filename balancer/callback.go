@@ -10,19 +10,19 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// callbackGrace is how long a callback has to return after its context was canceled.
-const callbackGrace = time.Second
+// callbackStopTimeout is how long a callback has to return after its context is canceled.
+const callbackStopTimeout = time.Second
 
-// callback calls a function of the program that is not a handler, such as the source, and returns a panic as an error.
-// The function gets ctx. If it ignores that, callback keeps waiting while the member runs, so that such calls do not
-// pile up. A member that is leaving waits only for callbackGrace.
+// callback calls a user function other than the handler, such as the source, and converts a panic into an error. f must
+// use ctx. If f ignores the cancellation, callback keeps waiting while the member runs, so that hung calls do not pile
+// up. A member that is leaving waits only for callbackStopTimeout.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
 	defer e.timeCall(memberctx.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
 	var result, zero T
 	err, returned := errGoexit, make(chan struct{})
 	go func() { // Member.Run does not wait for callbacks that never return.
 		defer close(returned)
-		err = guard(name, func() (err error) {
+		err = recoverPanic(name, func() (err error) {
 			result, err = f()
 			return err
 		})
@@ -33,7 +33,8 @@ func callback[T any](ctx context.Context, e *env, name string, f func() (T, erro
 	return result, err
 }
 
-// awaitCallback reports whether a callback returns within callbackGrace after ctx is canceled and the member leaves.
+// awaitCallback waits for a callback, and reports whether it returned. It gives up callbackStopTimeout after both ctx
+// is canceled and the member has started to leave.
 func (e *env) awaitCallback(ctx context.Context, name string, returned <-chan struct{}) bool {
 	for _, canceled := range [...]<-chan struct{}{ctx.Done(), e.ending.Done()} {
 		select {
@@ -45,7 +46,7 @@ func (e *env) awaitCallback(ctx context.Context, name string, returned <-chan st
 	select {
 	case <-returned:
 		return true
-	case <-time.After(callbackGrace):
+	case <-time.After(callbackStopTimeout):
 		e.log.Error("callback has not returned after its context was canceled", zap.String("call", name))
 		return false
 	}

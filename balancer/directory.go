@@ -15,16 +15,17 @@ import (
 	"github.com/tenure-go/tenure/internal/loglimit"
 )
 
-// Directory knows who owns the partitions of a group, and at which [Options].Address. It follows etcd with one watch,
-// so lookups are local. Any process can open one for any group: of a balancer, a consumer or a job. It is independent
-// of the process's [Member], so it works before Run and after it. It is safe for concurrent use.
+// Directory tracks the owner of each partition of a group, and the owner's [Options].Address. It follows etcd with one
+// watch, so lookups are local. Any process can open a directory for any group, whether of a balancer, a consumer or a
+// job. It is independent of the process's [Member], so it also works before and after Run. It is safe for concurrent
+// use.
 //
-// To pass HTTP requests on to the owner, use [github.com/tenure-go/tenure/balancer/router], which implements both the
+// To forward HTTP requests to the owner, use [github.com/tenure-go/tenure/balancer/router], which implements both the
 // sender and the receiver. For other protocols, see [Directory.Do].
 //
-// A directory usually learns of a claim within milliseconds. While etcd is unreachable, it keeps its last contents. If
-// its watch stops without an error, or etcd is restored, it is up to date again about 3 s after Do begins to wait, 7 s
-// after the next rebalance, and 70 s after any other change.
+// A directory usually sees a claim within milliseconds. While etcd is unreachable, it serves its last known state. If
+// its watch stalls without an error, or etcd is restored from a snapshot, it catches up about 3 s after Do starts
+// waiting, 7 s after the next rebalance, or 70 s after any other change.
 type Directory struct {
 	store  *groups.Store
 	owners *groups.Owners
@@ -37,7 +38,7 @@ type DirectoryOptions struct {
 	// from package etcdenv, and otherwise to "/tenure/v1".
 	Prefix string
 
-	// Logger is as in [Options]. Defaults to warnings and errors on standard error.
+	// Logger receives structured logs, see [Options].Logger. Defaults to warnings and errors on standard error.
 	Logger *zap.Logger
 }
 
@@ -50,24 +51,24 @@ type Owner struct {
 
 // Errors of [Directory.Do].
 var (
-	// ErrNotOwner tells [Directory.Do] that a request had no effect: the connection could not be opened, or the receiver
-	// refused it because it does not run the partition's handler. Do not return it after a timeout or a broken
-	// connection, unless the request is idempotent: the owner may have executed it.
+	// ErrNotOwner tells [Directory.Do] that a request had no effect: the connection could not be opened, or the
+	// receiver rejected the request because it is not running the partition's handler. Do not return it after a timeout
+	// or a broken connection, unless the request is idempotent: the owner may have executed it.
 	ErrNotOwner = errors.New("not the owner of the partition")
 
-	// ErrNotDelivered means that [Directory.Do] has given up, and the request had no effect.
+	// ErrNotDelivered means that [Directory.Do] gave up, and that the request had no effect.
 	ErrNotDelivered = errors.New("request not delivered")
 
-	// ErrUnknownPartition means that the group's members do not list the partition. They add a new partition up to
-	// [Options].SourceInterval after their [Source] has it.
+	// ErrUnknownPartition means that the group's members do not list the partition. They can take up to
+	// [Options].SourceInterval to add a partition that is new in their [Source].
 	ErrUnknownPartition = errors.New("unknown partition")
 
 	// ErrNoAddress means that the partition's owner has not set [Options].Address.
 	ErrNoAddress = errors.New("the owner has no address (set balancer.Options.Address)")
 )
 
-// OpenDirectory reads the group's ownerships, and waits for etcd if necessary. ctx applies only to that: the directory
-// works until [Directory.Close]. The group need not exist yet. options may be nil.
+// OpenDirectory returns a directory once it has read the group's ownerships, waiting for etcd if necessary. ctx bounds
+// only this first read: the directory works until [Directory.Close]. The group need not exist yet. options may be nil.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrPermissionDenied] without permission to read the group; ctx's error.
 func OpenDirectory(
@@ -88,35 +89,35 @@ func OpenDirectory(
 	return &Directory{store: store, owners: owners, group: group}, nil
 }
 
-// Owner returns the owner of a partition. It returns false while the partition has none, and after Close. It sends no
+// Owner returns the owner of a partition. It returns false while the partition is unowned, and after Close. It sends no
 // request.
 //
-// The result can be outdated by the time it is used. Also, a member owns a partition shortly before its handler starts,
-// and after it has returned. So the receiver of a request must check that it runs the partition's handler, even if the
-// directory names the process itself.
+// The result can be stale by the time it is used. Also, a member owns a partition from shortly before its handler
+// starts until shortly after the handler returns. The receiver of a request must therefore check that it is running the
+// partition's handler, even if the directory names the local process.
 func (d *Directory) Owner(partition string) (Owner, bool) {
 	owner := d.owners.Lookup(partition).Owner
 	return Owner{owner.ID, owner.Address, owner.Revision}, owner.ID != ""
 }
 
-// The delay before Do calls send again for the same ownership.
+// Bounds of the backoff before Do calls send again for the same ownership.
 const (
 	minResendDelay = 5 * time.Millisecond
 	maxResendDelay = 250 * time.Millisecond
 )
 
-// Do calls send with the partition's owner, and returns send's error. If that matches [ErrNotOwner], Do calls send
-// again as soon as there is another owner, and after at most 250 ms if it is still the same. While the partition has no
-// owner, Do waits. That takes up to a lease TTL after a crash, and has no end for a partition that is paused or
-// finished, so give ctx a deadline. send gets ctx.
+// Do calls send with ctx and the partition's owner, and returns send's error. If that error matches [ErrNotOwner], Do
+// retries: as soon as the owner changes, or after at most 250 ms if it does not. While the partition is unowned, Do
+// waits. That takes up to a lease TTL after a crash, and forever for a paused or finished partition, so give ctx a
+// deadline.
 //
-// The receiver must execute the request only while it runs the partition's handler. Otherwise it must refuse it, and
-// never pass it on: two processes whose directories disagree would send it back and forth. The owner can be this
-// process, which needs no special case.
+// The receiver must execute the request only while it is running the partition's handler. Otherwise it must reject the
+// request, and never forward it: two processes whose directories disagree would send it back and forth. The owner can
+// be the local process, which needs no special case.
 //
-// Do's own errors match [ErrNotDelivered], and their reason: [ErrUnknownPartition], once the group's first member has
-// joined; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, with what Do was waiting for. Any other error is from
-// send, and the request may have had an effect. So ctx's error alone does not mean that it can be repeated.
+// Do's own errors match both [ErrNotDelivered] and their reason: [ErrUnknownPartition], once the group's first member
+// has joined; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, along with what Do was waiting for. Any other error
+// comes from send, and the request may have had an effect. So ctx's error alone does not mean that a retry is safe.
 func (d *Directory) Do(ctx context.Context, partition string, send func(ctx context.Context, owner Owner) error) error {
 	delay := backoff.New(minResendDelay, maxResendDelay)
 	var waiting error
@@ -153,7 +154,7 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 	return d.failure(partition, fmt.Errorf("%w: %w", context.Cause(ctx), waiting))
 }
 
-// awaitChange waits until the partition has another ownership than found, and reports whether it has.
+// awaitChange waits up to limit for the partition's ownership to differ from found, and reports whether it does.
 func (d *Directory) awaitChange(ctx context.Context, partition string, found groups.Lookup, limit time.Duration) bool {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -173,5 +174,5 @@ func (d *Directory) failure(partition string, err error) error {
 	return fmt.Errorf("balancer: partition %.128q of %v: %w: %w", partition, d.group, ErrNotDelivered, err)
 }
 
-// Close stops the watch, and calls of Do that wait. It does not close the etcd client. Calling it again does nothing.
+// Close stops the watch, and makes waiting calls of Do return. It does not close the etcd client. It is idempotent.
 func (d *Directory) Close() { d.store.Close() }

@@ -5,14 +5,14 @@
 //	...
 //	err = member.Run(ctx) // blocks until ctx is canceled
 //
-// To process events, use package consumer; for work that ends, package job. Both are built on this package. Package
+// To process events, use package consumer; for finite work, use package job. Both are built on this package. Package
 // balancertest tests handlers without etcd. To send requests to the owner of a partition, use package
 // [github.com/tenure-go/tenure/balancer/router] for HTTP, and a [Directory] for other protocols.
 //
 // # Handlers
 //
-// There is one rule: a [Handler] runs until its context is canceled. That happens before another member can own the
-// partition. A handler that has a position resumes after [Partition.Position], and records its progress with
+// There is one rule: a [Handler] runs until its context is canceled, which happens before another member can own the
+// partition. A handler that tracks a position resumes after [Partition.Position], and records its progress with
 // [Partition.Mark]:
 //
 //	func watch(ctx context.Context, p *balancer.Partition) error {
@@ -26,22 +26,23 @@
 //		return nil
 //	}
 //
-// A rebalance or a shutdown then repeats no step, and a crash repeats those of the last [Options].CheckpointInterval.
+// A rebalance or a shutdown then repeats no step, and a crash repeats the steps of the last
+// [Options].CheckpointInterval.
 //
-// In the repository, docs/design.md has the guarantees with their conditions, and INTERNALS.md describes the
+// In the repository, docs/design.md states the guarantees and their conditions, and INTERNALS.md describes the
 // implementation.
 //
 // # Failures
 //
 //   - The process crashes or loses its network: other members claim its partitions when its lease expires
-//     ([Options].LeaseTTL). No action is required. A process that restarts on the same machine with the same
-//     [Options].OwnerID does not wait for that (Linux).
+//     ([Options].LeaseTTL). No action is required. On Linux, a process that restarts on the same machine with the same
+//     [Options].OwnerID does not wait for the lease to expire.
 //   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts are canceled with
 //     [ErrTrustEnded]. They restart when etcd is available again. Create the client with
-//     [github.com/tenure-go/tenure/lease.DialOptions]. Otherwise it may try to reconnect only every two minutes.
-//   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
-//     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
-//     whose handlers work. Once it has failed on three members, it stays. The error is logged and passed to
+//     [github.com/tenure-go/tenure/lease.DialOptions], or it may wait up to two minutes between attempts to reconnect.
+//   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to 1
+//     min. After five consecutive failures without progress, the partition moves to another member, if there is one
+//     whose handlers work. Once it has failed on three members, it stops moving. The error is logged and passed to
 //     [Options].OnEvent.
 //   - A handler does not drain in time ([Options].DrainTimeout), or makes no progress for too long
 //     ([Options].StallLimit): [Partition.Owned] is canceled with [ErrDrainTimeout] or [ErrStalled]. Raise the limit, or
@@ -49,6 +50,6 @@
 //   - A checkpoint returns [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]: another owner or an operator
 //     changed the record. Return from the handler.
 //   - A checkpoint cannot be read: its partition is not handled. Repair or delete the record, see "tenure doctor".
-//   - Run returns [ErrOwnerInUse]: another live process has the same [Options].OwnerID. Give each process its own.
-//   - Run returns [ErrAlreadyMember]: the process runs two members in one group. Give each handler its own group.
+//   - Run returns [ErrOwnerInUse]: another live process has the same [Options].OwnerID. Give each process a unique ID.
+//   - Run returns [ErrAlreadyMember]: the process runs two members in one group. Use a separate group for each handler.
 package balancer

@@ -27,7 +27,7 @@ type loop struct {
 	wakeAt   time.Time     // when the timer fires, zero if it is not set
 	lastStep time.Duration // how long the latest step took
 
-	fatal error // the first error that the member cannot continue after
+	fatal error // the first unrecoverable error
 }
 
 func newLoop(log *zap.Logger) *loop {
@@ -36,7 +36,7 @@ func newLoop(log *zap.Logger) *loop {
 	}
 }
 
-// post has the loop run f, and then take a step. It does nothing once the loop has stopped.
+// post makes the loop run f and then take a step. It does nothing once the loop has stopped.
 func (l *loop) post(f func()) {
 	select {
 	case l.inbox <- f:
@@ -73,7 +73,7 @@ func (l *loop) wait(done <-chan struct{}) bool {
 	case f := <-l.inbox:
 		f()
 	}
-	// A step goes through all partitions, so it should not run once for each of a thousand handlers that return together.
+	// A step visits all partitions, so batch the posted functions: a thousand handlers may return together.
 	limit := time.NewTimer(min(4*l.lastStep, time.Second/2))
 	defer limit.Stop()
 	for {
@@ -92,8 +92,8 @@ func (l *loop) stop() {
 	l.goroutines.Wait()
 }
 
-// follow calls f in the background, and makes Member.Run return its error. While etcd denies permission, it calls f
-// again: an operator may be changing a role. The returned channel is closed when f has returned for good.
+// follow calls f in the background, and makes Member.Run return its error. It retries f while etcd denies permission,
+// because an operator may be changing a role. The returned channel is closed after the last call of f.
 func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan struct{} {
 	done := make(chan struct{})
 	l.goroutines.Go(func() {
@@ -110,26 +110,25 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 	return done
 }
 
-// task is a kind of housekeeping request that a member sends to etcd, apart from its claims, checkpoints and lease
-// renewals.
+// task paces one kind of housekeeping request to etcd. Claims, checkpoints and lease renewals are not tasks.
 //
-// A task has at most one request in flight, which carries all pending changes. The next one follows after a pause. The
-// pause doubles while there is more to do, and is reset when there has been nothing to do for a while. So the number of
-// requests does not depend on how many partitions have problems: a member sends at most ten requests of a task in the
-// first ten seconds, and then one every three to five seconds.
+// A task has at most one request in flight, which carries all pending changes. The next request follows after a
+// backoff, which doubles while there is more to do, and is reset after an idle period. So the number of requests does
+// not depend on how many partitions have problems: a member sends at most ten requests per task in the first ten
+// seconds, and then one every three to five seconds.
 type task struct {
 	inFlight  bool
 	notBefore time.Time // when the next request may be sent
 	backoff   *backoff.Backoff
 }
 
-// Pauses between two requests of a task.
+// Bounds of the backoff between two requests of a task.
 const (
 	minTaskPause = 50 * time.Millisecond
 	maxTaskPause = 5 * time.Second
 )
 
-// isDue reports whether a request may be sent now. If not, it wakes the loop when it may.
+// isDue reports whether a request may be sent now. If not, it schedules a step for when it may.
 func (l *loop) isDue(t *task, now time.Time) bool {
 	if t.inFlight {
 		return false // the response wakes the loop

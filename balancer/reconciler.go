@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// env is what the parts of a running member share.
+// env is the state that the components of a running member share.
 type env struct {
 	*Member
 	*loop
@@ -29,21 +29,22 @@ type env struct {
 
 	inOnEvent atomic.Bool // a call of Options.OnEvent has not returned
 
-	lifetime    context.Context // is canceled when the member has left the group
+	lifetime    context.Context // canceled when the member has left the group
 	endLifetime context.CancelFunc
 
-	ending      context.Context // is canceled when the member begins to leave, or the context of Member.Run is
+	ending      context.Context // canceled when the member starts to leave, or with the context of Member.Run
 	beginEnding context.CancelFunc
 }
 
-// isFinite reports whether the group's partitions end.
+// isFinite reports whether the group's partitions can finish, as the parts of a job do.
 func (e *env) isFinite() bool { return e.client.Exhausted != nil }
 
-// reconciler moves partitions through their phases, see slot.go. It compares the partitions that are assigned to the member
-// with those that it owns (reconcile.go), claims them (claim.go), decides what follows a run of the handler
-// (outcome.go, finish.go), and releases them (release.go). Its state belongs to the loop.
+// reconciler moves partitions through their phases, see slot.go. It compares the member's assignment with the
+// partitions that it owns (reconcile.go), claims the missing ones (claim.go), decides what follows a run of the handler
+// (outcome.go, finish.go), and releases partitions (release.go). Only the loop accesses its state.
 //
-// Everything else is a part with its own state. The parts have no reference to the reconciler, whose step calls them.
+// Everything else lives in components that own their state. step calls them, and they have no reference to the
+// reconciler.
 type reconciler struct {
 	*env
 
@@ -136,7 +137,7 @@ func (rc *reconciler) step() {
 		return
 	case rc.trust.lapsed():
 		// If the lease is renewed just before trust ends, trustEnded is not called. So check again soon.
-		rc.wakeBy(now.Add(rc.trust.grace / lapseChecks))
+		rc.wakeBy(now.Add(rc.trust.stopTimeout / lapseChecks))
 		return
 	case rc.leaving:
 		for _, s := range rc.slots.byID {

@@ -10,11 +10,11 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// The member times the program's calls in one way, whatever the kind of handler. It logs those that are slow, and
-// publishes the oldest one of each partition with its failures. It never interrupts them: the stall limit does that.
+// The member times calls of user code in the same way for every kind of handler. It logs slow calls, and publishes the
+// oldest one of each partition in its failure record. It never interrupts them: the stall limit does that.
 
-// timeCall logs a call when it has become slow, and each time that its duration has doubled, until stop is called. It
-// then passes that duration to slow. stop waits for slow, and reports whether it was called.
+// timeCall logs a call when it becomes slow, and again each time its duration doubles, until stop is called. Each time,
+// it also passes the duration to slow. stop waits for slow to return, and reports whether slow was ever called.
 func (e *env) timeCall(call memberctx.Timed, partition string, slow func(took time.Duration)) (stop func() (wasSlow bool)) {
 	var mu sync.Mutex
 	var timer *time.Timer
@@ -65,7 +65,7 @@ type slowCalls struct {
 	took map[*memberctx.Timed]time.Duration
 }
 
-// set records how long a call has taken, or with 0 that it has returned.
+// set records how long a call has run. A duration of 0 means that it has returned.
 func (all *slowCalls) set(call *memberctx.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -79,7 +79,7 @@ func (all *slowCalls) set(call *memberctx.Timed, took time.Duration) {
 	all.took[call] = took
 }
 
-// oldest returns zero values if no call is slow.
+// oldest returns the slow call that started first, or zero values if no call is slow.
 func (all *slowCalls) oldest() (oldest memberctx.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -105,7 +105,7 @@ func (r *handlerRun) Time(call memberctx.Timed) (end func()) {
 	}
 }
 
-// timeOverdue times a handler that ignores its canceled context, until it returns. Meanwhile no other one can start.
+// timeOverdue times a handler that ignores its canceled context, until it returns. No other run can start until then.
 func (r *handlerRun) timeOverdue() {
 	defer r.Time(memberctx.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
 	select {
@@ -114,8 +114,8 @@ func (r *handlerRun) timeOverdue() {
 	}
 }
 
-// observeBacklog is called with each lag of a plain handler. The member does not see its calls, and cannot tell a
-// handler that hangs from one that has nothing to do. So it times the events that wait while there is no progress.
+// observeBacklog is called with each lag reading of a plain handler. The member does not see the calls inside such a
+// handler, and cannot tell a hung handler from an idle one. So it measures how long events wait without progress.
 func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 	since := r.backlogSince
 	if r.backlogSince = asked; lag == 0 || r.HasLast() { // The lag includes events whose mark is not stored yet.

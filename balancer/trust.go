@@ -8,18 +8,18 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// trust is a period in which the lease can be trusted for long enough to handle events. Its context ends a stop timeout
-// before the trust in the lease term does, so that a handler that respects its context has returned by then. If the
-// lease is renewed after that but before the term ends, another period begins.
+// trust is a period in which the lease can be trusted for long enough to handle events. Its context is canceled one
+// stop timeout before the lease term stops being trusted, so a handler that respects its context has returned by then.
+// If the lease is renewed in between, a new period starts.
 type trust struct {
-	term      *lease.Term
-	remaining func() time.Duration // how long the term can be trusted
-	grace     time.Duration        // the stop timeout: how long a handler has to return
+	term        *lease.Term
+	remaining   func() time.Duration // how long the term can be trusted
+	stopTimeout time.Duration        // how long a handler has to return
 
-	ctx context.Context // ends with ErrTrustEnded
+	ctx context.Context // canceled with ErrTrustEnded
 	end context.CancelCauseFunc
 
-	termCtx context.Context // ends with the term
+	termCtx context.Context // canceled when the term is over
 }
 
 // The stop timeout is TTL/stopTimeoutPart, but at least the time that a process needs to react.
@@ -32,8 +32,8 @@ func stopTimeout(ttl time.Duration) time.Duration {
 	return max(ttl/stopTimeoutPart, minimumStopTimeout)
 }
 
-// lapsed checks the clock, because timers fire late after the process was suspended.
-func (t *trust) lapsed() bool { return t.remaining() <= t.grace }
+// lapsed reports whether the period is over. It checks the clock, because timers fire late after a suspend.
+func (t *trust) lapsed() bool { return t.remaining() <= t.stopTimeout }
 
 // err returns [ErrTrustEnded] if the trust has lapsed.
 func (t *trust) err() error {
@@ -43,8 +43,8 @@ func (t *trust) err() error {
 	return nil
 }
 
-// followTrust calls begun and ended for each period of trust, until ctx ends or the keeper closes. It returns the
-// reason.
+// followTrust calls begun and ended for each period of trust, until ctx is canceled or the keeper is closed. It returns
+// the reason.
 func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*trust)) error {
 	for {
 		term, err := keeper.Term(ctx)
@@ -58,17 +58,17 @@ func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*t
 func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)) {
 	termCtx, endTerm := context.WithCancelCause(ctx)
 	defer endTerm(ErrTrustEnded)
-	grace := stopTimeout(term.TTL())
+	timeout := stopTimeout(term.TTL())
 	for {
-		// Require twice the grace, so that handlers are not started for a period that ends at once.
-		wait := func() time.Duration { return min(2*grace-term.Remaining(), grace/4) }
-		if !pass(ctx, term, wait) {
+		// Require twice the stop timeout, so that handlers are not started for a period that ends immediately.
+		wait := func() time.Duration { return min(2*timeout-term.Remaining(), timeout/4) }
+		if !sleepInTerm(ctx, term, wait) {
 			return
 		}
-		t := &trust{term: term, remaining: term.Remaining, grace: grace, termCtx: termCtx}
+		t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}
 		t.ctx, t.end = context.WithCancelCause(termCtx) //nolint:fatcontext // The contexts are not nested.
 		begun(t)
-		lasts := pass(ctx, term, func() time.Duration { return term.Remaining() - grace })
+		lasts := sleepInTerm(ctx, term, func() time.Duration { return term.Remaining() - timeout })
 		t.end(ErrTrustEnded)
 		ended(t)
 		if !lasts {
@@ -77,8 +77,8 @@ func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)
 	}
 }
 
-// pass waits until wait returns 0 or less. It returns false if the term or ctx ends first.
-func pass(ctx context.Context, term *lease.Term, wait func() time.Duration) bool {
+// sleepInTerm sleeps until wait returns 0 or less. It returns false if the term is over or ctx is canceled first.
+func sleepInTerm(ctx context.Context, term *lease.Term, wait func() time.Duration) bool {
 	for term.Err() == nil {
 		left := wait()
 		if left <= 0 {

@@ -14,6 +14,6 @@
 //		})
 //	}
 //
-// The handler receives a regular [balancer.Partition], with the same code behind its contexts, marks and checkpoints as
-// on a member. The functions of consumers and jobs need no such help: call them directly.
+// The handler receives a regular [balancer.Partition], whose contexts, marks and checkpoints run the same code as on a
+// member. The functions of consumers and jobs need no harness: call them directly.
 package balancertest

@@ -17,7 +17,7 @@ import (
 const (
 	readTimeout   = 30 * time.Second
 	cancelTimeout = 5 * time.Second
-	quietTime     = 200 * time.Millisecond // for which a reader is watched at the end of its partition
+	quietTime     = 200 * time.Millisecond // how long a reader is watched at the end of its partition
 
 	maxEmptyPages = 1000 // in a row
 	maxResumes    = 10   // positions from which reading is resumed
@@ -26,16 +26,16 @@ const (
 // CheckStream tests a stream against the contract of [consumer.Stream], without etcd. It returns the first violation,
 // or nil.
 //
-// Before the call, put some events into a partition, enough for several pages, and add no more. want identifies all of
-// them in order, and identify returns the same for the value of an event, such as the ID in its body.
+// Before the call, put enough events for several pages into a partition, and add no more. want lists the IDs of all
+// those events in order, and identify returns the ID for an event's value, for example from its body.
 //
 // CheckStream reads the partition several times: from the beginning with different limits, and after positions that the
 // stream has returned, with and without their offsets. It checks that:
 //
-//   - exactly the events after the position follow, with the same sequence numbers and keys each time;
+//   - exactly the events after the position are returned, with the same sequence numbers and keys each time;
 //   - positions advance, and a later read does not overwrite the values of an earlier one;
-//   - a stream that starts at the latest event is a [consumer.LatestStarter], and says where it starts;
-//   - Read waits at the end of the partition, and returns when its context is canceled;
+//   - a stream that starts at the latest event is a [consumer.LatestStarter], and reports where it starts;
+//   - Read blocks at the end of the partition, and returns when its context is canceled;
 //   - Close succeeds, and the lag of a [consumer.Lagger] is plausible.
 //
 // It waits up to 30 s for each page, and works in the virtual time of package testing/synctest.
@@ -160,7 +160,7 @@ func (c *streamCheck[T, ID]) read(ctx context.Context, from resumption, limit in
 	return r.positions, nil
 }
 
-// reading is the use of one reader.
+// reading is the state of one pass over the partition with one reader.
 type reading[T any, ID comparable] struct {
 	*streamCheck[T, ID]
 
@@ -187,7 +187,7 @@ func (r *reading[T, ID]) toEnd(ctx context.Context) error {
 				"method StartsAtLatest)", r.want[next], readTimeout)
 		}
 	}
-	if r.at.after.IsZero() { // The reader must say where it starts.
+	if r.at.after.IsZero() { // The reader must report where it starts.
 		if err := r.readFor(ctx, readTimeout, func() bool { return r.pages > 0 }); err != nil || r.at.after.IsZero() {
 			return err
 		}
@@ -195,7 +195,7 @@ func (r *reading[T, ID]) toEnd(ctx context.Context) error {
 	return r.readFor(ctx, quietTime, func() bool { return false })
 }
 
-// readFor reads pages until a condition holds or a time has passed.
+// readFor reads pages until isEnough returns true or the timeout expires.
 func (r *reading[T, ID]) readFor(ctx context.Context, timeout time.Duration, isEnough func() bool) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 // livenessTimeout is how long /healthz waits for all members together.
 const livenessTimeout = 5 * time.Second
 
-// Member is a member of package balancer, a consumer or a job. A program can also implement it for checks of its own.
-// The responses to probes contain the text of its errors.
+// Member is a member of package balancer, a consumer or a job. A program can also implement it to add custom checks.
+// Probe responses include the text of its errors.
 type Member interface {
 	// Alive returns an error if the process should be restarted. It must return when ctx is canceled.
 	Alive(ctx context.Context) error
@@ -32,7 +32,7 @@ type Member interface {
 
 // Options configure a [Handler].
 type Options struct {
-	// Gatherer has the program's own metrics. Do not register the members' metrics with it. Defaults to
+	// Gatherer provides the program's own metrics. Do not register the members' metrics with it. Defaults to
 	// [prometheus.DefaultGatherer], which includes the metrics of the Go runtime and the process.
 	Gatherer prometheus.Gatherer
 }
@@ -69,7 +69,7 @@ func NewHandler(options *Options) *Handler {
 }
 
 // Add includes a member in the probes and the metrics. Add all members before running the first one, so that the
-// process is not ready too early. The name precedes the member's reasons in responses, unless it is empty.
+// process does not become ready too early. A non-empty name prefixes the member's errors in responses.
 //
 // Errors: [tenure.ErrInvalidArgument] if member is nil, the name is in use, or the metrics collide with those of
 // another member, as for two members of the same group.

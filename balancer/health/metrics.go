@@ -14,8 +14,9 @@ import (
 // metricsMaxAge is how long collected metrics are reused for other requests.
 const metricsMaxAge = 200 * time.Millisecond
 
-// newMetrics serves the metrics of the members and of the program. It encodes them for one client at a time. For a
-// client that reads slowly, it keeps only the text, which needs much less memory than the metrics.
+// newMetrics returns a handler for the metrics of the members and the program. It encodes them for one client at a
+// time, into a buffer. A slow client thus holds only the encoded text, which needs much less memory than the gathered
+// metrics.
 func newMetrics(members *prometheus.Registry, own prometheus.Gatherer) http.Handler {
 	var encoding sync.Mutex
 	var gathered time.Time

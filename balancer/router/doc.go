@@ -1,8 +1,8 @@
-// Package router passes HTTP requests on to the process that owns their partition. Use it if each partition, such as a
+// Package router forwards HTTP requests to the process that owns their partition. Use it if each partition, such as a
 // chat room, lives in the memory of one server, and a load balancer sends requests to any server.
 //
-// A program has three parts. Its member publishes an address. The member's handler calls [Router.Serve] with the
-// requests' handler for its partition. And the HTTP server calls [Router.Route] for each request:
+// A program needs three things. Its member publishes an address. The member's handler calls [Router.Serve] with the
+// HTTP handler for its partition. And the HTTP server calls [Router.Route] for each request:
 //
 //	rooms, err := router.Open(ctx, etcd, group, nil)
 //	...
@@ -33,33 +33,33 @@
 //	go server.Serve(listener)
 //
 //	err = member.Run(ctx) // on SIGTERM, hands the rooms over
-//	closing, cancel := context.WithTimeout(context.Background(), 10*time.Second) // streams do not end by themselves
+//	closing, cancel := context.WithTimeout(context.Background(), 10*time.Second) // streaming responses may never end
 //	defer cancel()
-//	server.Shutdown(closing) // waits for the requests that it has passed on, and rooms.Close aborts the rest
+//	server.Shutdown(closing) // waits for forwarded requests, and rooms.Close aborts the rest
 //
-// Behind a load balancer, delay SIGTERM until that has removed the server, as the chart's fleet.preStopSeconds does.
+// Behind a load balancer, delay SIGTERM until it has removed the server, as the chart's fleet.preStopSeconds does.
 //
-// examples/chat in the repository is the whole program. A process that is no member, such as a gateway, only calls
-// Route. For other protocols than HTTP, use [balancer.Directory].
+// examples/chat in the repository is the complete program. A process that is not a member, such as an API gateway, only
+// calls Route. For protocols other than HTTP, use [balancer.Directory].
 //
 // # Guarantees
 //
-//   - A request reaches a handler of Serve at most once, and only while its process can trust its ownership.
-//   - A rebalance or a rolling restart fails no request. The old owner finishes those that have begun, within the drain
-//     timeout. The others wait for the next owner.
+//   - A request reaches a handler of Serve at most once, and only while that process can trust its ownership.
+//   - No request fails because of a rebalance or a rolling restart. The old owner finishes the requests in flight,
+//     within the drain timeout. New requests wait for the next owner.
 //   - After a crash, requests wait until the lease has expired and the partition has a new owner: 11 s with the default
-//     TTL. Those that the dead process had already accepted fail with status 502.
-//   - A request is never passed on a second time. A server that does not serve the partition refuses it, and the first
-//     server tries again. So does a server of another group or prefix that has taken over a dead owner's address.
-//     Deployments that differ only in their etcd are not told apart.
+//     TTL. Requests that the dead process had already accepted fail with status 502.
+//   - A request is forwarded over at most one hop. A server that does not serve the partition rejects it, and the first
+//     server retries. A server of another group or prefix that has taken over a dead owner's address rejects it too.
+//     Deployments that differ only in their etcd cluster cannot be told apart.
 //
 // # Between servers
 //
-// A request goes to the owner's [balancer.Options].Address with its method, path, query, Host, headers and body. The
-// address is "host:port" for plain HTTP, or "https://host:port". The owner's server must lead the request to Route as
-// well, so its middleware runs again, and RemoteAddr is that of the first server. The router adds no authentication.
+// A request is sent to the owner's [balancer.Options].Address with its method, path, query, Host, headers and body. The
+// address is "host:port" for plain HTTP, or "https://host:port". The owner's server must also pass the request to
+// Route, so its middleware runs again, and RemoteAddr is the first server's address. The router adds no authentication.
 //
-// The body follows only when the owner has asked for it ("Expect: 100-continue"), which costs one more round trip. So a
-// request can safely be repeated if the connection is refused or breaks before that, or if the owner does not ask
-// within 2 s. Responses are streamed, and upgrades to WebSocket work.
+// The body is sent only after the owner asks for it ("Expect: 100-continue"), which costs one more round trip. This
+// makes it safe to retry a request if the connection is refused or breaks before that, or if the owner does not ask
+// within 2 s. Responses are streamed, and WebSocket upgrades work.
 package router

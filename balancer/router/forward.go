@@ -21,13 +21,13 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 )
 
-// A forwarded request is committed by its body, which is always chunked so that even an empty one has an end. The
-// receiver asks for the body from within its handler, and does nothing until it has all of it. So until the sender
-// begins to send the body, it knows that the request has no effect. Without that, a connection that a stopping server
-// closes would look like a crash in the middle of the request.
+// Sending the body commits a forwarded request. The body is always chunked, so that even an empty one has a terminator.
+// The receiver asks for the body from within its handler, and does nothing until it has all of it. So until the sender
+// starts to send the body, it knows that the request has had no effect. Otherwise, a connection closed by a stopping
+// server would look like a crash in the middle of the request.
 const (
-	forwardedHeader = "Tenure-Forwarded" // on requests that must not be passed on: their prefix, group and partition
-	refusedHeader   = "Tenure-Refused"   // on responses to requests that no handler has seen
+	forwardedHeader = "Tenure-Forwarded" // marks forwarded requests, with their prefix, group and partition
+	refusedHeader   = "Tenure-Refused"   // marks responses to requests that no handler has seen
 
 	// acceptTimeout is how long a receiver has to ask for the body. The kernel of a paused process still accepts
 	// connections, and a dead machine does not refuse them.
@@ -48,7 +48,7 @@ func newTransport(config *tls.Config) *http.Transport {
 		DialContext: (&net.Dialer{Timeout: acceptTimeout}).DialContext, TLSClientConfig: config, Protocols: protocols,
 		TLSHandshakeTimeout: acceptTimeout, MaxIdleConnsPerHost: 64, IdleConnTimeout: 90 * time.Second,
 		DisableCompression:    true,
-		ExpectContinueTimeout: time.Hour, // After it, the transport would send the body unasked.
+		ExpectContinueTimeout: time.Hour, // After this, the transport would send the body anyway.
 	}
 }
 
@@ -76,8 +76,8 @@ func refuse(w http.ResponseWriter) {
 	http.Error(w, "this server does not serve the partition", http.StatusMisdirectedRequest)
 }
 
-// forward sends a request to an owner, and copies the response. After an error it has written nothing. waiting limits
-// only the time until the owner accepts the request.
+// forward sends a request to an owner, and copies the response. If it returns an error, it has written nothing. waiting
+// bounds only the time until the owner accepts the request.
 func (r *Router) forward(waiting context.Context, c call, address string) error {
 	owner, err := parseAddress(address)
 	if err != nil {
@@ -110,11 +110,11 @@ func (r *Router) forward(waiting context.Context, c call, address string) error 
 	return err
 }
 
-// rewrite addresses a request to the owner, as the client has sent it.
+// rewrite addresses a request to the owner, with the URL and the forwarding headers that the client sent.
 func rewrite(p *httputil.ProxyRequest, owner *url.URL, destination string) {
 	target, err := url.ParseRequestURI(p.In.RequestURI) // Middleware such as http.StripPrefix changes the URL.
 	if err != nil {
-		target = new(*p.In.URL) // The caller has made the request, with a relative path.
+		target = new(*p.In.URL) // The caller built the request, with a relative path.
 	}
 	target.Scheme, target.Host = owner.Scheme, owner.Host
 	p.Out.URL = target
@@ -126,8 +126,8 @@ func rewrite(p *httputil.ProxyRequest, owner *url.URL, destination string) {
 	p.Out.Header.Set(forwardedHeader, destination)
 }
 
-// send returns the owner's response. Its error matches [balancer.ErrNotOwner] if the request has no effect. abort
-// cancels the request's context.
+// send sends a request and returns the owner's response. Its error matches [balancer.ErrNotOwner] if the request had no
+// effect. abort cancels the request's context.
 func (r *Router) send(
 	waiting context.Context, out *http.Request, content []byte, abort context.CancelCauseFunc,
 ) (*http.Response, error) {
@@ -176,7 +176,7 @@ func (b *heldBody) Read(into []byte) (int, error) {
 	return b.content.Read(into) //nolint:wrapcheck // Callers compare io.EOF.
 }
 
-// withhold reports whether no part of the body was sent. If so, none will be.
+// withhold prevents the body from being sent, unless sending has started. It reports whether the body is withheld.
 func (b *heldBody) withhold() bool {
 	b.decide.Do(func() { b.isWithheld = true })
 	return b.isWithheld

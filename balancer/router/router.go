@@ -31,23 +31,23 @@ type Options struct {
 	// from package etcdenv, and otherwise to "/tenure/v1".
 	Prefix string
 
-	// MaxWait is how long a request waits for an owner that accepts it. It does not limit the owner's handler. To ride
-	// out a crash, it must be at least 2 s longer than the members' lease TTL. Defaults to 30 s.
+	// MaxWait is how long a request waits for an owner to accept it. It does not limit the owner's handler. To ride out
+	// a crash, it must be at least 2 s longer than the members' lease TTL. Defaults to 30 s.
 	MaxWait time.Duration
 
 	// MaxBodyBytes is the maximum size of a request's body, which is kept in memory until an owner accepts it. Defaults
 	// to 4 MiB.
 	MaxBodyBytes int64
 
-	// TLS configures connections to addresses that begin with "https://". Defaults to the system's root certificates.
+	// TLS configures connections to "https://" addresses. Defaults to the system's root certificates.
 	TLS *tls.Config
 
-	// Logger is told why requests fail. Defaults to warnings and errors on standard error.
+	// Logger receives the errors of failed requests. Defaults to warnings and errors on standard error.
 	Logger *zap.Logger
 }
 
-// Router passes requests on to the owners of one group's partitions, and serves those of its own process. It is safe
-// for concurrent use.
+// Router forwards requests to the owners of one group's partitions, and serves the partitions that its process owns. It
+// is safe for concurrent use.
 type Router struct {
 	directory *balancer.Directory
 	transport *http.Transport
@@ -62,10 +62,10 @@ type Router struct {
 	served map[string]*served // by partition
 }
 
-// Open returns a router for a group. It reads the group's ownerships, and waits for etcd if necessary. ctx applies only
-// to that: the router works until [Router.Close]. The group need not exist yet. options may be nil.
+// Open returns a router for a group once it has read the group's ownerships, waiting for etcd if necessary. ctx bounds
+// only this first read: the router works until [Router.Close]. The group need not exist yet. options may be nil.
 //
-// Errors: those of [balancer.OpenDirectory].
+// It returns the same errors as [balancer.OpenDirectory].
 func Open(ctx context.Context, etcd *clientv3.Client, group tenure.Group, options *Options) (*Router, error) {
 	var filled Options
 	if options != nil {
@@ -94,31 +94,33 @@ func Open(ctx context.Context, etcd *clientv3.Client, group tenure.Group, option
 	return r, nil
 }
 
-// call is a call of Route.
+// call is the state of one call of Route.
 type call struct {
 	w         http.ResponseWriter
 	request   *http.Request
 	body      []byte
 	partition string
-	endWait   func() // precedes the response, see suspendWriteTimeout
+	endWait   func() // called before the response is written, see suspendWriteTimeout
 }
 
-// Route answers a request with the handler that the partition's owner has passed to [Router.Serve], in this process or
-// in another one. It waits for an owner if necessary. The caller must write no response, and must not have read the
-// request's body. Route detects that by the request's ContentLength, so of a chunked body it would deliver the rest.
+// Route serves a request with the handler that the partition's owner passed to [Router.Serve], in this process or in
+// another one. It waits for an owner if necessary. The caller must not write a response, and must not have read the
+// request's body. Route detects a consumed body only by the request's ContentLength: if a chunked body was partly read,
+// it delivers the rest.
 //
-// A handler of Serve can route a clone of its request, with another URL, to another partition. The clone's context must
-// be derived from the request's. Any other caller that changes the URL must clear RequestURI and include the whole
-// path. Otherwise the owner gets the URL that the client has sent.
+// A handler of Serve can route a clone of its request, with a different URL, to another partition. The clone's context
+// must be derived from the request's. Any other caller that changes the URL must clear RequestURI and include the full
+// path. Otherwise the owner gets the URL that the client sent.
 //
-// If the wait takes half of the server's WriteTimeout, that timeout starts again after the wait, and replaces any
-// deadline of the caller. If w does not support [http.ResponseController], the wait ends at that point instead.
+// If the wait reaches half of the server's WriteTimeout, that timeout restarts after the wait, and replaces any
+// deadline that the caller has set. If w does not support [http.ResponseController], Route stops waiting at that point
+// instead.
 //
 // If no handler answers, Route responds itself:
 //   - 404: the group has no such partition, see [balancer.ErrUnknownPartition].
 //   - 413: the body is larger than [Options].MaxBodyBytes. 400: it could not be read.
 //   - 500: the owner has no address, its server routes the URL to another partition, or the caller has read the body.
-//   - 502: the connection broke after the owner had accepted the request. Only in this case, it may have had an effect.
+//   - 502: the connection broke after the owner accepted the request. Only in this case may it have had an effect.
 //   - 503: no owner accepted it within [Options].MaxWait, or the router is closed.
 func (r *Router) Route(w http.ResponseWriter, request *http.Request, partition string) {
 	forwarded := request.Header.Get(forwardedHeader)
@@ -161,8 +163,8 @@ func (r *Router) deliver(c call) error {
 }
 
 // suspendWriteTimeout keeps the server's WriteTimeout from expiring until resume is called. Otherwise a request could
-// be executed when its response can no longer be written. It calls giveUp if w does not allow that. A short wait
-// changes nothing, because the caller may have set its own deadline.
+// be executed when its response can no longer be written. It calls giveUp if w does not support that. A short wait
+// leaves the deadline alone, because the caller may have set one.
 func suspendWriteTimeout(w http.ResponseWriter, request *http.Request, giveUp func()) (resume func()) {
 	server, _ := request.Context().Value(http.ServerContextKey).(*http.Server)
 	if server == nil || server.WriteTimeout <= 0 {
@@ -190,7 +192,7 @@ var (
 )
 
 // receive reads a request's body, and returns a copy of the request that is the same whether it was forwarded or not.
-// No handler may run before that has succeeded, because the sender of an incomplete request repeats it.
+// No handler may run before receive succeeds, because the sender retries an incomplete request.
 func (r *Router) receive(w http.ResponseWriter, request *http.Request) (*http.Request, []byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, cmp.Or(request.Body, io.ReadCloser(http.NoBody)),
 		r.options.MaxBodyBytes))
@@ -214,8 +216,8 @@ func (r *Router) receive(w http.ResponseWriter, request *http.Request) (*http.Re
 // routedURI is the key of a context value: the path and query of the URL that a handler of Serve was given.
 type routedURI struct{}
 
-// requestURI returns what leads a request through the owner's middleware to Route. That is what the client has sent,
-// with the changes that a handler of Serve has made to the URL.
+// requestURI returns the URI that takes a request through the owner's middleware to Route: the URI that the client
+// sent, with any changes that a handler of Serve has made to the URL.
 func requestURI(request *http.Request) string {
 	current := request.URL.RequestURI()
 	given, isFromHandler := request.Context().Value(routedURI{}).(string)
@@ -233,8 +235,7 @@ func requestURI(request *http.Request) string {
 	return current
 }
 
-// responseTo returns the response to a request that has failed. It names no owners and addresses, which are for the
-// log.
+// responseTo returns the response for a failed request. It omits owners and addresses, which are only logged.
 func responseTo(err error) (status int, text string) {
 	_, isTooLarge := errors.AsType[*http.MaxBytesError](err)
 	switch {
@@ -256,9 +257,9 @@ func responseTo(err error) (status int, text string) {
 	return http.StatusServiceUnavailable, "no owner of the partition has accepted the request"
 }
 
-// Close stops the router's watch, and closes its connections. Requests that wait for an owner fail, and those that were
-// passed on are aborted, including streams and WebSockets. So shut the HTTP server down first, with a timeout. Close
-// does not close the etcd client. Calling it again does nothing.
+// Close stops the router's watch, and closes its connections. Requests that are waiting for an owner fail, and
+// forwarded requests are aborted, including streaming responses and WebSockets. So shut the HTTP server down first,
+// with a timeout. Close does not close the etcd client. It is idempotent.
 func (r *Router) Close() {
 	r.directory.Close()
 	r.abort()

@@ -10,24 +10,24 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// served is a call of Serve.
+// served is the state of one call of Serve.
 type served struct {
 	ctx, owned context.Context
 	handler    http.Handler
 	requests   sync.WaitGroup
 }
 
-// isOpen reports whether requests may begin. The Err of Partition.Owned checks the clock, so a process that was paused
-// does not answer from outdated memory.
+// isOpen reports whether new requests are accepted. Partition.Owned's Err checks the clock, so a process that was
+// paused does not respond from stale state.
 func (s *served) isOpen() bool { return s != nil && s.owned.Err() == nil && s.ctx.Err() == nil }
 
-// Serve answers the partition's requests with handler. Call it from a [balancer.Handler], with that function's
-// arguments, when the partition's state is ready. Until then, requests wait.
+// Serve serves the partition's requests with handler. Call it from a [balancer.Handler], with that function's
+// arguments, once the partition's state is ready. Until then, requests wait.
 //
-// When ctx is canceled, Serve accepts no more requests, waits for those that have begun, and returns nil. Their
-// checkpoints still succeed during a drain. A request's context is canceled if its client disconnects, or the ownership
-// ends ([balancer.Partition.Owned]). A request that does not end by itself, such as a stream, must also return when ctx
-// is canceled. Otherwise it delays each move of the partition by the drain timeout.
+// When ctx is canceled, Serve stops accepting requests, waits for those in flight, and returns nil. Their checkpoints
+// still succeed during a drain. A request's context is canceled if its client disconnects, or with
+// [balancer.Partition.Owned]. A long-lived request, such as a streaming response, must also return when ctx is
+// canceled. Otherwise it delays each move of the partition by the drain timeout.
 //
 // handler is called concurrently, as by any HTTP server. If it writes checkpoints, hold a mutex from computing the
 // position until Checkpoint has returned.
@@ -83,7 +83,7 @@ func (r *Router) admit(partition string) *served {
 	return s
 }
 
-// serveHere answers a request if this process serves its partition, and reports whether it does.
+// serveHere serves a request if this process serves its partition, and reports whether it did.
 func (r *Router) serveHere(c call) bool {
 	s := r.admit(c.partition)
 	if s == nil {

@@ -146,8 +146,9 @@ func All() []Defect {
 			s.Log.Warn("watch lost (will list again)"`),
 		}, Finder{"internal/groups", "TestMirrorAfterCompaction"}},
 		{"Handlers have no time to stop before trust ends", []build.Edit{
-			edit("balancer", "trust.go", `t := &trust{term: term, remaining: term.Remaining, grace: grace, termCtx: termCtx}`,
-				`t := &trust{term: term, remaining: term.Remaining, grace: -grace, termCtx: termCtx}`),
+			edit("balancer", "trust.go",
+				`t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}`,
+				`t := &trust{term: term, remaining: term.Remaining, stopTimeout: -timeout, termCtx: termCtx}`),
 		}, simulation},
 		{"Compares and puts are sent in separate transactions", []build.Edit{
 			edit("internal/txn", "commit.go", `	result, err := c.Commit(ctx, compares, then, otherwise)

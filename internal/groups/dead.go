@@ -26,8 +26,8 @@ type deadMember struct {
 // revokeTimeout is how long a member tries to revoke the leases of a dead process.
 const revokeTimeout = 5 * time.Second
 
-// revokeDead revokes the leases of a member whose process is dead. etcd never uses the id of a lease again, so it does
-// not matter how often and how late the request arrives. If it fails, the lease expires.
+// revokeDead revokes the leases of a member whose process is dead. etcd never reuses a lease ID, so duplicate and
+// delayed requests are harmless. If revoking fails, the lease expires.
 func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMember) {
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()

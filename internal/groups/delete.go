@@ -21,10 +21,10 @@ var ErrGroupInUse = errors.New("group is in use")
 // skipped events and its tally. It requires that the group has no members or owners, and has not changed since the
 // snapshot. Deleting a group that does not exist does nothing.
 //
-// The keys that [Store.ListForeign] returns stay.
+// It does not delete the keys that [Store.ListForeign] returns.
 //
-// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrGroupInUse], and then nothing was deleted;
-// [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the group may have been deleted or may still
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrGroupInUse], in which case nothing was deleted;
+// [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the deletion may have been applied or may still
 // be; [tenure.ErrPermissionDenied].
 func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 	ctx, leave, err := s.Enter(ctx, record.Validate(since.Group).Err())
@@ -61,8 +61,8 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		ErrGroupInUse, count, since.Revision))
 }
 
-// deletionsOfRecords returns one deletion for each run of records among sorted keys, because a transaction has too few
-// operations to delete each record by itself.
+// deletionsOfRecords returns one range deletion for each run of consecutive records in sorted keys, because a
+// transaction allows too few operations to delete records one by one.
 func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
 	for len(kvs) > 0 {
 		n := 0
@@ -88,7 +88,7 @@ func (s *Snapshot) isInUse() bool {
 	return len(s.Members)+len(s.Graces) > 0
 }
 
-// DeleteOwnerships takes partitions away from their owners. Members notice at once. It ignores ownerships that have
+// DeleteOwnerships takes partitions away from their owners. Members notice immediately. It skips ownerships that have
 // changed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].

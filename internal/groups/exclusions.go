@@ -13,16 +13,16 @@ import (
 
 // FailedOwnership is an ownership whose handler keeps failing.
 type FailedOwnership struct {
-	// Ownership has the [Control].Reason in its Reason.
+	// Ownership.Reason becomes the [Control].Reason.
 	tenure.Ownership
 
 	// Error becomes the [Control].Error.
 	Error string
 }
 
-// Exclude excludes owners from their partitions while another member can own them. It lasts until [Store.Readmit], or
-// until the store's lease ends. Exclude ignores ownerships that have changed, and returns the others. Members that
-// exclude themselves at the same time do not delay each other.
+// Exclude excludes owners from their partitions, as long as another member can own them. An exclusion lasts until
+// [Store.Readmit], or until the store's lease expires or is revoked. Exclude skips ownerships that have changed, and
+// returns the others. Members that exclude themselves concurrently do not delay each other.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. With an error, Exclude returns the ownerships for which it has succeeded.
@@ -39,7 +39,7 @@ func (s *Store) MarkFailed(ctx context.Context, ownerships []FailedOwnership) ([
 	return s.putFailed(ctx, Finished, ownerships)
 }
 
-// RetryFailed makes the planner assign the parts of a job again that have failed permanently.
+// RetryFailed makes the planner reassign the parts of a job that have failed permanently.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [tenure.ErrClosed]; ctx's error;
 // [tenure.ErrPermissionDenied].
@@ -68,8 +68,8 @@ func (s *Store) RetryFailed(ctx context.Context, group tenure.Group) error {
 	return err
 }
 
-// putFailed puts a control for each ownership, and exclusions on the store's lease. It ignores ownerships that have
-// changed, and returns the others.
+// putFailed puts a control for each ownership, and attaches exclusions to the store's lease. It skips ownerships that
+// have changed, and returns the others.
 func (s *Store) putFailed(
 	ctx context.Context, kind ControlKind, ownerships []FailedOwnership,
 ) ([]FailedOwnership, error) {
@@ -121,8 +121,8 @@ func (s *Store) putFailed(
 	return put, err
 }
 
-// Readmit removes the exclusions of a member from partitions. A store with a keeper removes only those on its lease,
-// and not those that an operator has set.
+// Readmit removes a member's exclusions from partitions. A store with a keeper removes only the exclusions on its
+// lease, not those set by an operator.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [tenure.ErrClosed]; ctx's error;
 // [tenure.ErrPermissionDenied].

@@ -11,8 +11,8 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Failure describes a partition whose handler keeps failing. While it exists, members that have failed the partition
-// before stay excluded from it.
+// Failure describes a partition whose handler keeps failing. While the record exists, members on which the partition
+// failed earlier stay excluded from it.
 type Failure struct {
 	PartitionID string `json:"-"`
 
@@ -24,19 +24,20 @@ type Failure struct {
 	Count int    `json:"count"`
 	Error string `json:"error,omitzero"`
 
-	// Since is the time of the first failure since the partition last worked, also on another owner, by that owner's
-	// clock. SetFailures takes it from the former owner's record, unless the owner Replaces its own.
+	// Since is the time of the first failure since the partition last worked, on this or an earlier owner, by that
+	// owner's clock. SetFailures copies it from the existing record, unless Replaces reports that the record is the
+	// owner's own.
 	Since    time.Time `json:"since"`
 	Replaces bool      `json:"-"`
 
-	// Seconds is how long a call has run so far, by its owner's clock and at least. It is 0 unless the call takes long.
-	// Otherwise Count may be 0.
+	// Seconds is a lower bound for how long a slow call has been running, by the owner's clock, or 0 if no call is
+	// slow. If it is set, Count may be 0.
 	Seconds int `json:"seconds,omitzero"`
 
-	// Call says what that call is for, such as "flush the sink". It is empty for the handler's own function.
+	// Call is the purpose of that call, such as "flush the sink". It is empty for the handler function itself.
 	Call string `json:"call,omitzero"`
 
-	// SequenceNumber and Offset identify the event that blocks the partition, as far as it has them.
+	// SequenceNumber and Offset identify the event that blocks the partition. Either may be missing.
 	SequenceNumber *int64 `json:"sequence_number,omitzero"`
 	Offset         string `json:"offset,omitzero"`
 }
@@ -46,8 +47,8 @@ func decodeFailure(value []byte) (Failure, error) {
 }
 
 // SetFailures publishes which partitions of this store's owner keep failing, and deletes the records of the partitions
-// in cleared. etcd deletes the records with the store's current lease. SetFailures ignores partitions that are not on
-// that lease. It updates the Since of the given failures.
+// in cleared. The records are attached to the store's current lease. SetFailures skips partitions that are not owned on
+// that lease. It updates Since in the given failures.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. The call can be repeated.
@@ -71,7 +72,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 	if err != nil {
 		return err
 	}
-	if err := s.takeSince(ctx, group, failures); err != nil {
+	if err := s.inheritSince(ctx, group, failures); err != nil {
 		return err
 	}
 	conds := make([]txn.Cond, 0, len(failures)+len(cleared))
@@ -93,7 +94,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 	return err
 }
 
-// FailingElsewhere returns those of the partitions that keep failing on another owner than ownerID.
+// FailingElsewhere returns the subset of partitions that keep failing on an owner other than ownerID.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) FailingElsewhere(
@@ -122,8 +123,8 @@ func (s *Store) FailingElsewhere(
 	return failing, nil
 }
 
-// takeSince sets the Since of failures to that of the former owners' records.
-func (s *Store) takeSince(ctx context.Context, group tenure.Group, failures []Failure) error {
+// inheritSince copies Since from the previous owners' records into failures.
+func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures []Failure) error {
 	var reads []txn.Cond
 	var read []*Failure
 	for i := range failures {

@@ -19,9 +19,9 @@ var errGraceReplaced = errors.New("another process has the same owner id and a g
 // graceRenewalsPerTTL is how often the lease of the grace record is renewed per TTL of the member's lease.
 const graceRenewalsPerTTL = 3
 
-// KeepGrace keeps a member's partitions reserved for it for the grace after its lease has expired. The grace is in
-// whole seconds. It puts a record on a second lease and renews that lease until ctx ends. After a crash, the grace can
-// be up to a third of the TTL shorter. KeepGrace returns when the record exists.
+// KeepGrace keeps a member's partitions reserved for the duration of grace after its lease expires. grace must be in
+// whole seconds. KeepGrace puts a record on a second lease, and renews that lease until ctx is canceled. After a crash,
+// the reservation can be shorter by up to a third of the TTL. KeepGrace returns once the record exists.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
@@ -45,7 +45,7 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 		seconds: int64((term.TTL() + grace) / time.Second), // The grace starts when the member's lease expires.
 	}
 	err = r.put(entered)
-	for errors.Is(err, tenure.ErrLeaseGone) { // etcd was away for longer than the new lease lasts.
+	for errors.Is(err, tenure.ErrLeaseGone) { // etcd was unavailable for longer than the new lease's TTL.
 		err = r.put(entered)
 	}
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	return nil
 }
 
-// graceRecord is the record that reserves a member's partitions, on its own lease.
+// graceRecord is the record that reserves a member's partitions. It has a separate lease.
 type graceRecord struct {
 	store    *Store
 	key      string
@@ -114,9 +114,9 @@ func (r *graceRecord) put(ctx context.Context) error {
 
 // renew renews the lease once, and returns false if the lease has expired or etcd has not responded in time.
 //
-// The client's KeepAlive renews only when a third of the TTL has passed, which can be longer than the grace. Its
-// KeepAliveOnce opens a stream for each call, for which the client must log in. So renew cancels KeepAlive after one
-// renewal, and the next KeepAlive renews at once.
+// The client's KeepAlive renews only after a third of the TTL, which can be longer than the grace. KeepAliveOnce opens
+// a keepalive stream for each call, for which the client must authenticate. So renew cancels KeepAlive after one
+// renewal, and the next KeepAlive renews immediately.
 func (r *graceRecord) renew(ctx context.Context) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

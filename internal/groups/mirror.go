@@ -23,9 +23,9 @@ type WatchOptions struct {
 	Checkpoints bool
 }
 
-// Mirror is a local copy of a group's records, kept up to date by a watch. It only accepts updates from an etcd member
-// that has a leader. It lists the records again after a compaction or a lost connection, and about every ten minutes in
-// any case. While etcd is unreachable the mirror is stale. Transactions based on it must compare the records in etcd.
+// Mirror is a local copy of a group's records, kept up to date by a watch. It accepts updates only from an etcd node
+// that has a leader. It relists the records after a compaction or a lost connection, and about every ten minutes in any
+// case. While etcd is unreachable, the mirror is stale, so transactions based on it must compare the records in etcd.
 type Mirror struct {
 	keys    record.Keys
 	group   tenure.Group // zero for a mirror of all groups
@@ -45,9 +45,10 @@ func newMirror(keys record.Keys, group tenure.Group) *Mirror {
 	}
 }
 
-// Watch returns a mirror of a group, which is updated until the mirror or the store is closed. Watch returns once it
-// has read the group; ctx applies only until then. Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's
-// error; [tenure.ErrPermissionDenied].
+// Watch returns a mirror of a group, which is updated until the mirror or the store is closed. It returns once it has
+// read the group; ctx bounds only this first read.
+//
+// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOptions) (*Mirror, error) {
 	ctx, leave, err := s.Enter(ctx, record.Validate(group).Err())
 	if err != nil {
@@ -133,7 +134,7 @@ func (m *Mirror) apply(events []*clientv3.Event, revision int64) {
 		}
 	}
 	if r := m.all[m.group]; r != nil {
-		r.advance(revision) // also if the keys are not those of records
+		r.advance(revision) // even if none of the keys is a record
 	}
 	m.publish()
 }
@@ -178,8 +179,8 @@ func (m *Mirror) stop(err error) {
 	close(m.changed) // It is not replaced, so that callers no longer wait.
 }
 
-// ListGroups returns a snapshot of each group under the store's prefix, with checkpoints and in the order of their
-// names. It reads all records in one request. The snapshots do not follow changes, see [Store.Watch].
+// ListGroups returns a snapshot of each group under the store's prefix, including checkpoints and sorted by name. It
+// reads all records in one request. The snapshots do not follow changes, see [Store.Watch].
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. Keys that belong to no group are ignored.
 func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
@@ -204,17 +205,17 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 	return all, nil
 }
 
-// Checkpoints change all the time. So there is a minimum time between two reports of changed groups. It is longer if
-// reports take long.
+// Checkpoints change constantly, so WatchGroups waits between two reports: for reportInterval, or longer if reports are
+// slow.
 const (
 	reportInterval = 100 * time.Millisecond
 	reportPause    = 9 // times the duration of a report
 )
 
-// WatchGroups calls changed with snapshots of all groups under the store's prefix, even if there are none. Then it
-// calls changed with the groups that have changed, at most ten times a second. A deleted group is reported once more,
-// without records. The snapshots have checkpoints, and may be [Snapshot].Foreign. WatchGroups returns when ctx is
-// canceled or the store is closed.
+// WatchGroups calls changed with snapshots of all groups under the store's prefix, even if there are none. After that
+// it calls changed with the groups that have changed, at most ten times per second. A deleted group is reported one
+// last time, without records. The snapshots include checkpoints, and may be [Snapshot].Foreign. WatchGroups returns
+// when ctx is canceled or the store is closed.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) error {

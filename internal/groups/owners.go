@@ -21,8 +21,8 @@ type Owner struct {
 	Revision    int64 // of the claim
 }
 
-// Owners is a local copy of a group's ownerships and of its list of partitions. Unlike a [Mirror] it has no snapshots,
-// so a change costs the same however large the group is. It is safe for concurrent use.
+// Owners is a local copy of a group's ownerships and its list of partitions. Unlike a [Mirror] it has no snapshots, so
+// the cost of a change does not depend on the size of the group. It is safe for concurrent use.
 type Owners struct {
 	store                                *Store
 	ownershipPrefix, listKey, plannerKey string
@@ -38,7 +38,7 @@ type Owners struct {
 }
 
 // WatchOwners returns a copy of a group's owners, which is updated until the store is closed. It returns once it has
-// read them; ctx applies only until then. After an error, close the store.
+// read them; ctx bounds only this first read. After an error, close the store.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, error) {
@@ -66,7 +66,7 @@ func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, e
 func (o *Owners) follow() {
 	ctx := o.store.Context()
 	err := o.store.Follow(ctx, session.Feed{
-		From: o.listKey, To: o.plannerKey + "\x00", // Kinds are sorted, so this has the ownerships but no checkpoints.
+		From: o.listKey, To: o.plannerKey + "\x00", // Kinds are sorted: the range covers ownerships, not checkpoints.
 		Reset: o.reset, Apply: o.apply,
 	})
 	if ctx.Err() != nil {
@@ -136,7 +136,7 @@ func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
 	}
 }
 
-// Lookup is what [Owners] knows about a partition.
+// Lookup is the result of [Owners.Lookup].
 type Lookup struct {
 	Owner Owner
 
@@ -147,7 +147,7 @@ type Lookup struct {
 	Err     error           // why the copy is no longer updated; it then has no owners
 }
 
-// Lookup sends no request.
+// Lookup returns the owner of a partition from the local copy. It sends no request.
 func (o *Owners) Lookup(partition string) Lookup {
 	o.mu.RLock()
 	defer o.mu.RUnlock()

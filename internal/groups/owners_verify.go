@@ -15,12 +15,13 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// A watch can stop without an error, and so does one on an etcd that was restored to a lower revision. Members notice
-// that with the renewals of their leases, but a copy of the owners has no lease. So it compares single keys with etcd:
-// the planner's record, which changes with each plan, and records that callers suspect. Reading all ownerships instead
-// would cost etcd too much when a member has died, and every directory is waiting.
+// A watch can stall without an error, for example after etcd was restored to a lower revision. Members detect that with
+// their lease renewals, but Owners has no lease. So it compares single keys with etcd: the planner's record, which
+// changes with each plan, and records that callers suspect to be stale. Reading all ownerships instead would overload
+// etcd when a member dies and every directory is waiting.
 const (
-	// verifyInterval is the minimum time between two reads, and how long the watch has to deliver what a read has found.
+	// verifyInterval is the minimum time between two reads, and how long the watch may take to deliver a change that a
+	// read has found.
 	verifyInterval = time.Second
 
 	// verifyIntervalAtRest is the time between two reads while no record is suspected.
@@ -56,7 +57,7 @@ func (s *suspects) take() []string {
 	return slices.Collect(maps.Keys(s.keys))
 }
 
-// Suspect has a partition's ownership compared with etcd within a second. It does not block.
+// Suspect schedules a comparison of a partition's ownership with etcd, within a second. It does not block.
 func (o *Owners) Suspect(partition string) {
 	o.suspects.add(o.ownershipPrefix + url.PathEscape(partition))
 }
@@ -64,7 +65,7 @@ func (o *Owners) Suspect(partition string) {
 // SuspectList is [Owners.Suspect] for the list of partitions.
 func (o *Owners) SuspectList() { o.suspects.add(o.listKey) }
 
-// verify lists the records again if one of them differs from etcd's, and the watch does not deliver the change.
+// verify relists the records if one of them differs from etcd, and the watch does not deliver the change.
 func (o *Owners) verify() {
 	ctx := o.store.Context()
 	var outdated map[string]int64
@@ -81,7 +82,7 @@ func (o *Owners) verify() {
 	}
 }
 
-// findOutdated returns the local revisions of the keys that have another one in etcd.
+// findOutdated returns the local revisions of the keys whose revision in etcd differs.
 func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int64 {
 	local, reads := make(map[string]int64, len(keys)), make([]txn.Cond, len(keys))
 	o.mu.RLock()

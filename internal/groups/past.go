@@ -13,29 +13,29 @@ import (
 // QuietAfter is the age of a mirror's [Past].
 const QuietAfter = time.Minute
 
-// Past is a revision that etcd had passed some time ago. With it, readers know which records are old, although the
-// clocks of the machines that have written them may be wrong.
+// Past is a revision with a known minimum age. It tells readers which records are old, without relying on the clocks of
+// the machines that wrote them.
 type Past struct {
 	Revision int64         // 0 if it is unknown
-	Age      time.Duration // the revision is at least as old
+	Age      time.Duration // a lower bound for the age of the revision
 }
 
-// recollection keeps a Past up to date.
-type recollection struct {
+// pastTracker keeps a Past up to date.
+type pastTracker struct {
 	Past
 
-	seen []moment // oldest first
+	seen []revisionSample // oldest first
 }
 
-// moment is when this process saw a revision first, by its own clock.
-type moment struct {
+// revisionSample records when this process first saw a revision, by the local clock.
+type revisionSample struct {
 	at       time.Time
 	revision int64
 }
 
-func (r *recollection) add(revision int64, now time.Time) {
+func (r *pastTracker) add(revision int64, now time.Time) {
 	if n := len(r.seen); n == 0 || now.Sub(r.seen[n-1].at) >= QuietAfter/6 {
-		r.seen = append(r.seen, moment{now, revision})
+		r.seen = append(r.seen, revisionSample{now, revision})
 	}
 	for len(r.seen) > 1 && now.Sub(r.seen[1].at) >= QuietAfter {
 		r.seen = r.seen[1:]
@@ -45,9 +45,9 @@ func (r *recollection) add(revision int64, now time.Time) {
 	}
 }
 
-// Recall sets the Past of snapshots that were just read. It looks for earlier versions of their latest checkpoint, and
-// compares only the times of that checkpoint's owner. The Past stays unknown if nobody has written for so long, or if
-// etcd has compacted its history.
+// Recall sets the Past of snapshots that were just read. It reads earlier versions of their latest checkpoint, and
+// compares only timestamps written by that checkpoint's owner. The Past stays unknown if the owner has not been writing
+// for at least age, or if etcd has compacted its history.
 func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot) {
 	var latest tenure.Checkpoint
 	revision := int64(0)
@@ -80,7 +80,7 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 	}
 }
 
-// Recall is [Store.Recall] for the mirror of a group, which knows its Past only after a while.
+// Recall is [Store.Recall] for the mirror of a group, which would otherwise know its Past only after [QuietAfter].
 func (m *Mirror) Recall(ctx context.Context, s *Store) {
 	now := *m.Snapshot()
 	s.Recall(ctx, QuietAfter, &now)

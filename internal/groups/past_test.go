@@ -10,7 +10,7 @@ import (
 // A snapshot knows a revision from a minute ago, by the clock of the process that follows the group.
 func TestThePastIsAMinuteAgo(t *testing.T) {
 	t.Parallel()
-	var s recollection
+	var s pastTracker
 	now := time.Now()
 	for second := range int64(100) {
 		s.add(1000+second, now.Add(time.Duration(second)*time.Second))

@@ -26,7 +26,7 @@ import (
 // ErrOwnerInUse means that another live process is a member with the same owner id. The error is an [OwnerInUseError].
 var ErrOwnerInUse = errors.New("owner id in use")
 
-// OwnerInUseError has the live member that uses the owner id. It matches [ErrOwnerInUse].
+// OwnerInUseError identifies the live member that uses the owner id. It matches [ErrOwnerInUse].
 type OwnerInUseError struct {
 	Member Member
 
@@ -51,8 +51,8 @@ type Presence struct {
 	ownerID, process string // as in member
 	joined           int64  // the revision at which the record was first put
 
-	// changing is held during a change and guards the following fields. It is a semaphore and not a mutex, because a
-	// change may take as long as etcd is unreachable, and others must be able to stop waiting.
+	// changing is held during a change and guards the following fields. It is a semaphore rather than a mutex, because
+	// a change can block for as long as etcd is unreachable, and waiters must be able to give up.
 	changing *semaphore.Weighted
 	member   Member
 	revision int64 // last known ModRevision of the record
@@ -61,9 +61,9 @@ type Presence struct {
 
 var _ session.Leased = (*Presence)(nil)
 
-// Join puts a member's record on the keeper's lease. If there is a record of another process with the same owner id,
-// and that process is known to be dead, Join replaces the record and revokes its lease. Otherwise it waits until that
-// record is deleted. It returns [ErrOwnerInUse] once it has seen that the other process renews its lease.
+// Join puts a member's record on the keeper's lease. If another process has a record with the same owner id and is
+// known to be dead, Join replaces the record and revokes its lease. Otherwise it waits until that record is deleted, or
+// returns [ErrOwnerInUse] once it sees the other process renew its lease.
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [session.ErrNoKeeper];
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the record may have been put or may still be:
@@ -108,8 +108,8 @@ func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 	return err
 }
 
-// onTerm calls request while the current lease is valid, and again on the next lease if it has expired. A reclaim waits
-// for the request, so it sees its result.
+// onTerm calls request with the current term, and again with the next one if the lease has expired. A reclaim waits for
+// the request, and thus sees its result.
 func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *lease.Term) error) error {
 	var term *lease.Term
 	once := func() error {
@@ -133,9 +133,9 @@ func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *le
 	}
 }
 
-// put puts the record on a term's lease if there is none, or only one of this member or of a dead process. Then it
-// revokes the lease of the dead one. In this order, the planner never sees the owner id without a member, so the
-// partitions stay assigned to it. put returns an [OwnerInUseError] if there is a record of a live process. The caller
+// put puts the record on a term's lease, if the key is missing or belongs to this member or to a dead process. It then
+// revokes the dead process's lease. With this order, the planner never sees the owner id without a member, so the
+// partitions stay assigned to it. put returns an [OwnerInUseError] if the record belongs to a live process. The caller
 // must hold changing.
 func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 	value := string(record.Encode(p.member))
@@ -192,7 +192,7 @@ func (p *Presence) Update(ctx context.Context, change func(*Member)) error {
 	})
 }
 
-// Leave deletes the member's record. Calling Leave again does nothing. It outlives ctx as [cleanupctx.Context] describes.
+// Leave deletes the member's record. It is idempotent, and outlives ctx as [cleanupctx.Context] describes.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. In any case etcd deletes the record with the
 // lease.
@@ -275,7 +275,7 @@ type leaseSample struct {
 	at       time.Time // the latest time at which the lease had that TTL
 }
 
-// clockTolerance is how much faster than etcd's clock this machine's may run.
+// clockTolerance is the fraction by which the local clock may run faster than etcd's.
 const clockTolerance = 0.1
 
 // renewed reports whether a lease has more time left than it would have without a renewal. An expired lease exists
@@ -289,7 +289,7 @@ func (s *leaseSample) renewed(ttl int64, asked time.Time) bool {
 	return ttl >= 0 && float64(atLeast) >= float64(s.ttl+1)-passed
 }
 
-// checkExpiry returns other as the error if its process renews the lease.
+// checkExpiry returns other as the error if its process is renewing its lease.
 func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *leaseSample) error {
 	if first.lease == 0 {
 		s.Log.Info("owner id in use; waiting to see whether its process is alive",
@@ -311,7 +311,7 @@ func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *lease
 	if err != nil {
 		return false, err
 	}
-	// A new leader gives all leases their full time again.
+	// A new etcd leader resets all leases to their full TTL.
 	if raftTerm := answer.GetRaftTerm(); first.lease != id || first.raftTerm != raftTerm {
 		*first = leaseSample{lease: id, raftTerm: raftTerm, ttl: answer.TTL, at: time.Now()}
 		return false, nil

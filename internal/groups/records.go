@@ -10,16 +10,16 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// records are the records of a group, as a [Mirror] or a [Reader] keeps them up to date.
+// records is the local copy of a group's records that a [Mirror] or a [Reader] keeps up to date.
 type records struct {
 	keys  record.Keys
 	group tenure.Group
 
 	revision int64
-	past     recollection
+	past     pastTracker
 	all      map[string]*mvccpb.KeyValue
 	gone     map[string]Member // see Snapshot.Gone
-	view     *Snapshot         // the last one; nil if the records have changed since
+	view     *Snapshot         // the cached snapshot; nil if the records have changed since
 }
 
 func newRecords(keys record.Keys, group tenure.Group) *records {
@@ -28,7 +28,7 @@ func newRecords(keys record.Keys, group tenure.Group) *records {
 	}
 }
 
-// advance sets the revision of the records. Call it also if none of them has changed.
+// advance sets the revision of the records. Call it even if none of them has changed.
 func (r *records) advance(revision int64) {
 	r.revision = revision
 	r.past.add(revision, time.Now())
@@ -48,7 +48,7 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 	delete(r.all, key)
 }
 
-// snapshot returns the records as they are. It does not change later.
+// snapshot returns an immutable snapshot of the records.
 func (r *records) snapshot() *Snapshot {
 	if r.view == nil {
 		r.view = newSnapshot(r.group, r.revision)

@@ -41,8 +41,9 @@ func (e *OwnedError) Is(target error) bool { return target == ErrOwned }
 type RewriteOptions struct {
 	// TakeAway takes partitions away from members in the transaction that rewrites their checkpoints. etcd then rejects
 	// the former owner's writes, and the next owner starts from the new checkpoint. Partitions of other owners still
-	// return [ErrOwned]: a processor of an Event Hubs SDK claims the partition again, continues from its own position,
-	// and overwrites the checkpoint. Defaults to false: only the checkpoints of unowned partitions are rewritten.
+	// cause [ErrOwned], because an Event Hubs SDK Processor would claim the partition again, continue from its own
+	// position, and overwrite the checkpoint. Defaults to false: only the checkpoints of unowned partitions are
+	// rewritten.
 	TakeAway bool
 
 	// Ops are etcd operations that are applied in the first transaction. Defaults to none.
@@ -53,12 +54,12 @@ type RewriteOptions struct {
 	Progress func(done int)
 }
 
-// RewriteCheckpoints replaces checkpoints, also with earlier positions. A checkpoint with neither a sequence number nor
-// an offset is deleted. It requires that the partitions have not changed since the snapshot: unowned ones must still be
-// unowned with the same checkpoint, and owned ones must have the same ownership.
+// RewriteCheckpoints replaces checkpoints, even with earlier positions. A checkpoint with neither a sequence number nor
+// an offset is deleted. The partitions must not have changed since the snapshot: unowned ones must still be unowned
+// with the same checkpoint, and owned ones must have the same ownership.
 //
-// It uses as many transactions as necessary, and stops at the first that fails. Members notice at once that they have
-// lost partitions.
+// It uses as many transactions as necessary, and stops at the first that fails. Members notice immediately that they
+// have lost partitions.
 //
 // Errors: [tenure.ErrInvalidArgument] and [ErrOwned] before any request is sent; [tenure.ErrCheckpointConflict] if a
 // partition has changed since the snapshot; [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if a
@@ -74,7 +75,7 @@ func (s *Store) RewriteCheckpoints(
 		return err
 	}
 	defer leave()
-	// A transaction alerts each owner whose partitions it takes. So those of one owner follow each other.
+	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
 	checkpoints = slices.SortedStableFunc(slices.Values(checkpoints), func(a, b tenure.Checkpoint) int {
 		return strings.Compare(since.Ownerships[a.PartitionID].OwnerID, since.Ownerships[b.PartitionID].OwnerID)
 	})
@@ -108,7 +109,7 @@ func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoin
 			p.Add("PartitionID", c.PartitionID, "each partition once")
 		}
 		seen[c.PartitionID] = true
-		// Only members stop when they lose a partition. A processor of an SDK would claim it again.
+		// Only members stop when they lose a partition. An SDK Processor would claim it again.
 		o := since.Ownerships[c.PartitionID]
 		if _, member := since.Members[o.OwnerID]; o.OwnerID != "" && (!options.TakeAway || !member) {
 			owned.Ownerships = append(owned.Ownerships, o)
@@ -151,8 +152,8 @@ func (s *Store) rewriteSome(
 	if err != nil || answer.Succeeded {
 		return n, err
 	}
-	// An earlier copy of the request may have been applied, and its response lost. One record of it proves that, because
-	// the transaction was applied as a whole. If it only deletes records, all of them are missing.
+	// An earlier copy of the request may have been applied, and its response lost. Transactions are atomic, so finding
+	// one of its records proves that. If it only deletes records, all of them must be missing.
 	deleted := answer.Repeated
 	for i, r := range all[:n] {
 		ownership, checkpoint := answer.Record(2*i), answer.Record(2*i+1)
@@ -164,7 +165,7 @@ func (s *Store) rewriteSome(
 	if deleted {
 		return n, nil
 	}
-	// A repeated request stays in doubt: an earlier copy may have been applied, and others have replaced its checkpoints.
+	// After a retry, the outcome is unknown: an earlier copy may have been applied, and then overwritten by others.
 	return 0, txn.UnknownIf(answer.Repeated, conflictIn(answer, since, all[:n]))
 }
 
@@ -182,8 +183,8 @@ func (r rewrite) deletes() bool { return !record.HasPosition(r.Checkpoint) }
 // unchangedSince returns the compares that reject a rewrite if the partition has changed since the snapshot.
 func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 	if r.owner.OwnerID != "" {
-		// Its owner writes checkpoints all the time, so only the ownership must be the same. The transaction deletes it,
-		// which rejects the owner's later writes and delayed copies of the transaction.
+		// The owner writes checkpoints constantly, so only the ownership must be unchanged. The transaction deletes it,
+		// which fences the owner's later writes and delayed copies of the transaction.
 		return []clientv3.Cmp{s.Fence(r.owner)}
 	}
 	// A record may have been deleted since, which changes nothing for an unowned partition. So do not compare for
@@ -216,7 +217,7 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 	return ops
 }
 
-// conflictIn returns an error that names what has changed since the snapshot.
+// conflictIn returns an error that describes the change since the snapshot.
 func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
 	for i, r := range rewrites {
 		ownership, checkpoint := answer.Record(2*i), answer.Record(2*i+1)
@@ -235,5 +236,5 @@ func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
 		return fmt.Errorf("%w: partition %.128q %s at revision %d", tenure.ErrCheckpointConflict, r.PartitionID, change,
 			revision)
 	}
-	return tenure.ErrCheckpointConflict // The records that made the difference have been deleted since.
+	return tenure.ErrCheckpointConflict // The conflicting records have since been deleted.
 }

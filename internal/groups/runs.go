@@ -11,19 +11,20 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// A handler can end its process, for example because a part of a job needs too much memory. Then no process
-// counts that as a failure. So a member puts a record before it runs the handler of a part, and deletes it when the
-// handler has returned. etcd counts the versions of the record, and thus the runs that did not return.
+// A handler can crash its process, for example if a part of a job needs too much memory. No process is then left to
+// count the failure. So a member puts a record before it runs the handler of a part, and deletes it when the handler
+// returns. The record's Version thus counts the runs that did not return.
 
-// UnfinishedRuns are the runs of a part's handler that have ended with their process, without a checkpoint.
+// UnfinishedRuns counts the runs of a part's handler that died with their process, without writing a checkpoint.
 type UnfinishedRuns struct {
 	Count int
 
 	revision int64 // of the record, 0 if there is none
 }
 
-// BeginRun records that the handler of a part runs. before is the result of the previous call, and zero for the first
-// one. If it does not match the record, BeginRun writes nothing, and returns what does with begun set to false.
+// BeginRun records that the handler of a part is running. before is the result of the previous call, or zero for the
+// first call. If before does not match the record, BeginRun does not record the run, and returns the current value with
+// begun set to false.
 //
 // Errors: [tenure.ErrOwnershipLost]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) BeginRun(
@@ -44,7 +45,7 @@ func (s *Store) BeginRun(
 	case kv.GetModRevision() == before.revision:
 		return before, false, fmt.Errorf("%w: partition %.128q", tenure.ErrOwnershipLost, part.PartitionID)
 	case string(kv.GetValue()) == value:
-		return before, true, nil // by an earlier copy of the request, whose response was lost
+		return before, true, nil // An earlier copy of the request succeeded, and its response was lost.
 	case results[0].Record(1).GetModRevision() > kv.GetModRevision(): // The last run has made progress.
 		_, err := s.CommitEach(ctx, "runs", []txn.Cond{txn.DeleteIf(key, kv.ModRevision)})
 		return UnfinishedRuns{}, false, err
@@ -62,5 +63,5 @@ func (s *Store) EndRun(ctx context.Context, part tenure.Ownership) error {
 	return err
 }
 
-// runOf returns the record of a run. Each run has an ownership of its own.
+// runOf returns the record of a run. Each run has a separate ownership.
 func runOf(part tenure.Ownership) string { return fmt.Sprintf(`{"etag":%q}`, part.ETag) }

@@ -72,7 +72,7 @@ func (s *Store) SetControl(
 // RemoveControl removes a control from members or partitions. It ignores names that do not have the control. For
 // exclusions use [Store.Readmit].
 //
-// Errors: those of SetControl.
+// Errors: the same as for [Store.SetControl].
 func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind ControlKind, names ...string) error {
 	p := validateControl(group, kind, names)
 	if kind == Exclude {
@@ -113,8 +113,8 @@ func validateControl(group tenure.Group, kind ControlKind, names []string) *reco
 }
 
 // changeControls applies an operation for each name, in as few transactions as the server's limits allow. Each
-// transaction replaces the record of the latest change and requires that it is still the one that was read. So a
-// delayed copy of a request cannot undo a later change.
+// transaction replaces the record of the latest change, and requires that this record is unchanged since it was read.
+// So a delayed copy of a request cannot undo a later change.
 func (s *Store) changeControls(
 	ctx context.Context, group tenure.Group, names []string, op func(name string) clientv3.Op,
 ) error {
@@ -157,7 +157,7 @@ func (s *Store) changeControlsSince(
 			names = names[n:] // An earlier copy of the request has succeeded.
 			continue
 		}
-		if pause.Wait(ctx) != nil { // Somebody else has changed controls.
+		if pause.Wait(ctx) != nil { // Another client has changed controls.
 			return context.Cause(ctx)
 		}
 	}

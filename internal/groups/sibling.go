@@ -13,12 +13,12 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// ErrAlreadyMember means that the process has another member in the group, and that the program has not chosen the
-// owner ids of both.
+// ErrAlreadyMember means that the process has another member in the group, and that at least one of the two has a
+// default owner id.
 var ErrAlreadyMember = errors.New("this process is already a member of the group")
 
-// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process has joined the group earlier, and one
-// of the two owner ids begins with defaultPrefix. Of two members that join concurrently, only the later one fails.
+// CheckSiblings returns [ErrAlreadyMember] if a live member of the same process joined the group earlier, and one of
+// the two owner ids starts with defaultPrefix. If two members join concurrently, only the later one fails.
 //
 // A member that could not reach etcd when it left still has a record. So CheckSiblings waits until the other record is
 // deleted, or its lease is renewed.
@@ -57,7 +57,7 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 
 // siblings returns the owner ids of the records that CheckSiblings looks for, by lease.
 func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clientv3.LeaseID]string, error) {
-	among := defaultPrefix // A member with a chosen id need not read the records of the whole group.
+	among := defaultPrefix // A member with an explicit id need not read the records of the whole group.
 	if strings.HasPrefix(p.ownerID, defaultPrefix) {
 		among = ""
 	}

@@ -1,6 +1,5 @@
-// Package groups keeps the other records of consumer groups in etcd: who is a member, which member plans, what the
-// planner has assigned, what operators have asked for, and which events were skipped. Ownerships and checkpoints are
-// those of package etcdstore.
+// Package groups stores the coordination records of consumer groups in etcd: members, the planner, assignments,
+// operators' controls, and skipped events. Ownerships and checkpoints belong to package etcdstore.
 //
 // Claims alone decide who owns a partition. If the records of members, assignments or controls are wrong or missing,
 // partitions are badly distributed, but no partition has two owners.
@@ -22,11 +21,11 @@ type Store struct {
 	Timeline Timeline
 }
 
-// New returns the records that share a session with a store of ownerships. They end with that store.
+// New returns a store that shares the session of an ownership store, and is closed with it.
 func New(shared *session.Session) *Store { return &Store{Session: shared} }
 
-// Open returns a store without a lease, for operators: they read groups and set controls, but are no members. It sends
-// nothing. Close it to stop its goroutines.
+// Open returns a store without a lease, for operators, who read groups and set controls but are not members. It does no
+// I/O. Close the store to stop its goroutines.
 //
 // Errors: [tenure.ErrInvalidArgument].
 func Open(client *clientv3.Client, prefix string, log *zap.Logger) (*Store, error) {
@@ -37,7 +36,7 @@ func Open(client *clientv3.Client, prefix string, log *zap.Logger) (*Store, erro
 	return New(session.New(client, nil, keys, loglimit.New(log))), nil
 }
 
-// Close ends the store's calls and goroutines. Only the owner of the session calls it.
+// Close cancels the store's calls, and waits for its goroutines. Only the owner of the session may call it.
 func (s *Store) Close() {
 	s.End()
 	s.Wait()

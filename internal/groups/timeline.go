@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// timelineLength is how far back a [Timeline] tells ages apart.
+// timelineLength is how far back a [Timeline] can distinguish ages.
 const timelineLength = 10 * time.Minute
 
-// Timeline tells how old revisions are, by this process's clock alone. It learns from reads that a member makes anyway.
+// Timeline estimates the age of revisions using only the local clock. It learns from reads that a member makes anyway.
 // It is safe for concurrent use.
 type Timeline struct {
 	mu   sync.Mutex
-	seen []moment // oldest first
+	seen []revisionSample // oldest first
 }
 
 // observe records that etcd has reached a revision.
@@ -23,7 +23,7 @@ func (t *Timeline) observe(revision int64) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	if n := len(t.seen); n == 0 || revision > t.seen[n-1].revision {
-		t.seen = append(t.seen, moment{now, revision})
+		t.seen = append(t.seen, revisionSample{now, revision})
 	}
 	for len(t.seen) > 1 && now.Sub(t.seen[1].at) >= timelineLength {
 		t.seen = t.seen[1:]
@@ -41,7 +41,9 @@ func (t *Timeline) reset() {
 func (t *Timeline) Age(revision int64) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(t.seen, revision, func(m moment, r int64) int { return cmp.Compare(m.revision, r) })
+	i, _ := slices.BinarySearchFunc(t.seen, revision, func(m revisionSample, r int64) int {
+		return cmp.Compare(m.revision, r)
+	})
 	if i == len(t.seen) {
 		return 0
 	}

@@ -6,10 +6,11 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Turnover is what a planner passes on to its successors about joins and leaves, because a rollout replaces the planner
-// too. Its fields are revisions, which each planner dates with its own [Timeline].
+// Turnover is the history of joins and leaves that a planner passes on to its successors, because a rollout replaces
+// the planner too. Its fields are revisions, which each planner dates with its own [Timeline].
 type Turnover struct {
-	// Established says which members have run for a while: those whose records were created up to this revision.
+	// Established identifies the members that have run for a while: those whose records were created up to this
+	// revision.
 	Established int64 `json:"established"`
 
 	// Replaced is when a member was last replaced by a newer one. It is 0 if a young member has left since.

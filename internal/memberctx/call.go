@@ -7,8 +7,8 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Call is what package job offers to a function of job.Whole that hears of drains and stores checkpoints during the
-// call, as the workers of "tenure run" do.
+// Call gives a function of job.Whole access to drains and checkpoints while it runs. The workers of "tenure run" use
+// it.
 type Call interface {
 	// Draining is closed when the part should be released, and when the call's context is canceled.
 	Draining() <-chan struct{}
@@ -24,8 +24,8 @@ type Call interface {
 	Mark(at tenure.Position)
 }
 
-// ErrStopped is the result of a [Call] that has stopped midway because of a drain. Its part is not done, and the call
-// has not failed.
+// ErrStopped is the result of a [Call] that stopped midway because of a drain. Its part is not done, but the call has
+// not failed.
 var ErrStopped = errors.New("stopped before the part was done")
 
 type callKey struct{}
@@ -35,7 +35,7 @@ func WithCall(ctx context.Context, c Call) context.Context {
 	return context.WithValue(ctx, callKey{}, c)
 }
 
-// CallOf returns the call if ctx is that of a function of a job's handler, and nil otherwise.
+// CallOf returns the call if ctx was passed to a function of a job's handler, and nil otherwise.
 func CallOf(ctx context.Context) Call { //nolint:ireturn // Package job implements it.
 	c, _ := ctx.Value(callKey{}).(Call)
 	return c

@@ -13,8 +13,8 @@ const (
 	DefaultDrainTimeout       = 25 * time.Second
 )
 
-// Env is what package consumer offers to the module's own streams and ledgers. It is in the contexts of
-// Stream.Partitions, Stream.Open and Reader.Read, and in those of handlers, sinks and ledgers.
+// Env is package consumer's internal API for the module's own streams and ledgers. It is carried by the contexts of
+// Stream.Partitions, Stream.Open and Reader.Read, and of handlers, sinks and ledgers.
 type Env struct {
 	// Log has the field "partition", except in Stream.Partitions.
 	Log *zap.Logger
@@ -22,8 +22,9 @@ type Env struct {
 	// Mixed reports whether the group has owners that are not members. It returns false in Stream.Partitions.
 	Mixed func() bool
 
-	// Duplicates counts events that were read again and omitted, because a ledger has them as applied. The first call of
-	// an ownership is logged, with first and last as the range of sequence numbers that will be omitted.
+	// Duplicates counts events that were read again and deduplicated, because a ledger records them as applied. The
+	// first call of an ownership is logged, with first and last as the range of sequence numbers that will be
+	// deduplicated.
 	Duplicates func(events int, first, last int64)
 
 	// Fatal makes the consumer drain and leave. Consumer.Run then returns err.
@@ -40,7 +41,7 @@ func WithEnv(ctx context.Context, env Env) context.Context {
 	return context.WithValue(ctx, envKey{}, env)
 }
 
-// EnvOf returns the context's environment. Fields that are not set do nothing, because programs can also open a stream
+// EnvOf returns the context's environment. Unset fields are filled with no-ops, because programs can also open a stream
 // without a consumer.
 func EnvOf(ctx context.Context) Env {
 	env, _ := ctx.Value(envKey{}).(Env)
@@ -63,8 +64,8 @@ func EnvOf(ctx context.Context) Env {
 // not block.
 type BatchLimit func(partition string) int
 
-// WithBatchLimit returns a context for Consumer.Run. It is for "tenure consume", which cannot know in advance how many
-// events its reader takes within the drain timeout.
+// WithBatchLimit returns a context for Consumer.Run. "tenure consume" uses it, because it cannot know in advance how
+// many events its reader accepts within the drain timeout.
 func WithBatchLimit(ctx context.Context, limit BatchLimit) context.Context {
 	return context.WithValue(ctx, batchLimitKey{}, limit)
 }

@@ -1,8 +1,8 @@
-// Package memberctx is what package balancer offers to the module's own clients beyond its public API: to packages consumer
-// and job, and to the command.
+// Package memberctx is package balancer's internal API for its clients within the module: packages consumer and job,
+// and the command.
 //
-// They create a member with balancer.New, like any program. The rest travels in contexts: a [Client] in that of
-// Member.Run, and a [Run] in that of each handler.
+// They create a member with balancer.New, like any program. Everything else is passed in contexts: a [Client] in the
+// context of Member.Run, and a [Run] in the context of each handler.
 package memberctx
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Client changes how a member runs. The zero value is that of a program.
+// Client changes how a member runs. Ordinary programs get the zero value.
 type Client struct {
 	// Store is the member's store, which Member.Run closes. If it is nil, Member.Run creates one.
 	Store *etcdstore.Store
@@ -25,16 +25,17 @@ type Client struct {
 	// Command is published in the member's records, see [groups.Member].Command.
 	Command string
 
-	// HandlesAhead says that the handler omits the events in [Progress].Ahead. Otherwise the member removes that list from
-	// the checkpoint before it starts the handler.
+	// HandlesAhead means that the handler skips the events in [Progress].Ahead. Otherwise the member removes that list
+	// from the checkpoint before it starts the handler.
 	HandlesAhead bool
 
-	// ReportsTrouble says that the handler retries its own work. The member then applies no stall limit, and the handler
-	// counts as working only while it reports no failures.
+	// ReportsTrouble means that the handler retries its own work. The member then applies no stall limit, and the
+	// handler counts as working only while it reports no failures.
 	ReportsTrouble bool
 
-	// Exhausted is nil unless partitions end. The member calls it when it owns nothing, the planner has nothing left to
-	// assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns nil.
+	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing
+	// left to assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns
+	// nil.
 	Exhausted func(ctx context.Context, records *groups.Store) (bool, error)
 }
 
@@ -45,13 +46,13 @@ type Client struct {
 type Run interface {
 	Ownership() tenure.Ownership
 	Owned() context.Context
-	Remaining() time.Duration // of the trust in the lease
+	Remaining() time.Duration // how long the lease can still be trusted
 	Records() *groups.Store
 	Log() *zap.Logger
 	Mixed() bool // the group has owners that are not members
 
-	// Start returns the checkpoint that the claim has read, or why it cannot be decoded. Only handlers of partitions that
-	// end are started in that case.
+	// Start returns the checkpoint that the claim read, or the error if it cannot be decoded. In that case, only
+	// handlers of finite partitions are started.
 	Start() (Progress, error)
 
 	// Mark reports that work has succeeded. The member calls at when it writes the next checkpoint, so at must not wait
@@ -68,16 +69,16 @@ type Run interface {
 	// Behind reports whether a checkpoint has been waiting for etcd for a whole checkpoint interval.
 	Behind() bool
 
-	// Report replaces what the member knows about trouble that the client handles without returning.
+	// Report replaces the previous report of failures that the client retries internally.
 	Report(trouble Trouble)
 
-	// Time makes a call of the program visible while it is slow, until end is called. That outlasts Owned.
+	// Time reports a call of user code while it is slow, until end is called, even after Owned is canceled.
 	Time(call Timed) (end func())
 
 	// Abort cancels Owned. Unlike a return, it works while a call hangs.
 	Abort(cause error)
 
-	// Finish ends the partition for the whole group when the handler returns. It has no effect once Owned is canceled.
+	// Finish marks the partition as finished when the handler returns. It has no effect once Owned is canceled.
 	Finish()
 }
 
@@ -85,16 +86,16 @@ type Run interface {
 type Progress struct {
 	tenure.Position
 
-	// Ahead lists the events after the position that are processed too, see package ahead.
+	// Ahead lists the events after the position that are already processed, see package seqset.
 	Ahead string
 
-	// Ledger is the version of the handler's own record of its effects that the checkpoint was written after, if any.
+	// Ledger is the version of the handler's ledger at the time of the checkpoint, if it has one.
 	Ledger string
 }
 
-// Trouble describes a run that makes no progress. The zero value means that all is well.
+// Trouble describes a run that makes no progress. The zero value means that the run is healthy.
 type Trouble struct {
-	Failures int   // of the event or the step that fails, in a row
+	Failures int   // consecutive failures of the current event or step
 	Err      error // the latest one
 
 	// Event is the event that blocks the partition. It is zero if there is none, or if it has no position.
@@ -103,18 +104,18 @@ type Trouble struct {
 	Move bool // nothing succeeds here, so another member should try
 }
 
-// Timed is a running call of the program.
+// Timed is a call of user code that is in progress.
 type Timed struct {
-	// Purpose continues "the handler has taken a minute to", as "flush the sink" does. It is a constant, because it is
-	// public. It is empty for the handler's own function.
+	// Purpose completes the sentence "the handler has taken a minute to", for example with "flush the sink". It must be
+	// a constant, because it is public. It is empty for the handler function itself.
 	Purpose string
 
 	Began time.Time
-	Event tenure.Position // the call's first one, or zero
+	Event tenure.Position // the call's first event, or zero
 }
 
-// SlowAfter returns the duration from which a call is slow. By its drain timeout, a program says how long its calls may
-// take. Records count whole seconds.
+// SlowAfter returns the duration after which a call is slow. The drain timeout indicates how long a program expects its
+// calls to take. The minimum is one second, because records count whole seconds.
 func SlowAfter(drainTimeout time.Duration) time.Duration { return max(drainTimeout/2, time.Second) }
 
 type (
@@ -137,8 +138,8 @@ func ClientOf(ctx context.Context) Client {
 // WithRun returns a context for a handler.
 func WithRun(ctx context.Context, r Run) context.Context { return context.WithValue(ctx, runKey{}, r) }
 
-// RunOf returns the run of a handler's context, or of one derived from it or from [Run].Owned. It returns nil for
-// others.
+// RunOf returns the run of a handler's context, of [Run].Owned, or of a context derived from either. It returns nil for
+// other contexts.
 func RunOf(ctx context.Context) Run { //nolint:ireturn // Package balancer implements it.
 	r, _ := ctx.Value(runKey{}).(Run)
 	return r
@@ -149,7 +150,7 @@ func WithRecords(ctx context.Context, records *groups.Store) context.Context {
 	return context.WithValue(ctx, recordsKey{}, records)
 }
 
-// RecordsOf returns the member's store if ctx is that of a source, and nil otherwise.
+// RecordsOf returns the member's store if ctx was passed to a source, and nil otherwise.
 func RecordsOf(ctx context.Context) *groups.Store {
 	records, _ := ctx.Value(recordsKey{}).(*groups.Store)
 	return records

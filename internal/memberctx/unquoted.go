@@ -1,7 +1,7 @@
 package memberctx
 
-// Unquoted returns an error with a constant text that wraps cause. It is for the responses to probes, which are often
-// public, while the errors of handlers and sources may contain secrets.
+// Unquoted returns an error that wraps cause but has a constant text. Use it for probe responses, which are often
+// public, because the errors of handlers and sources may contain secrets.
 func Unquoted(text string, cause error) error { return unquotedError{text, cause} }
 
 type unquotedError struct {

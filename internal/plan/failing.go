@@ -12,22 +12,22 @@ func assignWithFailing(in Input) []int32 {
 		case to != open && to != restricted:
 		case !in.fails(p):
 			a.bind(p, healthy[p])
-		case to == open: // It must not be shared out.
+		case to == open: // It must not be distributed.
 			a.count(p, -1)
 			a.to[p], a.excluded[p] = restricted, nil
 		}
 	}
 	a.bindPins()
-	a.leave(func(p int) bool { return a.to[p] == restricted && !slices.Contains(a.excluded[p], a.from[p]) })
+	a.retain(func(p int) bool { return a.to[p] == restricted && !slices.Contains(a.excluded[p], a.from[p]) })
 	a.bindRestricted()
-	a.leave(func(p int) bool { return a.to[p] == open }) // All members with capacity are excluded from these.
+	a.retain(func(p int) bool { return a.to[p] == open }) // All members with capacity are excluded from these.
 	a.share()
 	a.fill()
 	return a.to
 }
 
-// leave binds partitions to their owners, as far as these have capacity.
-func (a *assignment) leave(stays func(p int) bool) {
+// retain binds the partitions for which stays returns true to their current owners, within their capacity.
+func (a *assignment) retain(stays func(p int) bool) {
 	for p, from := range a.from {
 		if from != None && a.seats[from].bound < a.seats[from].capacity && stays(p) {
 			a.bind(p, from)
@@ -37,8 +37,8 @@ func (a *assignment) leave(stays func(p int) bool) {
 
 // assignHealthy returns a plan whose entries for failing partitions have no meaning.
 //
-// A partition that begins to fail leaves a gap on its owner. Healthy partitions must not move to close it. So they stay
-// where they are if the failing ones could fill all gaps. Otherwise they are balanced without the failing ones.
+// A partition that starts to fail leaves a gap on its owner, and healthy partitions must not move to close it. So they
+// stay where they are if the failing ones could fill all gaps. Otherwise they are balanced without the failing ones.
 func assignHealthy(in Input) []int32 {
 	without := in
 	without.Owner, without.Paused = make([]int32, len(in.Partitions)), make([]bool, len(in.Partitions))

@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Members are compared by their load relative to their share. A member above tooMuch gives up partitions until it is at
-// nearEnough. A member below nextToNothing, which has just joined or was cordoned, gets partitions until it has enough.
-// In between nothing moves, because loads fluctuate.
+// Members are compared by their load relative to their share. A member above overloaded gives up partitions until it is
+// down to shedTarget. A member below underloaded, which has just joined or was cordoned, gets partitions until it
+// reaches fillTarget. In between nothing moves, because loads fluctuate.
 const (
-	tooMuch       = 1.125
-	nearEnough    = 1.1
-	nextToNothing = 0.25
-	enough        = 0.8
+	overloaded  = 1.125
+	shedTarget  = 1.1
+	underloaded = 0.25
+	fillTarget  = 0.8
 )
 
 // maxLoad is the maximum load of a partition. The sum of 2^31 such loads does not overflow.
@@ -40,7 +40,7 @@ func (a *assignment) level() {
 	}
 	byLoad := make([]int32, len(a.to))
 	for p := range a.to {
-		byLoad[p], l.loads[p] = int32(p), usual
+		byLoad[p], l.loads[p] = int32(p), averageLoad
 		if p < len(a.Load) && a.Load[p] > 0 {
 			l.loads[p] = min(a.Load[p], maxLoad)
 		}
@@ -85,8 +85,8 @@ func (l *leveler) give(p, m int32) {
 	l.own[m] = slices.Insert(l.own[m], i, p)
 }
 
-// hand moves a partition from one member to another.
-func (l *leveler) hand(p, from, to int32) {
+// move moves a partition from one member to another.
+func (l *leveler) move(p, from, to int32) {
 	i, _ := slices.BinarySearchFunc(l.own[from], p, l.busier)
 	l.own[from] = slices.Delete(l.own[from], i, i+1)
 	l.seats[from].bound--
@@ -135,7 +135,7 @@ func (l *leveler) findShare() {
 	l.share = sum / max(weight, 1)
 }
 
-// fair returns the load that a member should have: the share, or that of its busiest partition if it is higher.
+// fair returns the load that a member should have: the share, or the load of its busiest partition if that is higher.
 func (l *leveler) fair(m int32) float64 {
 	if own := l.own[m]; len(own) > 0 {
 		return max(l.share, float64(l.loads[own[0]])/l.heaviest)
@@ -146,23 +146,23 @@ func (l *leveler) fair(m int32) float64 {
 // relieve moves partitions off overloaded members.
 func (l *leveler) relieve() (moved bool) {
 	for _, m := range slices.Backward(slices.Clone(l.order)) {
-		if !l.hasTooMuch(m) {
+		if !l.isOverloaded(m) {
 			continue
 		}
-		for l.load(m, 0) > nearEnough*l.fair(m) && l.apply(l.best(m, false)) ||
-			l.hasTooMuch(m) && l.apply(l.best(m, true)) {
+		for l.load(m, 0) > shedTarget*l.fair(m) && l.apply(l.best(m, false)) ||
+			l.isOverloaded(m) && l.apply(l.best(m, true)) {
 			moved = true
 		}
 	}
 	return moved
 }
 
-func (l *leveler) hasTooMuch(m int32) bool { return l.load(m, 0) > tooMuch*l.fair(m) }
+func (l *leveler) isOverloaded(m int32) bool { return l.load(m, 0) > overloaded*l.fair(m) }
 
 // fill moves partitions to members that have almost none.
 func (l *leveler) fill() (moved bool) {
 	for _, n := range slices.Clone(l.order) {
-		for isLow := l.load(n, 0) < nextToNothing*l.share; isLow && l.load(n, 0) < enough*l.share; moved = moved || isLow {
+		for isLow := l.load(n, 0) < underloaded*l.share; isLow && l.load(n, 0) < fillTarget*l.share; moved = moved || isLow {
 			busiest := slices.Clone(l.order)
 			slices.Reverse(busiest)
 			isLow = slices.ContainsFunc(busiest, func(m int32) bool { return l.apply(l.change(m, n, false)) })
@@ -182,14 +182,14 @@ func (l *leveler) apply(c *change) bool {
 	if c == nil {
 		return false
 	}
-	l.hand(c.gives, c.from, c.to)
+	l.move(c.gives, c.from, c.to)
 	for _, p := range c.takes {
-		l.hand(p, c.to, c.from)
+		l.move(p, c.to, c.from)
 	}
 	return true
 }
 
-// best returns the change that relieves a member most, among those with the least loaded members.
+// best returns the change that relieves a member most. It considers only the least loaded members as partners.
 func (l *leveler) best(m int32, exchange bool) (best *change) {
 	partners := 16
 	for _, n := range l.order {
@@ -206,12 +206,12 @@ func (l *leveler) best(m int32, exchange bool) (best *change) {
 	return best
 }
 
-// A change must be worth it: a move if the relief is at least half of the partition's load, or muchRelief, and an
-// exchange if it is someRelief. These are fractions of the share. The second matters in small groups, whose partitions
-// are about as busy as a share.
+// A change must be worth its cost. A move is if the relief is at least half of the partition's load, or minMoveRelief.
+// An exchange is if the relief exceeds minExchangeRelief. Both are fractions of the share. minMoveRelief matters in
+// small groups, where a single partition is about as busy as a share.
 const (
-	muchRelief = 0.25
-	someRelief = 0.05
+	minMoveRelief     = 0.25
+	minExchangeRelief = 0.05
 )
 
 // change returns the best partition to move from m to n, or, with exchange, to exchange for less busy ones. It returns
@@ -235,9 +235,9 @@ func (l *leveler) change(m, n int32, exchange bool) (best *change) {
 		}
 		c.peak = max(l.load(m, -load), l.load(n, load))
 		relief := before - c.peak
-		worth := 2*relief*weight >= float64(load) || l.share > 0 && relief >= muchRelief*l.share
+		worth := 2*relief*weight >= float64(load) || l.share > 0 && relief >= minMoveRelief*l.share
 		if exchange {
-			worth = len(c.takes) > 0 && relief > someRelief*l.share
+			worth = len(c.takes) > 0 && relief > minExchangeRelief*l.share
 		}
 		if worth && (best == nil || c.peak < best.peak) {
 			best = &c

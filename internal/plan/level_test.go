@@ -44,7 +44,7 @@ func TestLoadIsBalanced(t *testing.T) {
 
 func TestLoads(t *testing.T) {
 	require.Equal(t, []int64{200, 50, 50}, Loads([]int64{4000, 1000, 1000}, 3))
-	require.Equal(t, []int64{250, 83, 83, idle, 83}, Loads([]int64{3000, 1000, Unknown, 0, 1000}, 3))
+	require.Equal(t, []int64{250, 83, 83, idleLoad, 83}, Loads([]int64{3000, 1000, Unknown, 0, 1000}, 3))
 	require.Nil(t, Loads([]int64{120, 10}, 2), "too few events")
 	require.Nil(t, Loads([]int64{Unknown, Unknown}, 2))
 	require.Nil(t, Loads(nil, 2))
@@ -56,7 +56,7 @@ func TestSteady(t *testing.T) {
 	in := uniform(4, 2)
 	in.Owner = []int32{0, 0, 1, 1}
 	even, uneven := []int64{100, 100, 100, 100}, []int64{170, 170, 30, 30}
-	s := Steady{Patience: 10 * time.Minute}
+	s := Steady{Sustain: 10 * time.Minute}
 	minute := 0
 	consider := func(latest []int64) []int64 {
 		minute++

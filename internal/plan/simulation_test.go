@@ -109,7 +109,7 @@ func sharedByCount() rule {
 // sharedByLoad works like the planner: it uses the number of events that arrived in each partition in the last five
 // minutes.
 func sharedByLoad() rule {
-	s := Steady{Patience: 10 * time.Minute}
+	s := Steady{Sustain: 10 * time.Minute}
 	var load []int64
 	var last [][]float64
 	before := 0

@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	// usual is the load of an average partition. Loads are relative to it.
-	usual = 100
+	// averageLoad is the load of an average partition. Loads are relative to it.
+	averageLoad = 100
 
-	// idle is the load of a partition without events. It still has a cost for its member, and may become busy.
-	idle = usual / 20
+	// idleLoad is the load of a partition without events. It still has a cost for its member, and may become busy.
+	idleLoad = averageLoad / 20
 )
 
 // MinArrivals is the minimum number of events per minute and member to balance by load. With fewer events, loads are
@@ -39,16 +39,16 @@ func Loads(arrivals []int64, members int) []int64 {
 		return nil
 	}
 	for p, n := range counted {
-		counted[p] = max(idle, int64(usual*float64(n)*float64(len(counted))/sum))
+		counted[p] = max(idleLoad, int64(averageLoad*float64(n)*float64(len(counted))/sum))
 	}
 	return counted
 }
 
 // Steady decides when to replace the loads that a group is planned with. Loads fluctuate, and each move costs a drain.
 type Steady struct {
-	Patience time.Duration // how long the latest loads must have called for moves
+	Sustain time.Duration // how long the latest loads must have called for moves
 
-	since time.Time // since when the latest loads call for moves
+	since time.Time // when the latest loads started to call for moves
 	early []int64   // the latest loads in the first half of the time since then
 }
 
@@ -63,10 +63,10 @@ func (s *Steady) Consider(in Input, latest []int64, now time.Time) []int64 {
 		s.since = now
 	}
 	switch waited := now.Sub(s.since); {
-	case waited <= s.Patience/2:
+	case waited <= s.Sustain/2:
 		s.early = latest
 		return nil
-	case waited < s.Patience:
+	case waited < s.Sustain:
 		return nil
 	}
 	// Ignore bursts that have just started or are already over.

@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// Check returns a description of each part of type C that does not survive encoding/json.
+// Check describes each part of type C that does not survive a round trip through encoding/json.
 //
-// job.New rejects job.Steps for such a type. So a package with steps of its own can return that handler instead of one
-// that would lose fields.
+// job.New rejects job.Steps for such a type. So a package that defines its own steps can return that handler, instead
+// of one that would lose fields.
 func Check[C any]() []string {
 	c := checker{seen: make(map[use]bool)}
 	c.value("cursor", use{reflect.TypeFor[C](), true})
 	return c.problems
 }
 
-// use is a type in a place. Methods with pointer receivers encode only values that are addressable.
+// use is a type together with its addressability. Methods with pointer receivers encode only addressable values.
 type use struct {
 	reflect.Type
 
@@ -77,7 +77,7 @@ func (c *checker) methods(path string, t reflect.Type) {
 	}
 }
 
-// fields checks the fields of one JSON object, which include those of embedded structs. names has their paths by name.
+// fields checks the fields of one JSON object, including those of embedded structs. names maps JSON names to paths.
 func (c *checker) fields(path string, t use, names map[string]string, embedded map[reflect.Type]bool) {
 	embedded[t.Type] = true
 	for field := range t.Fields() {

@@ -1,5 +1,5 @@
-// Package cursor stores the cursors of jobs as JSON, and refuses those that would come back changed. A cursor that
-// loses a field makes its part repeat the same step forever.
+// Package cursor encodes the cursors of jobs as JSON, and rejects those that would not survive a round trip. A cursor
+// that loses a field makes its part repeat the same step forever.
 package cursor
 
 import (
@@ -26,8 +26,8 @@ func Encode[C any](cursor *C) (string, error) {
 	return string(text), nil
 }
 
-// Decode returns the cursor that [Encode] has returned text for, or the zero value if text is empty. It rejects unknown
-// fields, because a part would start over after a field was renamed.
+// Decode is the inverse of [Encode]. It returns the zero value if text is empty. It rejects unknown fields, because
+// otherwise a part would start over after a field is renamed.
 func Decode[C any](text string) (*C, error) {
 	cursor := new(C)
 	if text == "" {

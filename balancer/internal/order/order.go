@@ -1,5 +1,5 @@
-// Package order has the rules for the positions of a stream's pages. Package consumer enforces them, and package
-// balancertest lets authors of a stream test them.
+// Package order checks the positions in a stream's pages. Package consumer enforces these rules, and package
+// balancertest uses them to test stream implementations.
 package order
 
 import (

@@ -32,7 +32,7 @@ func TestHangingHandlerIsNotIdle(t *testing.T) {
 			Records: groups.New(storeaccess.Session(store)), Store: store, Group: group,
 			Lag: func(_ context.Context, after tenure.Checkpoint) (int64, error) { return lags[after.PartitionID], nil },
 		}, nil)
-		for range patienceReadings {
+		for range sustainedReadings {
 			p.readArrivals(t.Context(), time.Minute)
 			require.Equal(t, arrivalRates{"0": 1000, "1": 1000}, *p.arrivals.Load())
 		}

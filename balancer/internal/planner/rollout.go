@@ -8,9 +8,9 @@ import (
 )
 
 // The planner recognizes a rollout by the order of joins and leaves, see [plan.IsStandby]. It dates them by their
-// revisions, because the times in the members' records are those of other machines.
+// revisions, because the timestamps in member records come from other machines' clocks.
 
-// turnover is what the planner knows of joins and leaves.
+// turnover is the planner's history of joins and leaves.
 type turnover struct {
 	groups.Turnover
 
@@ -40,7 +40,7 @@ func (p *planner) recordTurnover(changes []groups.Change) {
 		switch {
 		case !present || m.Leaving:
 			delete(p.turnover.joins, c.Member)
-			if known && !p.view.Graces[c.Member] { // Otherwise its partitions wait for it.
+			if known && !p.view.Graces[c.Member] { // Otherwise its partitions stay reserved.
 				left = append(left, before)
 			}
 		case !known:
@@ -53,7 +53,7 @@ func (p *planner) recordTurnover(changes []groups.Change) {
 		restarted = restarted || !p.isEstablished(j)
 	}
 	switch {
-	case restarted: // The new program may crash, and then each of its processes must prove itself.
+	case restarted: // The new version may be crashing, so each of its processes must prove itself.
 		p.turnover.Replaced = 0
 	case len(left) > 0 && p.hasRecentJoin():
 		p.turnover.Replaced = p.view.Revision
@@ -84,8 +84,8 @@ func (p *planner) isWithin(revision int64, d time.Duration) bool {
 // isReplacing reports whether members are being replaced.
 func (p *planner) isReplacing() bool { return p.isWithin(p.turnover.Replaced, plan.ReplacingFor) }
 
-// changedTurnover returns the turnover to write, or nil. Members become established while the group is at rest, so that
-// alone is written only together with assignments.
+// changedTurnover returns the turnover to write, or nil. Members become established while the group is at rest and must
+// write nothing, so that change is written only together with assignments.
 func (p *planner) changedTurnover(withAssignments bool) *groups.Turnover {
 	t := &p.turnover
 	if p.Finite || !withAssignments && t.Replaced == t.stored.Replaced {

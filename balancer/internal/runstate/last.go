@@ -8,7 +8,7 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// Finish makes the last checkpoint end the partition for the whole group. It has no effect once Owned is canceled.
+// Finish makes the last checkpoint mark the partition as finished. It has no effect once Owned is canceled.
 func (r *Run) Finish() {
 	if r.owned.Err() != nil {
 		return
@@ -19,15 +19,15 @@ func (r *Run) Finish() {
 	r.noteProgress(true)
 }
 
-// Finished reports whether the last checkpoint ends the partition.
+// Finished reports whether the last checkpoint marks the partition as finished.
 func (r *Run) Finished() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.finished && !r.sealed
 }
 
-// TakeOver makes r finish as an earlier run has, which could not store that. It reports false if another owner or an
-// operator has changed the checkpoint since.
+// TakeOver makes r store the finishing checkpoint that an earlier run could not store. It returns false if another
+// owner or an operator has changed the checkpoint since.
 func (r *Run) TakeOver(earlier *Run) bool {
 	if start, err := r.Start(); err != nil || start != earlier.Stored() {
 		return false
@@ -71,8 +71,8 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 		c.Finished = r.Finished()
 		c.EmptyOffset = c.Finished && c.Position.IsZero() // The record needs an offset or a sequence number.
 		if release {
-			// The call must end with the term. A later response could only say that the expired record is gone, and the
-			// member would forget that a part is done.
+			// The call must be canceled with the term. A later response could only report that the expired record is
+			// gone, and the member would forget that a part is done.
 			return owned.Release(cleanupctx.Off(ctx), &c)
 		}
 		return owned.Checkpoint(ctx, c)

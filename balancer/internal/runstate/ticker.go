@@ -9,8 +9,8 @@ import (
 )
 
 // Ticker stores the marks of many runs at the same instants, so that they share requests. The instants are multiples of
-// the interval on the wall clock, so the requests of different processes also share etcd's writes to disk. The zero
-// value is ready to use.
+// the interval on the wall clock, so the requests of different processes also share etcd's disk writes. The zero value
+// is ready to use.
 type Ticker struct {
 	runs sync.Map // of *Run
 }
@@ -21,7 +21,7 @@ func (t *Ticker) Add(r *Run) {
 	context.AfterFunc(r.owned, func() { t.runs.Delete(r) })
 }
 
-// Run stores marks until ctx is canceled. It then waits for the writes in flight, which end with their runs.
+// Run stores marks until ctx is canceled. It then waits for the writes in flight, which are canceled with their runs.
 func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
