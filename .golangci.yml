@@ -1,36 +1,37 @@
-# golangci-lint v2. Every linter is on. Each one that is off, each loosened setting and each exclusion stands with its reason;
-# a single exception in the code is a //nolint:name that gives its reason too.
+# golangci-lint v2. All linters are enabled by default. Each disabled linter, relaxed setting and exclusion states its
+# reason, and so does each //nolint in the code.
 version: "2"
 
 run:
   timeout: 30m
+  build-tags: [integration, sdks]
 
 linters:
   default: all
   disable:
-    # Names that a newer linter has taken over, which is judged below.
+    # Deprecated. Their successors are listed below.
     - exhaustruct
     - gomodguard
     - wsl
-    # Layout is gofmt's business; these add rules of taste that make code longer and no clearer.
-    - funcorder # methods stand where a reader meets them, not sorted by export
+    # Layout is left to gofmt. These make code longer, but no clearer.
+    - funcorder # methods are in reading order, not exported ones first
     - nlreturn
     - noinlineerr
-    - nonamedreturns # a name tells two results of one type apart
-    - varnamelen # a short name in a short scope is Go's own habit
+    - nonamedreturns # names distinguish results of the same type
+    - varnamelen # short names in short scopes are idiomatic
     - wsl_v5
-    # Rules against the house style or against what this module does.
-    - containedctx # a store's and a keeper's goroutines live on a context of their own that Close ends,
-    - contextcheck # and so have to be started with it instead of with the caller's
-    - err113 # a sentinel is for conditions that callers act on; a reason for people is only text
+    # These conflict with the project's style or design.
+    - containedctx # the goroutines of a store or keeper use a context that Close cancels,
+    - contextcheck # not the caller's context
+    - err113 # only conditions that callers act on get a sentinel
     - exhaustruct_v5 # the zero value is the default, in Options as in etcd's own configurations
-    - goconst # that a string occurs three times does not make it one thing
-    - gomodguard_v2 # go.mod is short and read by people
-    - mnd # durations and sizes are named where they mean something; the rest is clearer where it stands
+    - goconst # equal strings are not always the same constant
+    - gomodguard_v2 # go.mod is short enough to review
+    - mnd # numbers are named where a name helps
     - paralleltest # tests that measure time or stop processes have to run alone
     - protogetter # etcd's messages are plain structs in its client's own examples; getters would hide a nil
-    - testpackage # much of what must hold is not exported; examples use the package from outside
-    # One measure of complexity is enough: gocognit, which does not punish a flat switch.
+    - testpackage # many invariants are unexported; examples use the public API
+    # One measure of complexity is enough: gocognit, which does not penalize a flat switch.
     - cyclop
     - funlen
     - gocyclo
@@ -128,7 +129,7 @@ linters:
     dogsled:
       max-blank-identifiers: 3 # a key has four parts, and a test looks at one result
     exhaustive:
-      default-signifies-exhaustive: true # readers pass over what they do not know
+      default-signifies-exhaustive: true # readers ignore unknown values
     forbidigo:
       forbid:
         - pattern: ^time\.Sleep$
@@ -136,25 +137,25 @@ linters:
         - pattern: ^(print|println)$
     gosec:
       excludes:
-        - G404 # jitter is no secret; what has to be unique comes from crypto/rand
+        - G404 # jitter need not be secret; unique values come from crypto/rand
     ireturn:
       allow: [anon, empty, error, generic, stdlib, google.golang.org/grpc/credentials, github.com/jackc/pgx/v5]
     lll:
       line-length: 120
       tab-width: 1
     perfsprint:
-      string-format: false # a format with its values beside reads better than a sum of strings
+      string-format: false # a format string reads better than concatenation
     tagliatelle:
       case:
         rules:
           json: snake # the names of the CheckpointStore documentation
     thelper:
-      test: { begin: false } # bodies of subtests and bubbles are functions too, and no helpers
+      test: { begin: false } # bodies of subtests and bubbles take a t too, but are not helpers
       benchmark: { begin: false }
     wrapcheck:
       ignore-package-globs:
         - github.com/tenure-go/tenure # Permanent and Transient only mark an error
-        - github.com/tenure-go/tenure/* # wrapped where it came in
+        - github.com/tenure-go/tenure/* # already wrapped at its source
       extra-ignore-sigs:
         - .Cause( # a context's own error is what callers compare with
         - .Err(
@@ -162,7 +163,7 @@ linters:
 
   exclusions:
     rules:
-      # Tests say what they need where they need it.
+      # Rules that do not help in tests.
       - path: (_test\.go|^integration/|^internal/testkit/)
         linters:
           - gochecknoglobals # tables and fixed samples
@@ -177,9 +178,9 @@ linters:
         linters: [gosec]
         text: G115 # the numbers are small
       - path: ^examples/
-        linters: [wrapcheck] # Programs to copy show what is important.
+        linters: [wrapcheck] # Examples show only the essentials.
       - path: ^balancer/exactlyonce/(pgx|sql)\.go
-        linters: [wrapcheck] # Functions get the drivers' errors as they are.
+        linters: [wrapcheck] # Callers get the drivers' errors unchanged.
 
 formatters:
   enable:

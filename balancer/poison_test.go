@@ -12,7 +12,6 @@ import (
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/memberctx"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // poisoning has handlers that fail some partitions on every member.
@@ -72,8 +71,8 @@ func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
 		{5, 10, []string{"0", "7"}, false}, {4, 9, []string{"8"}, true},
 	} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
-			if !test.reports { // One case is enough for the detector, which makes each take seconds.
-				testenv.SkipUnderRace(t)
+			if !test.reports && testing.Short() {
+				t.Skip("one case is enough for -short")
 			}
 			simulate(t, test.partitions, func(t *testing.T, f *fleet) {
 				f.ttl = longTTL

@@ -1,3 +1,5 @@
+//go:build integration
+
 package balancer
 
 import (
@@ -22,7 +24,6 @@ import (
 // Fifty planners compete for their turns on a real etcd. integration/simulation has the other tests of several streams.
 func TestFiftyGroupsSettle(t *testing.T) {
 	testenv.SkipUnderRace(t)
-	testenv.SkipUnlessLong(t)
 	const streams, pods = 50, 5
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
 	f := newFleet(t, etcd.Endpoints(), 1)

@@ -20,6 +20,7 @@ import (
 // Three members handle 64 busy partitions. A fourth one joins, and one of the first three leaves. Every event is
 // handled exactly once, and the partitions of the member that left are handled again within 100 ms of its last drain.
 func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	const limit = 100 * time.Millisecond
 	timetest.Within(t, limit, func(t *testing.T) time.Duration {
 		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64)
@@ -41,15 +42,15 @@ func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
 	})
 }
 
-// Members of four groups are killed one after another, 20 in total, or 8 in `go test ./...`. Each time, all partitions
-// of the member have a new owner within the TTL and a second.
+// Members of four groups are killed one after another, 8 in total, or 20 with -tags integration. Each time, all
+// partitions of the member have a new owner within the TTL and a second.
 func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 	const (
 		groups = 4
 		limit  = ttl + time.Second
 	)
 	kills := 8 / groups
-	if testenv.Long() {
+	if testenv.Integration {
 		kills = 20 / groups
 	}
 	endpoints := etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints()
@@ -86,6 +87,7 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 // Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
 // drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
 func TestAMemberLeavesAThousandPartitions(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	const (
 		partitions = 1024
 		maxWrites  = partitions / 16
@@ -163,6 +165,7 @@ func fenceBefore(reports []member.Report, partition string, before time.Duration
 // Handlers ignore their contexts, and a paused member resumes. The checks find the events that it begins without trust.
 // The guarantees that do not depend on handlers still hold.
 func TestIgnoredContextsAreFound(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24, func(config *member.Config) {
 		config.IgnoreContext = true
@@ -198,6 +201,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 // The leader of three etcd members is disconnected from the others while partitions move to a new member. Clients can
 // still reach it. All guarantees hold, and all partitions are handled again.
 func TestTheLeaderIsIsolatedWhilePartitionsMove(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 3)
 	c := newProcessGroup(t, etcd.Endpoints(), 48)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -21,6 +23,7 @@ import (
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
 func TestExampleProgram(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	program := filepath.Join(t.TempDir(), "example")
@@ -94,6 +97,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 
 // The diff in docs/from-the-processor.md leads from a program that compiles to the example program.
 func TestPageShowsThePrograms(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	read := func(path string) string {
 		t.Helper()

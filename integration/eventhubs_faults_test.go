@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -191,6 +193,7 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 // A hub was deleted and created again, and a checkpoint without a sequence number is after its end. The error names the
 // partition and the solution, and the solution works. Other partitions are read.
 func TestRefusedCheckpoint(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	require.NoError(t, openStore(t, s).SetCheckpoint(t.Context(), tenure.Checkpoint{
@@ -357,6 +360,7 @@ func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 
 // The consumer group does not exist. The consumer exits with an error instead of retrying forever.
 func TestAConsumerGroupThatDoesNotExist(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Groups: []string{"billing"}})
 	consumer := s.startConsume("--group", "orders/biling")

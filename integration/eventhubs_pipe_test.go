@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -21,6 +23,7 @@ import (
 // A slow program reads events from the pipe of tenure consume, which is then killed. The next consumer starts shortly
 // before the last event that the program handled, instead of at the first one.
 func TestASlowReaderOfAPipeIsCheckpointed(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2000})
 	store, err := groupstest.New(etcdtest.NewClient(t, s.etcd), nil, nil)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -102,6 +104,7 @@ func failAtFour(_ context.Context, event hubEvent) error {
 // "tenure event replay" prints skipped events and deletes their records. With --force it does so while a
 // member handles the partition.
 func TestSkippedEventsAreReplayed(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	p := program{handle: failAtFour}
@@ -139,6 +142,7 @@ func (s *hubTest) command(arguments ...string) (string, error) {
 // An event always fails, and the partition or its key waits. "tenure event skip" skips it while the consumer runs. Only
 // that event is missing, also if later ones were handled before.
 func TestAnEventIsSkippedByHand(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		t.Run(strconv.Itoa(concurrency), func(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -46,6 +48,7 @@ func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 // A program reads skipped events from "tenure event replay", and ends at one of them. That event and the later ones
 // keep their records.
 func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for endsAt, left := range map[int][]int64{1: {3, 4, 5}, 2: {4, 5}, 3: {5}, 4: {}} {
 		t.Run(string(rune('0'+endsAt)), func(t *testing.T) {
@@ -80,6 +83,7 @@ func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 // An event hub was deleted and created again since events were skipped. The new hub has other events with these
 // numbers.
 func TestEventsOfAnEarlierHubAreNotReplayed(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s, skipped := skippedHub(t)
 	s.hub.Recreate(1)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -21,15 +23,6 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
-
-// twelveFiles returns the names of twelve files.
-func twelveFiles() []string {
-	var names []string
-	for i := range 12 {
-		names = append(names, fmt.Sprintf("orders-%02d.log", i))
-	}
-	return names
-}
 
 // The folder is empty when the consumers start. They read and share files that appear later.
 func TestNewFilesAreRead(t *testing.T) {
@@ -74,6 +67,7 @@ type fileConsumers struct {
 
 func newFileConsumers(t *testing.T, flags ...string) *fileConsumers {
 	t.Helper()
+	skipIfShort(t)
 	r := &fileConsumers{
 		observations: &observations{}, t: t, dir: t.TempDir(), etcd: etcdtest.Start(t).Endpoints(),
 		running: make(map[string]*child.Process), printed: make(map[string]int),

@@ -64,6 +64,7 @@ type printed struct {
 // newFleet returns a fleet without consumers. If there are no endpoints, flags must name the etcd.
 func newFleet(t *testing.T, stream stream, endpoints []string, flags ...string) *testFleet {
 	t.Helper()
+	skipIfShort(t)
 	common := []string{"--log-level", "debug", "--ttl", ttl.String(), "--checkpoint-interval", "1s"}
 	f := &testFleet{
 		t: t, stream: stream, flags: slices.Concat(common, stream.flags(), flags),

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -91,6 +93,7 @@ func (p *consumeProcess) prints(sequenceNumber int64) {
 
 // "tenure peek" prints the selected events of an event hub, without etcd.
 func TestPeekAtAHub(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 3})}
 	s.hub.Append("0", 3)
@@ -114,6 +117,7 @@ func TestPeekAtAHub(t *testing.T) {
 
 // With --from latest, the command prints each new event once, even across a lost connection.
 func TestPeekFollowsAHub(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 5})}
 	binary := tenureBinary(t)
@@ -143,6 +147,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 
 // Commands that look at a stream leave its consumers alone. If they would need a link that has an owner, they say so.
 func TestOnlyForceTakesLinks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	a := s.join("a", program{})
@@ -185,6 +190,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 
 // --force cannot change the checkpoints of an SDK's processor, so it must not take its links either.
 func TestForceLeavesAProcessorItsLinks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	s.startProcessor("processor")
@@ -198,6 +204,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 // "tenure consume" reads next to a reader that etcd does not know of, and takes over from a paused process, whose link
 // is still open. Only --exclusive disconnects others.
 func TestConsumeTakesNoLinks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	s.openReader(nil)
@@ -221,6 +228,7 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 
 // With --share-group, the command takes over from another program that is paused, although its link has an owner level.
 func TestConsumeTakesOverInASharedGroup(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	store, group := openStore(t, s), hubrules.Fold(s.group())

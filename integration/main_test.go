@@ -25,12 +25,19 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	testenv.RunOnly("TestConsumerReadsAHub|TestConsumersJoinAndLeave|TestPartitionsOfAKilledConsumerMove|" +
-		"TestAPausedMemberResumes|TestPartitionsOfAKilledMemberMoveInTime|TestPlannedMovesRepeatNothing")
 	// azeventhubs/v2 v2.0.2 does not stop the token renewal of a client's management link when the client is closed.
 	status := etcdtest.Run(m, goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/"+
 		"internal.(*Namespace).startNegotiateClaimRenewer.func3"))
 	os.Exit(status)
+}
+
+// skipIfShort skips a test whose subject runs in other processes. What remains with -short runs in this process, where
+// the race detector can watch it.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 }
 
 // tenureBinary returns the path of the tenure command, built from this tree.
@@ -39,12 +46,13 @@ func tenureBinary(t *testing.T) string {
 	return tenuretest.Command(t)
 }
 
-// memberBinary returns the path of a command that runs members of a group and of etcd. `go test ./...` uses this
-// binary. For the long tests, a command is built without the race detector, so that time limits are meaningful, and
-// with an etcd whose disk can be slow.
+// memberBinary returns the path of a program that runs members of a group and etcd nodes. By default that is the test
+// binary. With -tags integration it is built separately, with an etcd whose disk can be slowed down, and without the
+// race detector, so that time limits are meaningful.
 func memberBinary(t *testing.T) string {
 	t.Helper()
-	if !testenv.Long() {
+	skipIfShort(t)
+	if !testenv.Integration {
 		path, err := os.Executable()
 		require.NoError(t, err)
 		return path
@@ -58,6 +66,7 @@ var buildMember = sync.OnceValues(func() (string, error) {
 
 func binaryOf(t *testing.T, build func() (string, error)) string {
 	t.Helper()
+	skipIfShort(t)
 	path, err := build()
 	require.NoError(t, err)
 	return path

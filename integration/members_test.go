@@ -9,6 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
@@ -81,6 +82,7 @@ func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
 
 // A second process with the owner id of a running one exits with an error. The first one continues.
 func TestAnOwnerIDInUseIsRefused(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	const exitUsage = 2
 	stream, etcd := newFiles(t, twelveFiles()...), etcdtest.Start(t).Endpoints()
@@ -113,6 +115,7 @@ func newModerateHub(t *testing.T) hub {
 func eachStream(t *testing.T, test func(t *testing.T, newStream func(*testing.T) stream)) {
 	t.Helper()
 	t.Run("hub", func(t *testing.T) {
+		testenv.SkipUnlessIntegration(t)
 		t.Parallel()
 		test(t, func(t *testing.T) stream { return newModerateHub(t) })
 	})

@@ -100,6 +100,9 @@ func newGroup(
 	return c
 }
 
+// reportEnv is the environment variable with the folder for reports.
+const reportEnv = "TENURE_CHAOS_REPORTS"
+
 // killAll kills the running members. If the test failed, it also prints or writes their logs.
 func (c *processGroup) killAll() {
 	for name := range c.members {

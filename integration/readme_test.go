@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -22,6 +24,7 @@ var shellExample = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
 
 // The README's commands with --dev do what it says, as pasted.
 func TestReadmeCommands(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	page, err := os.ReadFile("../README.md")
 	require.NoError(t, err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -43,9 +45,6 @@ func (s *runReport) logf(format string, args ...any) {
 func (s *runReport) summarizef(format string, args ...any) {
 	s.summary = append(s.summary, fmt.Sprintf(format, args...))
 }
-
-// reportEnv is the environment variable with the folder for reports.
-const reportEnv = "TENURE_CHAOS_REPORTS"
 
 // write writes the report to a file. If reports are disabled, it logs the report of a test that has failed.
 func (s *runReport) write(t *testing.T, name string, changes []checker.Change) {

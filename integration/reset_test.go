@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -25,6 +27,7 @@ import (
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
 // continue there.
 func TestAResetToATimeOfAHub(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	store := s.store()
@@ -80,6 +83,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 
 // The SDK's processor starts at the position that the operator has set.
 func TestAProcessorStartsAfterAReset(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	group := hubrules.Fold(s.group())
@@ -98,6 +102,7 @@ func TestAProcessorStartsAfterAReset(t *testing.T) {
 // "tenure checkpoint import" reads missing offsets and the hub's name from the hub. If a checkpoint is after the
 // partition's end, it belongs to a former hub, and nothing is added.
 func TestAnImportCompletesCheckpoints(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
 	store := s.store()
@@ -136,6 +141,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 
 // "tenure checkpoint reset" also works for files. Their lines have no time.
 func TestAResetToTheEndOfFiles(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	store := s.store()
@@ -168,6 +174,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 // With --force, "tenure checkpoint reset" takes the partitions from a running member. The member then handles the
 // events since that time again.
 func TestAResetWhileAMemberRuns(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})

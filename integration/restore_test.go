@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -21,6 +23,7 @@ import (
 // documentation requires. The other members continue from the snapshot's checkpoints. Events are repeated, but none is
 // lost, and handlers do not overlap.
 func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	tool, err := build.Program("etcdutl", "integration/servers/etcdutl", "go.etcd.io/etcd/etcdutl/v3")
 	require.NoError(t, err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package integration_test
 
 import (
@@ -48,6 +50,7 @@ func TestOtherEtcdVersions(t *testing.T) {
 // etcdBinary builds the etcd server in a folder of servers.
 func etcdBinary(t *testing.T, version string) string {
 	t.Helper()
+	skipIfShort(t)
 	binary, err := build.Program(version, "integration/servers/"+version, ".")
 	require.NoError(t, err)
 	return binary

@@ -144,3 +144,12 @@ func (f *files) last() map[string]int64 {
 func (f *files) body(partition string, sequenceNumber int64) string {
 	return fmt.Sprintf("%s-%d", partition, sequenceNumber)
 }
+
+// twelveFiles returns the names of twelve files.
+func twelveFiles() []string {
+	var names []string
+	for i := range 12 {
+		names = append(names, fmt.Sprintf("orders-%02d.log", i))
+	}
+	return names
+}

@@ -21,15 +21,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-func TestMain(m *testing.M) {
-	if !testenv.UnderRace {
-		testenv.RunAtOnce(32) // Three tests wait for 15 s, and should not begin after others.
-	}
-	etcdtest.Main(m)
-}
+func TestMain(m *testing.M) { etcdtest.Main(m) }
 
 const patience = 30 * time.Second
 

@@ -27,7 +27,7 @@ import (
 const (
 	trialsEnv     = "TENURE_LEASE_TRIALS"
 	defaultTrials = 20
-	shortTrials   = 2 // of go test ./...
+	shortTrials   = 2
 
 	// trialsAtOnce keeps the machine idle enough for its timestamps to mean something. With the race detector, a
 	// busy machine cannot renew as many leases.
@@ -40,10 +40,10 @@ func trials(t *testing.T) int {
 	t.Helper()
 	given := os.Getenv(trialsEnv)
 	switch {
-	case given == "" && testenv.Long():
-		return defaultTrials
-	case given == "":
+	case given == "" && testing.Short():
 		return shortTrials
+	case given == "":
+		return defaultTrials
 	}
 	n, err := strconv.Atoi(given)
 	require.NoError(t, err)

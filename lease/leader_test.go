@@ -21,7 +21,6 @@ import (
 
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers is what the read is for: a leader that was paused and resumed
@@ -30,7 +29,9 @@ import (
 // corrects them. Some pauses are shorter than trust lasts, so that a paused leader's answer would extend it; some are
 // longer than the TTL.
 func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
-	testenv.SkipUnlessLong(t)
+	if testing.Short() {
+		t.Skip("pauses etcd processes for ten seconds")
+	}
 	seed := testSeed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	etcd := etcdtest.StartProcesses(t, 3, etcdtest.Defaults, func(cfg *embed.Config) { cfg.ElectionMs = 500 })

@@ -55,11 +55,4 @@ func Example() {
 		log.Panic(err)
 	}
 	fmt.Println("checkpoint:", checkpoints[0].Position.SequenceNumber())
-
-	// Output:
-	// partition 0, event 0: {"partition":"0","n":0}
-	// partition 0, event 1: {"partition":"0","n":1}
-	// partition 0, event 2: {"partition":"0","n":2}
-	// stopped: <nil>
-	// checkpoint: 2
 }

@@ -14,14 +14,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // "tenure top" reports that etcd is silent, instead of showing stale state as current.
 func TestTopSaysThatEtcdIsAway(t *testing.T) {
 	t.Parallel()
-	testenv.SkipUnlessLong(t)
 	s := see(t)
 	etcd := faultproxy.New(t, strings.TrimPrefix(s.endpoints, "http://"))
 	top := onTerminal(t, "top", "--endpoints", etcd.Addr(), "orders/billing")

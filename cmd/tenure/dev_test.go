@@ -32,6 +32,9 @@ func devFolder(t *testing.T) string {
 // startDev starts "tenure dev", and returns when its etcd is ready.
 func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *syncBuffer) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 	dev = exec.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", folder, "--dev-linger", "1s")
 	dev.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	output = &syncBuffer{}

@@ -18,7 +18,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // manifestArgs returns the flags of "tenure run" in the StatefulSet of deploy/kubernetes.
@@ -157,7 +156,6 @@ func latestOf(resp *clientv3.GetResponse) int64 {
 
 // If pods keep their names, a rolling restart moves no partition.
 func TestARollingRestartOfAStatefulSet(t *testing.T) {
-	testenv.SkipUnlessLong(t)
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 12)
@@ -182,7 +180,6 @@ func TestARollingRestartOfAStatefulSet(t *testing.T) {
 
 // If pods get new names, a rolling restart moves each partition at most once per pod.
 func TestARollingRestartOfADeployment(t *testing.T) {
-	testenv.SkipUnlessLong(t)
 	t.Parallel()
 	manifest := slices.DeleteFunc(manifestArgs(t), func(arg string) bool { return strings.HasPrefix(arg, "--grace") })
 	f := newFleet(t, 12)
@@ -232,7 +229,6 @@ func (f *fleet) endAll(pods []pod) {
 // A rollout continues when the new pod is ready. A pod whose program always fails never becomes ready, not even after
 // its partitions have moved back to the old pods.
 func TestARolloutOfAFailingProgramStops(t *testing.T) {
-	testenv.SkipUnlessLong(t)
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 4)

@@ -60,6 +60,9 @@ const (
 
 func newFleet(t *testing.T, partitions int) *fleet {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 	f := &fleet{
 		t: t, endpoints: strings.Join(etcdtest.Start(t, etcdtest.Defaults).Endpoints(), ","),
 		beats: t.TempDir(), pause: "0.05", ttl: longTTL,

@@ -40,6 +40,9 @@ type terminal struct {
 // onTerminal runs a command on a terminal of 80 columns and 24 lines.
 func onTerminal(t *testing.T, args ...string) *terminal {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 	command := exec.Command(os.Args[0], args...)
 	command.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "TERM=xterm-256color", "GORACE=atexit_sleep_ms=0")
 	file, err := pty.StartWithSize(command, &pty.Winsize{Rows: 24, Cols: 80})

@@ -1,4 +1,3 @@
 // Package clients tests the checkpoint stores in clients/ with Event Hubs' own clients for Python and JavaScript, each
-// with its own "tenure serve". The tests for a language are skipped if its runtime or client is missing. Continuous
-// integration has both.
+// with its own "tenure serve". They need -tags integration, and fail if a runtime or a client is missing.
 package clients

@@ -1,7 +1,8 @@
+//go:build integration
+
 package clients
 
 import (
-	"errors"
 	"os/exec"
 	"path/filepath"
 	"sync"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/node"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }
@@ -24,9 +24,6 @@ func javascript(t *testing.T) string {
 	if err == nil {
 		err = node.Install(".")
 	}
-	if errors.Is(err, node.ErrNone) {
-		testenv.SkipWithout(t, err)
-	}
 	require.NoError(t, err)
 	return path
 }
@@ -37,7 +34,7 @@ func python(t *testing.T) string {
 	t.Helper()
 	path := findPython()
 	if path == "" {
-		testenv.SkipWithout(t, "no python3 can import azure.eventhub (on Debian, install python3-azure)")
+		t.Fatal("no python3 can import azure.eventhub (on Debian, install python3-azure)")
 	}
 	return path
 }

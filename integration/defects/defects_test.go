@@ -61,6 +61,9 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 	ctx, cancel := context.WithTimeout(t.Context(), budget+30*time.Second)
 	defer cancel()
 	run := exec.CommandContext(ctx, binary, "-test.run", "^"+by.Test+"$", "-test.v")
+	if by.Package == "balancer" {
+		run.Args = append(run.Args, "-test.short") // selects virtual time, in which a test that hangs fails immediately
+	}
 	run.Env = append(os.Environ(), "TENURE_SIMULATE="+budget.String())
 	run.Dir = "../../" + by.Package
 	out, err := run.CombinedOutput()

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package exactlyonce_test runs consumers that change a Postgres database, lets them, the database and their
 // connections fail, and checks that each event has one effect, in order for each key.
 package exactlyonce_test
@@ -7,6 +9,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/signal"
@@ -31,7 +34,6 @@ import (
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // These environment variables make the test binary a consumer. rowsEnv is the number of rows of each part of the job.
@@ -50,7 +52,9 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	testenv.RunOnly("")
+	if flag.Parse(); testing.Short() {
+		return // All tests start processes.
+	}
 	status := m.Run()
 	if err := pgtest.CloseShared(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package exactlyonce_test
 
 import (
@@ -14,7 +16,6 @@ import (
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // python returns the path of a Python that has psycopg. Debian has it in python3-psycopg, for its own Python.
@@ -25,7 +26,7 @@ func python(t *testing.T) string {
 			return path
 		}
 	}
-	testenv.SkipWithout(t, "no python3 can import psycopg (on Debian, install python3-psycopg)")
+	t.Fatal("no python3 can import psycopg (on Debian, install python3-psycopg)")
 	return ""
 }
 

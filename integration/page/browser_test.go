@@ -1,3 +1,5 @@
+//go:build integration
+
 package page
 
 import (
@@ -14,8 +16,6 @@ import (
 
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
-
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // browserPage is a page in a headless Chromium, which the test controls through the DevTools protocol. Use it only in
@@ -29,7 +29,7 @@ type browserPage struct {
 
 var listening = regexp.MustCompile(`DevTools listening on ws://([^/]+)/`)
 
-// openPage opens a page in a new browser, which ends with the test. It skips the test if the machine has no Chromium.
+// openPage opens a page in a new browser, which ends with the test. It fails the test if the machine has no Chromium.
 func openPage(tb testing.TB, url string) *browserPage {
 	tb.Helper()
 	program := ""
@@ -40,7 +40,7 @@ func openPage(tb testing.TB, url string) *browserPage {
 		}
 	}
 	if program == "" {
-		testenv.SkipWithout(tb, "Chromium is not installed")
+		tb.Fatal("Chromium is not installed")
 	}
 	command := exec.Command(program, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
 		"--hide-scrollbars", "--no-first-run", "--disable-background-timer-throttling", "--disable-renderer-backgrounding",

@@ -1,8 +1,9 @@
+//go:build integration
+
 package main
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,14 +16,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
-	testenv.RunOnly("")
 	for _, variable := range []string{"TENURE_ENDPOINTS", "EVENTHUB_CONNECTION_STRING", "DATABASE_URL"} {
 		_ = os.Unsetenv(variable) // The tests must not use services of the developer.
 	}
@@ -100,13 +98,13 @@ func finish(t *testing.T, process *child.Process) {
 
 // The examples of the documentation do what they say, when several of their processes start, stop and die.
 func TestExamples(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 	t.Parallel()
 	s := &services{}
 	err := s.start()
 	t.Cleanup(func() { require.NoError(t, s.stop()) })
-	if errors.Is(err, hubsim.ErrNoNode) || errors.Is(err, pgtest.ErrNone) {
-		testenv.SkipWithout(t, err)
-	}
 	require.NoError(t, err)
 	url, _ := strings.CutPrefix(s.variables[2], "DATABASE_URL=")
 	database := pgtest.Open(t, url)

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"runtime/debug"
@@ -20,7 +21,9 @@ func TestMain(m *testing.M) {
 		debug.SetMemoryLimit(1 << 30) // There is no garbage collection below this limit.
 		os.Exit(m.Run())
 	}
-	testenv.RunOnly("TestSimulatedGroups|TestSimulatedFleets")
+	if flag.Parse(); testing.Short() {
+		return // Simulations keep all CPUs busy.
+	}
 	os.Exit(func() int {
 		folder, err := os.MkdirTemp("", "tenure-simulation-")
 		if err != nil {
@@ -37,7 +40,7 @@ func TestMain(m *testing.M) {
 }
 
 func buildBinary(folder string) (string, error) {
-	if !testenv.Long() {
+	if !testenv.Integration {
 		return os.Executable() // Building it takes minutes, and only exact repetitions need it.
 	}
 	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {

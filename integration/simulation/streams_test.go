@@ -17,10 +17,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Over all their streams, the fullest and the emptiest pod differ by at most one partition.
 func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
 	for name, size := range map[string]struct {
 		pods    int
@@ -57,6 +59,7 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 
 // A pod that joins gets just its share, and the moves have a reason of their own.
 func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(6, 1), func(t *testing.T, f *fleet) {
 		first := f.start(release{})
 		f.wait(settled)
@@ -73,6 +76,7 @@ func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
 
 // Another planner writes its tally all the time, so that no turn succeeds. Unowned partitions do not wait for one.
 func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 6), func(t *testing.T, f *fleet) {
 		f.startAll(3, time.Second, release{})
 		f.wait(settled)
@@ -97,6 +101,7 @@ func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
 
 // Tallies end with their planners, so a stream that the pods no longer consume does not count.
 func TestTheTallyOfADeadGroupIsGone(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 1), func(t *testing.T, f *fleet) {
 		tallies := func() int64 {
 			found, err := f.client.Get(t.Context(), "/tenure/v1/*/*/billing/tally/", clientv3.WithPrefix())

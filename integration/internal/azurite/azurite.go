@@ -3,7 +3,6 @@ package azurite
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net"
 	"os/exec"
@@ -15,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/node"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Account and Key are Azurite's fixed credentials.
@@ -32,16 +30,13 @@ type Server struct {
 	address string
 }
 
-// Start runs Azurite until the test ends. It skips the test if the machine has no suitable Node.
+// Start runs Azurite until the test ends. It fails the test if the machine has no suitable Node.
 func Start(tb testing.TB) *Server {
 	tb.Helper()
 	s := &Server{Clients: clients()}
 	var err error
 	if s.Node, err = node.Find(); err == nil {
 		err = node.Install(s.Clients)
-	}
-	if errors.Is(err, node.ErrNone) {
-		testenv.SkipWithout(tb, err)
 	}
 	require.NoError(tb, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // a free port

@@ -75,10 +75,11 @@ func InBin(name string, build func(root, binary string) error) (string, error) {
 	return binary, build(root, binary)
 }
 
-// Test builds the tests of a package of this module with edits, and returns the path of the binary in dir.
+// Test builds the tests of a package of this module, with edits and -tags integration, and returns the path of the
+// binary in dir.
 func Test(dir, pkg string, edits ...Edit) (string, error) {
 	binary := filepath.Join(dir, path.Base(pkg)+".test")
-	if err := run(dir, edits, "test", "-c", "-o", binary, module+pkg); err != nil {
+	if err := run(dir, edits, "test", "-c", "-tags", "integration", "-o", binary, module+pkg); err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w", pkg, err)
 	}
 	return binary, nil

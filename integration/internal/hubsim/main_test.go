@@ -1,3 +1,5 @@
+//go:build integration
+
 package hubsim_test
 
 import (
@@ -16,11 +18,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
-	testenv.RunOnly("TestReceiveEarliest|TestProduceToHub")
 	goleak.VerifyTestMain(m,
 		// azeventhubs/v2 v2.0.2 leaves its token renewer behind when a link is refused.
 		goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/internal."+
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 // TestServerItself runs the tests that the server has of its own: selectors, and what the SDK cannot ask for.
 func TestServerItself(t *testing.T) {
 	t.Parallel()
-	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages, or skips
+	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages
 	cmd := exec.CommandContext(testContext(t), "node", "--test")
 	cmd.Dir = "../../hubsim"
 	out, err := cmd.CombinedOutput()
@@ -123,7 +123,7 @@ func TestEndsWithItsParent(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	hubsim.Start(t, hubsim.Options{}).Stop() // skips where the child would
+	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages for the child
 	child := exec.CommandContext(testContext(t), os.Args[0], "-test.run=^TestEndsWithItsParent$")
 	child.Env = append(os.Environ(), childVariable+"=1")
 	stdout, err := child.StdoutPipe()

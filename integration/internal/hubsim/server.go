@@ -1,10 +1,7 @@
 package hubsim
 
 import (
-	"errors"
 	"testing"
-
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Options says what the server serves.
@@ -37,13 +34,10 @@ type Body struct {
 }
 
 // Start starts a server and stops it when the test ends. It installs the server's packages first if need be. Where
-// there is no Node that can run it, it skips the test.
+// there is no Node that can run it, it fails the test.
 func Start(tb testing.TB, options Options) *Server {
 	tb.Helper()
 	server, err := Launch(tb, options)
-	if errors.Is(err, ErrNoNode) {
-		testenv.SkipWithout(tb, err)
-	}
 	if err != nil {
 		tb.Fatalf("stand-in: %v", err)
 	}

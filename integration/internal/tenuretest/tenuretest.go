@@ -2,6 +2,7 @@
 package tenuretest
 
 import (
+	"flag"
 	"sync"
 	"testing"
 
@@ -9,15 +10,16 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 var command = sync.OnceValues(func() (string, error) { return build.Program("tenure", ".", "./cmd/tenure") })
 
-// Main is the TestMain of packages that use [Command]. It runs the tests like [etcdtest.Main], but only in continuous
-// integration or if -run names them, because they take long and need more than Go.
+// Main is the TestMain of packages whose tests all run [Command] or other programs. It is [etcdtest.Main], but runs no
+// tests with -short.
 func Main(m *testing.M) {
-	testenv.RunOnly("")
+	if flag.Parse(); testing.Short() {
+		return
+	}
 	etcdtest.Main(m)
 }
 

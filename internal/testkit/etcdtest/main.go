@@ -24,7 +24,7 @@ func Main(m *testing.M) { os.Exit(Run(m)) }
 // goleak.VerifyTestMain, it waits long enough for goroutines that etcd leaves for some seconds.
 func Run(m *testing.M, options ...goleak.Option) int {
 	RunMember()
-	testenv.RunManyAtOnce()
+	testenv.RaiseParallelism()
 	code := m.Run()
 	err := shared.stop()
 	if code == 0 {

@@ -21,7 +21,6 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
 
 	"github.com/tenure-go/tenure/internal/testkit/child"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Server is a Postgres server on this machine. Its user is "postgres" and needs no password.
@@ -224,14 +223,11 @@ var shared struct {
 	err    error
 }
 
-// Shared returns a server that all tests of a package share. Without Postgres, it skips the test, or fails it in
-// continuous integration. The package's TestMain calls [CloseShared].
+// Shared returns a server that all tests of a package share. Without Postgres, it fails the test.
+// The package's TestMain calls [CloseShared].
 func Shared(tb testing.TB) *Server {
 	tb.Helper()
 	shared.start.Do(func() { shared.server, shared.err = New() })
-	if errors.Is(shared.err, ErrNone) {
-		testenv.SkipWithout(tb, shared.err)
-	}
 	if shared.err != nil {
 		tb.Fatalf("pgtest: %v", shared.err)
 	}

@@ -6,12 +6,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
-
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // PgBouncer starts PgBouncer before a server, and returns its host and port. It gives each transaction any of the
-// server's connections. Without the program, PgBouncer skips the test, or fails it in continuous integration.
+// server's connections. Without the program, PgBouncer fails the test.
 func PgBouncer(tb testing.TB, s *Server) (addr string) {
 	tb.Helper()
 	program, err := exec.LookPath("pgbouncer")
@@ -19,7 +17,7 @@ func PgBouncer(tb testing.TB, s *Server) (addr string) {
 		program, err = exec.LookPath("/usr/sbin/pgbouncer") // where Debian has it
 	}
 	if err != nil {
-		testenv.SkipWithout(tb, "needs Debian's package pgbouncer")
+		tb.Fatal("needs Debian's package pgbouncer")
 	}
 	port, err := freePort()
 	if err != nil {

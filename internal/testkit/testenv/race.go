@@ -2,5 +2,5 @@
 
 package testenv
 
-// UnderRace is whether the race detector watches this program.
+// UnderRace reports whether the tests were built with -race.
 const UnderRace = true

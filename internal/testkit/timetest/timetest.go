@@ -18,8 +18,12 @@ const maxTries = 5
 // Within runs a scenario in a subtest, and fails if the duration that it returns is not below the limit. If the time
 // that processes waited for a CPU or a disk explains the excess, Within runs the scenario again. If that is so in every
 // try, the machine is overloaded and cannot decide the limit: Within then skips the test and reports the figures.
+// It also skips the test with -short.
 func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.Duration) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("measures wall-clock time")
+	}
 	for try := range maxTries {
 		var took time.Duration
 		before, began := stalled(), time.Now()

@@ -3,7 +3,6 @@ package supervise
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,8 +22,8 @@ func TestExampleWorkers(t *testing.T) {
 		"worker.sh": "sh", "worker.py": "python3", "worker.mjs": "node",
 	} {
 		t.Run(file, func(t *testing.T) {
-			if _, err := exec.LookPath(interpreter); err != nil && os.Getenv("CI") == "" {
-				testenv.SkipWithout(t, "needs "+interpreter)
+			if interpreter != "sh" {
+				testenv.SkipUnlessIntegration(t)
 			}
 			folder := t.TempDir()
 			t.Setenv("EVENTS", folder)

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 		panic(err)
 	}
-	testenv.RunManyAtOnce()
+	testenv.RaiseParallelism()
 	goleak.VerifyTestMain(m)
 }
 

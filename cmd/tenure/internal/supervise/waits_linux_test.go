@@ -1,7 +1,6 @@
 package supervise
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 
@@ -37,10 +36,11 @@ print('{"sequence_number":1}', file=reports)`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			path, err := exec.LookPath(program[0])
-			if err != nil && os.Getenv("CI") == "" {
-				testenv.SkipWithout(t, "needs "+program[0])
+			if program[0] != "sh" {
+				testenv.SkipUnlessIntegration(t)
 			}
+			path, err := exec.LookPath(program[0])
+			require.NoError(t, err)
 			for _, job := range []bool{true, false} {
 				w := startHandle(t, newFakePartition("0"), func(output *Output) Options {
 					o := options(t, output, path, program[1:]...)

@@ -1,0 +1,6 @@
+//go:build integration
+
+package testenv
+
+// Integration reports whether the tests were built with -tags integration.
+const Integration = true
