@@ -1,0 +1,31 @@
+version: 2
+updates:
+  # The modules in integration/servers pin old servers on purpose.
+  - package-ecosystem: gomod
+    directories: [/, /integration/compare, /integration/deploy, /integration/typecheck]
+    schedule:
+      interval: weekly
+    groups:
+      etcd:
+        patterns: ["go.etcd.io/*"]
+      others:
+        patterns: ["*"]
+        update-types: [minor, patch]
+    ignore:
+      # Releases after 1.8.0 link Apache Arrow into the command. TestTheCommandStaysLean checks that it stays out.
+      - dependency-name: github.com/Azure/azure-sdk-for-go/sdk/storage/azblob
+
+  - package-ecosystem: npm
+    directories: [/integration/hubsim, /integration/clients, /integration/blobs/clients]
+    schedule:
+      interval: monthly
+
+  - package-ecosystem: docker
+    directories: [/deploy, /examples/service]
+    schedule:
+      interval: monthly
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
