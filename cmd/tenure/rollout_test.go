@@ -33,6 +33,10 @@ func manifestArgs(t *testing.T) []string {
 					Spec struct {
 						Containers []struct {
 							Args []string `json:"args"`
+							Env  []struct {
+								Name  string `json:"name"`
+								Value string `json:"value"`
+							} `json:"env"`
 						} `json:"containers"`
 					} `json:"spec"`
 				} `json:"template"`
@@ -44,7 +48,14 @@ func manifestArgs(t *testing.T) []string {
 			end := slices.Index(args, "--")
 			require.Equal(t, []string{"run", "--group=orders/billing"}, args[:2])
 			require.Positive(t, end)
-			return args[2:end]
+			flags := args[2:end]
+			for _, variable := range object.Spec.Template.Spec.Containers[0].Env {
+				switch name := strings.TrimPrefix(variable.Name, "TENURE_"); name {
+				case "OWNER_ID", "DRAIN_TIMEOUT", "LOG_FORMAT":
+					flags = append(flags, "--"+strings.ToLower(strings.ReplaceAll(name, "_", "-"))+"="+variable.Value)
+				}
+			}
+			return flags
 		}
 	}
 	t.Fatal("there is no StatefulSet")

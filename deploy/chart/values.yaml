@@ -38,11 +38,17 @@ etcd:
 # The consumers. Each pod is a member of the group.
 fleet:
   enabled: true
+  # Deployment or StatefulSet. The pods of a StatefulSet keep their names, so with --grace in args, a restarted pod gets its
+  # partitions back.
+  kind: Deployment
   # Ignored if autoscaling is enabled.
   replicas: 3
   # The tenure command and its flags. To use `tenure run`, set an image that contains your worker, and for example:
   #   args: [run, --group=orders/billing, --partitions=64]
   #   program: [/usr/local/bin/worker]
+  # To run an unmodified Event Hubs consumer behind the Blob gateway (docs/blob-gateway.md), likewise:
+  #   args: [serve]
+  #   program: [java, -jar, /app/billing.jar]
   # For a Go program, set image and command, and its own arguments or []: see docs/go.md. The chart adds no arguments. It
   # passes its settings in TENURE_* variables, and expects /healthz, /readyz and /metrics on port 9090.
   args:

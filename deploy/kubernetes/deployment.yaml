@@ -1,18 +1,37 @@
-# A fleet whose members come and go: each pod is a member of its own. A rolling update starts the new pod first, and
-# the old one hands its partitions over while it drains, so that no partition waits for a pod to start.
+# Generated from the chart and values/tenure.yaml by "make manifests". Edit a copy, not this file.
 #
-# The image is the command's own; this fleet prints the events of an event hub.
+# A fleet that prints the events of an event hub. A rolling update starts the new pod first, and the old one hands its
+# partitions over as it drains, so no partition waits for a pod to start.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tenure-fleet
+  labels:
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: tenure
+    app.kubernetes.io/part-of: tenure
+spec:
+  maxUnavailable: 1
+  # No pod is ready during an etcd outage, which must not block node drains.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: tenure-fleet
+      app.kubernetes.io/instance: tenure
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: orders-printer
+  name: tenure-fleet
   labels:
-    app.kubernetes.io/name: orders-printer
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: tenure
     app.kubernetes.io/part-of: tenure
 spec:
   clusterIP: None
   selector:
-    app.kubernetes.io/name: orders-printer
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: tenure
   ports:
     - name: metrics
       port: 9090
@@ -21,9 +40,11 @@ spec:
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: orders-printer
+  name: tenure-fleet
   labels:
-    app.kubernetes.io/name: orders-printer
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: tenure
+    app.kubernetes.io/part-of: tenure
 spec:
   replicas: 3
   strategy:
@@ -31,24 +52,26 @@ spec:
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
-  # Time for partitions to move to the new pod before the next one is replaced.
+  # Gives partitions time to move to the new pod before the next one is replaced.
   minReadySeconds: 5
   selector:
     matchLabels:
-      app.kubernetes.io/name: orders-printer
+      app.kubernetes.io/name: tenure-fleet
+      app.kubernetes.io/instance: tenure
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: orders-printer
+        app.kubernetes.io/name: tenure-fleet
+        app.kubernetes.io/instance: tenure
     spec:
-      # Longer than --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
-      terminationGracePeriodSeconds: 45
+      # Exceeds the drain timeout plus the stop timeout plus the TTL, so that the pod can revoke its lease.
+      terminationGracePeriodSeconds: 46
       automountServiceAccountToken: false
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -59,28 +82,45 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    app.kubernetes.io/name: orders-printer
+                    app.kubernetes.io/name: tenure-fleet
+                    app.kubernetes.io/instance: tenure
       containers:
         - name: consumer
           image: registry.example.com/tenure:0.1.0
+          imagePullPolicy: IfNotPresent
+          command:
+            - /usr/local/bin/tenure
           args:
             - consume
             - --source=eventhubs
             - --group=orders/printer
-            - --exclusive # locks other readers out of the consumer group
-            - --owner-id=$(POD_NAME)
-            - --drain-timeout=25s
-            - --metrics-addr=:9090
-            - --log-format=json
+            - --exclusive
+          # The tenure command and Go programs read the same variables.
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: EVENTHUB_CONNECTION_STRING_FILE # It is read again when the key was replaced.
+            - name: TENURE_OWNER_ID
+              value: $(POD_NAME)
+            - name: TENURE_DRAIN_TIMEOUT
+              value: 25s
+            - name: TENURE_METRICS_ADDR
+              value: ":9090"
+            - name: TENURE_LOG_FORMAT
+              value: json
+            - name: EVENTHUB_CONNECTION_STRING
+              valueFrom:
+                secretKeyRef:
+                  name: orders-printer
+                  key: connection-string
+            # tenure rereads this file when the key is rotated. The variable above is for the programs that it starts.
+            - name: EVENTHUB_CONNECTION_STRING_FILE
               value: /etc/tenure/hub/connection-string
             - name: TENURE_ENDPOINTS
-              value: https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379
+              value: "https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379"
+            - name: TENURE_PREFIX
+              value: "/tenure/v1"
             - name: TENURE_CACERT
               value: /etc/tenure/tls/ca.crt
             - name: TENURE_CERT
@@ -103,43 +143,34 @@ spec:
               port: metrics
             periodSeconds: 2
             timeoutSeconds: 2
-          # 2,000 events a second of 500 bytes took 140m and 77 MiB.
           resources:
+            limits:
+              memory: 512Mi
             requests:
               cpu: 150m
               memory: 128Mi
-            limits:
-              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
           volumeMounts:
-            - name: etcd-tls
-              mountPath: /etc/tenure/tls
-              readOnly: true
+            - name: tmp
+              mountPath: /tmp
             - name: hub
               mountPath: /etc/tenure/hub
               readOnly: true
+            - name: etcd-tls
+              mountPath: /etc/tenure/tls
+              readOnly: true
       volumes:
-        - name: etcd-tls
-          secret:
-            secretName: orders-printer-etcd-tls
-            defaultMode: 0440
+        - name: tmp
+          emptyDir: {}
         - name: hub
           secret:
             secretName: orders-printer
             defaultMode: 0440
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: orders-printer
-spec:
-  maxUnavailable: 1
-  # While etcd is away, no pod is ready. Their nodes can be drained all the same.
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: orders-printer
+        - name: etcd-tls
+          secret:
+            secretName: orders-printer-etcd-tls
+            defaultMode: 0440

@@ -1,4 +1,7 @@
-# Shows all groups of an etcd on a page, to Prometheus and to KEDA. It is not a member of any group, and one pod is enough.
+# Generated from the chart and values/tenure.yaml by "make manifests". Edit a copy, not this file.
+#
+# Shows all groups of an etcd on a web page, to Prometheus and to KEDA. Each key of the Secret tenure-hubs holds the
+# connection string of an event hub or a namespace, with the Listen permission.
 #
 #   kubectl port-forward service/tenure-monitor 9090    # and open http://localhost:9090
 apiVersion: v1
@@ -7,10 +10,12 @@ metadata:
   name: tenure-monitor
   labels:
     app.kubernetes.io/name: tenure-monitor
+    app.kubernetes.io/instance: tenure
     app.kubernetes.io/part-of: tenure
 spec:
   selector:
     app.kubernetes.io/name: tenure-monitor
+    app.kubernetes.io/instance: tenure
   ports:
     - name: metrics
       port: 9090
@@ -22,27 +27,47 @@ metadata:
   name: tenure-monitor
   labels:
     app.kubernetes.io/name: tenure-monitor
+    app.kubernetes.io/instance: tenure
+    app.kubernetes.io/part-of: tenure
 spec:
   replicas: 1
+  strategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: tenure-monitor
+      app.kubernetes.io/instance: tenure
   template:
     metadata:
       labels:
         app.kubernetes.io/name: tenure-monitor
+        app.kubernetes.io/instance: tenure
     spec:
       automountServiceAccountToken: false
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: tenure-monitor
+                    app.kubernetes.io/instance: tenure
       containers:
         - name: monitor
           image: registry.example.com/tenure:0.1.0
+          imagePullPolicy: IfNotPresent
           args:
             - monitor
             - --metrics-addr=:9090
@@ -50,7 +75,9 @@ spec:
             - --log-format=json
           env:
             - name: TENURE_ENDPOINTS
-              value: https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379
+              value: "https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379"
+            - name: TENURE_PREFIX
+              value: "/tenure/v1"
             - name: TENURE_CACERT
               value: /etc/tenure/tls/ca.crt
             - name: TENURE_CERT
@@ -73,32 +100,34 @@ spec:
               port: metrics
             periodSeconds: 5
             timeoutSeconds: 2
-          # 200 groups of 32 partitions took 4m and 53 MiB.
           resources:
+            limits:
+              memory: 256Mi
             requests:
               cpu: 20m
               memory: 64Mi
-            limits:
-              memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
           volumeMounts:
-            - name: etcd-tls
-              mountPath: /etc/tenure/tls
-              readOnly: true
+            - name: tmp
+              mountPath: /tmp
             - name: hubs
               mountPath: /etc/tenure/hubs
               readOnly: true
+            - name: etcd-tls
+              mountPath: /etc/tenure/tls
+              readOnly: true
       volumes:
-        - name: etcd-tls
-          secret:
-            secretName: tenure-monitor-etcd-tls
-            defaultMode: 0440
-        # Each key holds the connection string of a hub or of a namespace, with the Listen right.
+        - name: tmp
+          emptyDir: {}
         - name: hubs
           secret:
             secretName: tenure-hubs
+            defaultMode: 0440
+        - name: etcd-tls
+          secret:
+            secretName: tenure-monitor-etcd-tls
             defaultMode: 0440

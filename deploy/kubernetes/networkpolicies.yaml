@@ -61,7 +61,7 @@ spec:
     matchExpressions:
       - key: app.kubernetes.io/name
         operator: In
-        values: [tenure-fleet, tenure-monitor, orders-printer] # of the chart and of the manifests
+        values: [tenure-fleet, tenure-monitor]
   policyTypes: [Egress]
   egress:
     - ports:
@@ -78,7 +78,10 @@ spec:
     matchExpressions:
       - key: app.kubernetes.io/name
         operator: In
-        values: [billing, orders-printer, tenure-monitor]
+        values: [tenure-fleet, tenure-monitor]
+      - key: app.kubernetes.io/instance
+        operator: In
+        values: [tenure, workers]
   policyTypes: [Ingress]
   ingress:
     - ports:

@@ -1,26 +1,36 @@
-# KEDA scales the fleet of deployment.yaml by its lag, from zero to a pod for each partition. It asks the monitor of
-# monitor.yaml how many replicas the fleet needs.
+# Generated from the chart and values/tenure.yaml by "make manifests". Edit a copy, not this file.
 #
-# From now on, deployment.yaml must not set "replicas". Remove the line, and run this once, so that the fleet keeps its pods:
+# KEDA scales the fleet of deployment.yaml by its lag, which it gets from the monitor. Replace "default" in the URL with
+# the monitor's namespace.
+#
+# Remove "replicas" from deployment.yaml, and run this once so that the fleet keeps its pods:
 #
 #   kubectl apply set-last-applied -f deploy/kubernetes/deployment.yaml
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
-  name: orders-printer
+  name: tenure-fleet
+  labels:
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: tenure
+    app.kubernetes.io/part-of: tenure
 spec:
   scaleTargetRef:
-    name: orders-printer
+    kind: Deployment
+    name: tenure-fleet
   minReplicaCount: 0
   maxReplicaCount: 32
-  # While the lag is unknown, the pods keep running, and there is at least one. Without a fallback, KEDA 2.20 may stop all pods
-  # if the monitor does not respond for five minutes.
-  fallback: { failureThreshold: 3, replicas: 1, behavior: currentReplicasIfHigher }
+  pollingInterval: 30
+  cooldownPeriod: 300
+  fallback:
+    behavior: currentReplicasIfHigher
+    failureThreshold: 3
+    replicas: 1
   triggers:
     - type: metrics-api
       metadata:
-        # KEDA is in another namespace. Write that of the monitor in place of "default".
-        url: http://tenure-monitor.default.svc:9090/replicas?group=shop.servicebus.windows.net/orders/printer&lagPerReplica=1000
+        url: http://tenure-monitor.default.svc:9090/replicas?group=shop.servicebus.windows.net%2Forders%2Fprinter&lagPerReplica=1000
         valueLocation: replicas
         targetValue: "1"
-        timeout: 20s # The monitor waits for the event hub.
+        # The monitor waits for the event hub.
+        timeout: 20s

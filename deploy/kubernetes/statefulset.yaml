@@ -1,18 +1,39 @@
-# A fleet whose members keep their names: a pod that is restarted is the same member, and --grace keeps its partitions
-# for it, so that a rolling restart moves none to other pods. Each is without a worker while its pod is away.
+# Generated from the chart and values/workers.yaml by "make manifests". Edit a copy, not this file.
 #
-# The image is your worker's, with the command in it: see ../Dockerfile.
+# A fleet of your own workers under "tenure run". The image must contain both: see ../Dockerfile.
+#
+# A restarted pod keeps its name, and --grace reserves its partitions for it, so a rolling restart moves none. They are
+# not processed while the pod is down. Drain pods before you lower "replicas" (docs/operations.md).
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: workers-fleet
+  labels:
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: workers
+    app.kubernetes.io/part-of: tenure
+spec:
+  maxUnavailable: 1
+  # No pod is ready during an etcd outage, which must not block node drains.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: tenure-fleet
+      app.kubernetes.io/instance: workers
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: billing
+  name: workers-fleet
   labels:
-    app.kubernetes.io/name: billing
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: workers
     app.kubernetes.io/part-of: tenure
 spec:
   clusterIP: None
   selector:
-    app.kubernetes.io/name: billing
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: workers
   ports:
     - name: metrics
       port: 9090
@@ -21,32 +42,36 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: billing
+  name: workers-fleet
   labels:
-    app.kubernetes.io/name: billing
+    app.kubernetes.io/name: tenure-fleet
+    app.kubernetes.io/instance: workers
+    app.kubernetes.io/part-of: tenure
 spec:
-  serviceName: billing
   replicas: 3
-  # All at once: members that start together share the partitions out once.
+  serviceName: workers-fleet
+  # Members that start together are assigned their partitions in one rebalance.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
   selector:
     matchLabels:
-      app.kubernetes.io/name: billing
+      app.kubernetes.io/name: tenure-fleet
+      app.kubernetes.io/instance: workers
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: billing
+        app.kubernetes.io/name: tenure-fleet
+        app.kubernetes.io/instance: workers
     spec:
-      # Longer than --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
-      terminationGracePeriodSeconds: 45
+      # Exceeds the drain timeout plus the stop timeout plus the TTL, so that the pod can revoke its lease.
+      terminationGracePeriodSeconds: 46
       automountServiceAccountToken: false
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -57,43 +82,50 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    app.kubernetes.io/name: billing
+                    app.kubernetes.io/name: tenure-fleet
+                    app.kubernetes.io/instance: workers
       containers:
-        - name: worker
+        - name: consumer
           image: registry.example.com/billing-worker:1.0.0
-          command: ["/usr/local/bin/tenure"]
+          imagePullPolicy: IfNotPresent
+          command:
+            - /usr/local/bin/tenure
           args:
             - run
             - --group=orders/billing
             - --partitions=64
-            - --owner-id=$(POD_NAME)
-            # Before "replicas" is lowered, drain the pods that go (docs/operations.md): their partitions wait for them this long.
             - --grace=60s
-            - --drain-timeout=25s
-            - --metrics-addr=:9090
-            - --log-format=json
             - --
             - /usr/local/bin/worker
+          # The tenure command and Go programs read the same variables.
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # What "tenure member list" shows as the version of each pod. Keep it with the image's tag, or set it in the image.
-            - name: TENURE_PROGRAM_VERSION
-              value: 1.0.0
+            - name: TENURE_OWNER_ID
+              value: $(POD_NAME)
+            - name: TENURE_DRAIN_TIMEOUT
+              value: 25s
+            - name: TENURE_METRICS_ADDR
+              value: ":9090"
+            - name: TENURE_LOG_FORMAT
+              value: json
             - name: TENURE_ENDPOINTS
-              value: https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379
+              value: "https://etcd-0.etcd:2379,https://etcd-1.etcd:2379,https://etcd-2.etcd:2379"
+            - name: TENURE_PREFIX
+              value: "/tenure/v1"
             - name: TENURE_CACERT
               value: /etc/tenure/tls/ca.crt
             - name: TENURE_CERT
               value: /etc/tenure/tls/tls.crt
             - name: TENURE_KEY
               value: /etc/tenure/tls/tls.key
+            - name: TENURE_PROGRAM_VERSION
+              value: 1.0.0
           ports:
             - name: metrics
               containerPort: 9090
-          # It answers from the start on, also while etcd is away: only a process that is stuck is restarted.
           livenessProbe:
             httpGet:
               path: /healthz
@@ -101,43 +133,33 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
-          # A rolling update goes on when a worker of the member has worked, or there is nothing for it to do.
           readinessProbe:
             httpGet:
               path: /readyz
               port: metrics
             periodSeconds: 2
             timeoutSeconds: 2
-          # With 64 workers that checkpoint every second tenure itself took 50m and 46 MiB. Add what your workers need.
           resources:
-            requests:
-              cpu: 100m
-              memory: 128Mi
             limits:
               memory: 512Mi
+            requests:
+              cpu: 150m
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
           volumeMounts:
+            - name: tmp
+              mountPath: /tmp
             - name: etcd-tls
               mountPath: /etc/tenure/tls
               readOnly: true
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: etcd-tls
           secret:
             secretName: billing-etcd-tls
             defaultMode: 0440
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: billing
-spec:
-  maxUnavailable: 1
-  # While etcd is away, no pod is ready. Their nodes can be drained all the same.
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: billing

@@ -82,7 +82,7 @@ func TestTheImageHasOneName(t *testing.T) {
 	at := slices.IndexFunc(all, func(w workload) bool { return w.Metadata.Name == "shop-monitor" })
 	image := all[at].template.Spec.Containers[0].Image
 	for _, w := range all {
-		if c := w.template.Spec.Containers[0]; w.Metadata.Name == "tenure-monitor" || w.Metadata.Name == "orders-printer" {
+		if c := w.template.Spec.Containers[0]; w.Metadata.Name == "tenure-monitor" || w.Metadata.Name == "tenure-fleet" {
 			require.Equal(t, image, c.Image, w)
 		}
 	}

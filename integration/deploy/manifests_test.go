@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -212,6 +213,27 @@ func triggerOf(t *testing.T, o object) trigger {
 	return scaled.Spec.Triggers[0]
 }
 
+// The generated manifests match the chart.
+func TestManifestsAreCurrent(t *testing.T) {
+	program, err := installHelm()
+	require.NoError(t, err)
+	folder := t.TempDir()
+	generate := exec.Command("../../deploy/generate.sh", folder)
+	generate.Env = append(os.Environ(), "HELM="+program)
+	out, err := generate.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	files, err := os.ReadDir(folder)
+	require.NoError(t, err)
+	require.Len(t, files, 4)
+	for _, file := range files {
+		want, err := os.ReadFile(filepath.Join(folder, file.Name()))
+		require.NoError(t, err)
+		got, err := os.ReadFile(filepath.Join("../../deploy/kubernetes", file.Name()))
+		require.NoError(t, err)
+		require.Equal(t, string(want), string(got), "%s is out of date: run make manifests", file.Name())
+	}
+}
+
 // The kustomization lists only existing manifests, and mentions all of them.
 func TestTheKustomizationKnowsTheManifests(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/kubernetes/" + kustomization)
@@ -241,11 +263,10 @@ func TestWrongManifestsAreFound(t *testing.T) {
 	folder := schemaFolder(t)
 	schema := compile(t, filepath.Join(folder, "apis/apps/v1.json"), "api.apps.v1.StatefulSet")
 	for _, o := range manifests(t) {
-		if o.Kind != "StatefulSet" || o.Metadata.Name != "billing" {
+		if o.Kind != "StatefulSet" || o.Metadata.Name != "workers-fleet" {
 			continue
 		}
-		wrong := strings.Replace(string(o.text),
-			"  selector:\n    matchLabels:\n      app.kubernetes.io/name: billing\n  template", "  template", 1)
+		wrong := regexp.MustCompile(`(?m)^  selector:\n(    .*\n)+`).ReplaceAllString(string(o.text), "")
 		require.NotEqual(t, string(o.text), wrong)
 		require.ErrorContains(t, schema.Validate(generic(t, []byte(wrong))), "selector")
 		wrong = strings.Replace(string(o.text), "replicas: 3", "replicas: many", 1)
@@ -253,7 +274,9 @@ func TestWrongManifestsAreFound(t *testing.T) {
 		var typed apps.StatefulSet
 		wrong = strings.Replace(string(o.text), "serviceName", "servicename", 1)
 		require.ErrorContains(t, decodeStrictly([]byte(wrong), &typed), "servicename")
+		return
 	}
+	t.Fatal("the manifests have no StatefulSet workers-fleet")
 }
 
 // schemaFolder returns the folder with Kubernetes' OpenAPI documents.

@@ -23,7 +23,7 @@ spec:
     {{- end }}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: {{ $f.kind }}
 metadata:
   name: {{ $name }}
   labels:
@@ -32,22 +32,30 @@ spec:
   {{- if not .Values.autoscaling.enabled }}
   replicas: {{ $f.replicas }}
   {{- else }}
-  {{- with lookup "apps/v1" "Deployment" .Release.Namespace $name }}
+  {{- with lookup "apps/v1" $f.kind .Release.Namespace $name }}
   {{- $managers := toJson .metadata.managedFields }}
   {{- if not (and (contains `"Apply"` $managers) (contains `"scale"` $managers)) }}
-  # The pods that run now: Kubernetes would continue with one pod if nobody owned this field any more. When the autoscaler owns
-  # it, the chart leaves it out, so that a rollback does not conflict.
+  # Keep the current count: Kubernetes would reset an unowned field to 1. Once the autoscaler owns the field, the chart
+  # omits it, so that a rollback does not conflict.
   replicas: {{ .spec.replicas }}
   {{- end }}
   {{- end }}
   {{- end }}
+  {{- if eq $f.kind "StatefulSet" }}
+  serviceName: {{ $name }}
+  # Members that start together are assigned their partitions in one rebalance.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  {{- else }}
   strategy:
     type: RollingUpdate
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
-  # Partitions can move to the new pod before the next one is replaced.
+  # Gives partitions time to move to the new pod before the next one is replaced.
   minReadySeconds: 5
+  {{- end }}
   selector:
     matchLabels:
       {{- include "tenure.selector" $of | nindent 6 }}
@@ -55,7 +63,7 @@ spec:
     metadata:
       {{- include "tenure.podMetadata" $of | nindent 6 }}
     spec:
-      # Longer than the drain timeout, the TTL and a tenth of the TTL together, so that the pod can revoke its lease.
+      # Exceeds the drain timeout plus the stop timeout plus the TTL, so that the pod can revoke its lease.
       {{- $ttl := $f.ttlSeconds | default 10 }}
       {{- $pause := ternary $f.preStopSeconds 0 (not (empty $f.port)) }}
       terminationGracePeriodSeconds: {{ add $pause $f.drainTimeoutSeconds $ttl (div $ttl 10) 10 }}
@@ -111,7 +119,7 @@ spec:
                 secretKeyRef:
                   name: {{ . }}
                   key: connection-string
-            # tenure reads this file again when the key changes. The variable above is for the programs of tenure run.
+            # tenure rereads this file when the key is rotated. The variable above is for the programs that it starts.
             - name: EVENTHUB_CONNECTION_STRING_FILE
               value: /etc/tenure/hub/connection-string
             {{- end }}
@@ -166,7 +174,7 @@ metadata:
     {{- include "tenure.labels" $of | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # While etcd is away, no pod is ready. Their nodes can be drained all the same.
+  # No pod is ready during an etcd outage, which must not block node drains.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -11,6 +11,7 @@ metadata:
     {{- include "tenure.labels" (dict "root" . "part" "fleet") | nindent 4 }}
 spec:
   scaleTargetRef:
+    kind: {{ .Values.fleet.kind }}
     name: {{ include "tenure.fullname" . }}-fleet
   minReplicaCount: {{ $a.minReplicas }}
   maxReplicaCount: {{ $a.maxReplicas }}
