@@ -1,7 +1,7 @@
-# A release: `git tag v0.1.0 && goreleaser release`, with GITHUB_TOKEN, a login to the registry of images, and cosign.
-# `make snapshot` makes all of it that needs neither a network nor Docker.
+# Pushing a tag such as v0.1.0 publishes a release: see docs/releasing.md. `make snapshot` builds everything except the
+# images and the signatures, and publishes nothing.
 #
-# The Go tool puts the version and the commit into the binaries: it takes them from the tag.
+# The go command stamps the binaries with the tag and the commit.
 version: 2
 project_name: tenure
 
@@ -11,11 +11,12 @@ before:
     - env GOFLAGS=-buildvcs=true go build -o bin/release/tenure ./cmd/tenure
     - sh -c 'SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) bin/release/tenure man bin/release/man'
     - sh -c 'for shell in bash zsh fish; do bin/release/tenure completion $shell > bin/release/completions/tenure.$shell; done'
+    - integration/release/packages.sh bin/release/packages {{ if not .IsSnapshot }}{{ .Version }}{{ end }}
 
 builds:
   - main: ./cmd/tenure
     binary: tenure
-    env: [CGO_ENABLED=0, GOFLAGS=-buildvcs=true] # `make snapshot` fails if they do not know their commit
+    env: [CGO_ENABLED=0, GOFLAGS=-buildvcs=true] # `make snapshot` fails if a binary lacks its commit
     flags: [-trimpath]
     ldflags: [-s -w]
     mod_timestamp: "{{ .CommitTimestamp }}"
@@ -35,8 +36,10 @@ archives:
 
 checksum:
   name_template: checksums.txt
+  extra_files:
+    - glob: bin/release/packages/*
 
-# One for each binary, of the modules that the Go tool has recorded in it.
+# One SBOM per binary, from its build information.
 sboms:
   - artifacts: binary
     cmd: cyclonedx-gomod
@@ -50,7 +53,7 @@ dockers_v2:
     dockerfile: deploy/Dockerfile
     build_args: { BINARY: release }
 
-# Signatures need no key that has to be kept: cosign has the identity of the account that releases certified.
+# Signing is keyless: the certificate names the release workflow.
 # docs/releasing.md has the commands that verify them.
 signs:
   - cmd: cosign
@@ -66,7 +69,9 @@ snapshot:
   version_template: "{{ incpatch .Version }}-{{ .ShortCommit }}"
 
 changelog:
-  disable: true # CHANGELOG.md is written for people
+  disable: true # CHANGELOG.md is written by hand
 
 release:
   header: See CHANGELOG.md for what has changed.
+  extra_files:
+    - glob: bin/release/packages/*

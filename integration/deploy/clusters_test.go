@@ -236,3 +236,21 @@ func TestClustersAcceptTheManifests(t *testing.T) {
 		}, time.Minute, 200*time.Millisecond, "otherwise the values would not be needed")
 	})
 }
+
+// Helm installs the chart that "make snapshot" has packaged, and the cluster creates its pods.
+func TestTheReleasedChartInstalls(t *testing.T) {
+	dist := os.Getenv("TENURE_SNAPSHOT")
+	if dist == "" {
+		t.Skip("run make snapshot")
+	}
+	charts, err := filepath.Glob(filepath.Join(dist, "tenure-*.tgz"))
+	require.NoError(t, err)
+	require.Len(t, charts, 1)
+	c := startControlPlane(t)
+	c.namespace("shop")
+	helm(t, "install", "shop", charts[0], "--namespace=shop", "--kubeconfig="+c.kubeconfig)
+	require.Eventually(t, func() bool {
+		pods := c.do("", "-n", "shop", "get", "pods", "-o", "name")
+		return strings.Count(pods, "shop-fleet-") == 3 && strings.Count(pods, "shop-monitor-") == 1
+	}, time.Minute, 200*time.Millisecond)
+}

@@ -23,31 +23,58 @@ func one(t *testing.T, pattern string) string {
 	return found[0]
 }
 
-// The archive for this system is complete, and its command works.
-func TestTheArchiveIsUsed(t *testing.T) {
+// user installs the files of a release in an empty directory.
+type user struct {
+	t         *testing.T
+	dist, dir string
+	env       []string // in addition to the test's
+}
+
+func newUser(t *testing.T) *user {
+	t.Helper()
 	dist := os.Getenv("TENURE_SNAPSHOT")
 	if dist == "" {
-		t.Skip("run make snapshot: building goreleaser takes long")
+		t.Skip("run make snapshot")
 	}
-	archive := one(t, filepath.Join(dist, "tenure_*_"+runtime.GOOS+"_"+runtime.GOARCH+".tar.gz"))
-	content, err := os.ReadFile(archive)
-	require.NoError(t, err)
-	sum := sha256.Sum256(content)
-	sums, err := os.ReadFile(filepath.Join(dist, "checksums.txt"))
-	require.NoError(t, err)
-	require.Contains(t, string(sums), hex.EncodeToString(sum[:])+"  "+filepath.Base(archive))
+	return &user{t: t, dist: dist, dir: t.TempDir()}
+}
 
-	folder := t.TempDir()
-	run := func(name string, args ...string) string {
-		t.Helper()
-		command := exec.Command(name, args...)
-		command.Dir = folder
-		out, err := command.Output()
-		require.NoError(t, err, "%s %v", name, args)
-		return string(out)
-	}
-	run("tar", "-xzf", archive)
-	inside := one(t, filepath.Join(folder, "tenure_*"))
+// download returns the path of the release's only file that matches pattern, and verifies its checksum.
+func (u *user) download(pattern string) string {
+	u.t.Helper()
+	file := one(u.t, filepath.Join(u.dist, pattern))
+	content, err := os.ReadFile(file)
+	require.NoError(u.t, err)
+	sum := sha256.Sum256(content)
+	sums, err := os.ReadFile(filepath.Join(u.dist, "checksums.txt"))
+	require.NoError(u.t, err)
+	require.Contains(u.t, string(sums), hex.EncodeToString(sum[:])+"  "+filepath.Base(file))
+	return file
+}
+
+// run returns the standard output of a command that must succeed.
+func (u *user) run(name string, args ...string) string {
+	u.t.Helper()
+	command := exec.Command(name, args...)
+	command.Dir, command.Env, command.Stderr = u.dir, append(os.Environ(), u.env...), u.t.Output()
+	out, err := command.Output()
+	require.NoError(u.t, err, "%s %v: %s", name, args, out)
+	return string(out)
+}
+
+// installCommand unpacks the archive for this system, adds its directory to the PATH of commands, and returns it.
+func (u *user) installCommand() string {
+	u.t.Helper()
+	u.run("tar", "-xzf", u.download("tenure_*_"+runtime.GOOS+"_"+runtime.GOARCH+".tar.gz"))
+	dir := one(u.t, filepath.Join(u.dir, "tenure_*"))
+	u.env = append(u.env, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+	return dir
+}
+
+// The archive for this system is complete, and its command works.
+func TestTheArchiveIsUsed(t *testing.T) {
+	u := newUser(t)
+	dist, folder, run, inside := u.dist, u.dir, u.run, u.installCommand()
 	for _, file := range []string{"LICENSE", "README.md", "CHANGELOG.md", "man/tenure.1", "man/tenure-monitor.1",
 		"completions/tenure.zsh", "completions/tenure.fish"} {
 		require.FileExists(t, filepath.Join(inside, file))

@@ -1,2 +1,2 @@
-// Package release tests the archives of "make snapshot" as a user would use them.
+// Package release installs and runs the files that "make snapshot" builds, as a user would.
 package release
