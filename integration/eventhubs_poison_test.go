@@ -134,7 +134,7 @@ func (s *hubTest) command(arguments ...string) (string, error) {
 	s.t.Helper()
 	arguments = append(arguments, "--endpoints", strings.Join(s.etcd, ","))
 	command := exec.CommandContext(s.t.Context(), tenureBinary(s.t), arguments...)
-	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
+	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	out, err := command.Output()
 	return string(out), err
 }

@@ -89,3 +89,17 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 	// The command links the server, which shows that unwanted finds it.
 	require.Contains(t, unwanted(deps(module+"/cmd/tenure")), "go.etcd.io/etcd/server/v3/embed")
 }
+
+// Releases of azblob after 1.8.0 import Apache Arrow, which adds a tenth to the code that the command compiles.
+func TestTheCommandStaysLean(t *testing.T) {
+	t.Parallel()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../cmd/tenure").Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), "/sdk/storage/azblob\n")
+	for _, unwanted := range []string{
+		"github.com/apache/arrow", "github.com/goccy/go-json", "github.com/google/flatbuffers", "github.com/jackc/pgx",
+		"github.com/stretchr/testify",
+	} {
+		require.NotContains(t, string(out), unwanted, "see: go mod why -m")
+	}
+}

@@ -37,7 +37,7 @@ func (s *hubTest) execute(stdin string, arguments ...string) outcome {
 	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
 	defer cancel()
 	command := exec.CommandContext(ctx, binary, arguments...)
-	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
+	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	var stdout, stderr strings.Builder
 	command.Stdin, command.Stdout, command.Stderr = strings.NewReader(stdin), &stdout, &stderr
 	_ = command.Run() // The exit status has the result.
@@ -124,7 +124,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
 	command := exec.CommandContext(ctx, binary, "peek", "--from", "latest")
-	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
+	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	command.Stderr = t.Output()
 	stdout, err := command.StdoutPipe()
 	require.NoError(t, err)
