@@ -36,7 +36,7 @@ func (f *fleet) directory(client *clientv3.Client) *Directory {
 	return d
 }
 
-// own puts the ownership of an owner that runs nowhere, and returns what a directory should report.
+// own puts the ownership of a fictitious owner, and returns what a directory should report.
 func (f *fleet) own(partition, id string) Owner {
 	f.t.Helper()
 	granted, err := f.client.Grant(soon(f.t), 3600)

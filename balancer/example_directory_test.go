@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A request reaches the handler of its partition, over a protocol of your own. For HTTP, package router does all this.
+// A request reaches the handler of its partition over a custom protocol. For HTTP, package router does all this.
 func ExampleDirectory_Do() {
 	client, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()}) // in a program: your etcd
 	if err != nil {
@@ -23,7 +23,7 @@ func ExampleDirectory_Do() {
 	defer func() { _ = client.Close() }()
 	group := tenure.NewGroup("cameras", "watchers")
 
-	// The receiver answers only while the partition's handler runs. It never passes a request on.
+	// The receiver responds only while the partition's handler runs. It never forwards a request.
 	var running sync.Map // the handlers' contexts, by partition
 	watch := func(ctx context.Context, p *balancer.Partition) error {
 		running.Store(p.ID(), ctx)

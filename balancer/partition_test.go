@@ -13,9 +13,9 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Package balancertest has the tests of the rules for marks that need no member.
+// Package balancertest tests the rules for marks that need no member.
 
-// A member hands out nothing that Run closes, such as its store, and a partition has no second way to do a thing.
+// A member exposes nothing that Run closes, such as its store, and a partition has only one way to do each thing.
 func TestMethods(t *testing.T) {
 	t.Parallel()
 	methods := func(of reflect.Type) (names []string) {

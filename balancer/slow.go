@@ -15,7 +15,9 @@ import (
 
 // timeCall logs a call when it becomes slow, and again each time its duration doubles, until stop is called. Each time,
 // it also passes the duration to slow. stop waits for slow to return, and reports whether slow was ever called.
-func (e *env) timeCall(call memberctx.Timed, partition string, slow func(took time.Duration)) (stop func() (wasSlow bool)) {
+func (e *env) timeCall(
+	call memberctx.Timed, partition string, slow func(took time.Duration),
+) (stop func() (wasSlow bool)) {
 	var mu sync.Mutex
 	var timer *time.Timer
 	var stopped, isSlow bool

@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Only the lag tells a plain handler that hangs from one that has nothing to do.
+// Only the lag distinguishes a plain handler that hangs from an idle one.
 func TestAHandlerThatLeavesEventsWaitingIsSlow(t *testing.T) {
 	simulate(t, 4, func(t *testing.T, f *fleet) {
 		const hangs, isIdle, isBusy, hasMarkedAll = "0", "1", "2", "3"
@@ -57,7 +57,7 @@ func TestAHandlerThatLeavesEventsWaitingIsSlow(t *testing.T) {
 	})
 }
 
-// The member keeps the partition, because there is no other one, and cannot start another handler.
+// The member keeps the partition, because there is no other member, and cannot start another handler.
 func TestAHandlerThatIgnoresItsContextIsSlow(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		proceed := make(chan struct{})

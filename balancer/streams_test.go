@@ -71,7 +71,7 @@ func TestFiftyGroupsSettle(t *testing.T) {
 	startAndSettle(2, pods)
 }
 
-// A planner whose role has only its own group balances that group.
+// A planner whose role covers only its own group still balances that group.
 func TestAPlannerWithoutAccessToTalliesPlansAlone(t *testing.T) {
 	t.Parallel()
 	for name, readsTallies := range map[string]bool{"no access": false, "read access": true} {

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A process is alive from the beginning, and ready only when its members are.
+// A process is alive from the start, and ready only when its members are.
 func ExampleHandler() {
 	probes := health.NewHandler(nil) // in a program: the handler of an http.Server
 	get := func(path string) {

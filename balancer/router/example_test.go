@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A server answers for the rooms that it owns, and passes other requests on. Start any number of them.
+// A server serves the rooms that it owns, and forwards other requests. Start any number of them.
 func Example() {
 	client, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()}) // in a program: your etcd
 	if err != nil {

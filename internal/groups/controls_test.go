@@ -21,8 +21,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// TestControlsAreSetAndTakenBack sets each kind of control, on more names than one transaction takes, and takes them
-// back.
+// TestControlsAreSetAndTakenBack sets each kind of control, on more names than fit in one transaction, and removes
+// them.
 func TestControlsAreSetAndTakenBack(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -72,8 +72,8 @@ func TestControlsAreSetAndTakenBack(t *testing.T) {
 	}
 }
 
-// TestALateControlDoesNotComeBack takes a control back while the network still holds the first copy of what set it, and
-// delivers that then.
+// TestALateControlDoesNotComeBack removes a control while the network still holds the first copy of the request that
+// set it, and then delivers that copy.
 func TestALateControlDoesNotComeBack(t *testing.T) {
 	t.Parallel()
 	const reason = "late word"
@@ -214,7 +214,7 @@ func TestGroupsAreListed(t *testing.T) {
 	}
 }
 
-// TestGroupsAreFollowed follows groups while they come, change and go.
+// TestGroupsAreFollowed watches groups while they are created, changed and deleted.
 func TestGroupsAreFollowed(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)

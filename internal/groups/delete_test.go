@@ -12,13 +12,13 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// A group goes as a whole, once nobody takes part in it and nothing has come to it since somebody looked.
+// A group is deleted atomically, and only if it has no members or owners and has not changed since the snapshot.
 func TestAGroupIsDeleted(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
 	other := group
-	other.Name += "-2" // its keys begin alike
+	other.Name += "-2" // its keys share a prefix with the group's
 	checkpoint := func(of tenure.Group, id string) {
 		t.Helper()
 		c := tenure.Checkpoint{Group: of, PartitionID: id, Position: tenure.At(7)}

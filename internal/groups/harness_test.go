@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 
 var aTime = time.Date(2026, 3, 1, 12, 34, 56, 789012345, time.UTC)
 
-// stores has both stores of a process, on one session.
+// stores holds both stores of a process, which share one session.
 type stores struct {
 	*Store
 	*ownerships
@@ -33,7 +33,7 @@ type ownerships = etcdstore.Store
 
 func (s *stores) Close(ctx context.Context) error { return s.ownerships.Close(ctx) }
 
-// startStore starts the stores of a process, whose requests travel by client. Without a keeper they cannot claim.
+// startStore starts the stores of a process, on the given client. Without a keeper they cannot claim.
 func startStore(
 	t *testing.T, client *clientv3.Client, keeper *lease.Keeper, options ...*etcdstore.Options,
 ) *stores {
@@ -48,7 +48,7 @@ func startStore(
 	return &stores{New(storeaccess.Session(s)), s}
 }
 
-// claimAll claims partitions of one owner, with their etags if they have any, and demands that it gets them.
+// claimAll claims partitions for one owner, with their etags if they have any, and requires that all claims win.
 func claimAll(t *testing.T, s *stores, claims []tenure.Ownership) []*etcdstore.Claim {
 	t.Helper()
 	ids, records := make([]string, len(claims)), make([]tenure.Ownership, len(claims))
@@ -95,7 +95,7 @@ func startDistant(t *testing.T) *distant {
 	return d
 }
 
-// awaitMirror waits until done says so of what the mirror shows.
+// awaitMirror waits until done returns true for the mirror's snapshot.
 func awaitMirror(t *testing.T, m *Mirror, done func(*Snapshot) bool) *Snapshot {
 	t.Helper()
 	ctx := harness.Context(t)

@@ -28,8 +28,8 @@ func copyWithoutLeases(t *testing.T, from, to *clientv3.Client) {
 	}
 }
 
-// A group is copied to another etcd without its leases. There, no reader counts what its processes have said about
-// themselves, and the planner deletes these records. What operators asked for stays, for as long as they wanted.
+// A group is copied to another etcd without its leases. There, readers ignore the records that describe its processes,
+// and the planner deletes them. Operators' controls stay, with their intended lifetimes.
 func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	t.Parallel()
 	from, to, group := etcdtest.Start(t).Client(t), etcdtest.Start(t).Client(t), harness.Group(t)
@@ -86,7 +86,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, members)
 
-	// Processes of other kinds are noticed, though their records from before still exist.
+	// Owners that are not members are detected, even though their old records still exist.
 	claimAll(t, copied, []tenure.Ownership{{
 		Group: group, PartitionID: "2", OwnerID: "a", ETag: mirror.Snapshot().Ownerships["2"].ETag,
 	}})

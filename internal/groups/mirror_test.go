@@ -26,7 +26,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// randomWrites writes to a group's keys whatever can stand there, and what should not.
+// randomWrites writes random valid and invalid values to a group's keys.
 type randomWrites struct {
 	random *rand.Rand
 	client *clientv3.Client
@@ -121,7 +121,7 @@ func (w *randomWrites) op() clientv3.Op {
 	return clientv3.OpPut(key, value, clientv3.WithLease(w.lease))
 }
 
-// snapshotAt reads a group as it was at a revision, as a mirror that begins there sees it.
+// snapshotAt reads a group at a revision, as a mirror that starts there would see it.
 func snapshotAt(
 	t *testing.T, s *stores, client *clientv3.Client, group tenure.Group, revision int64, withCheckpoints bool,
 ) *Snapshot {
@@ -141,7 +141,7 @@ func snapshotAt(
 	return r.snapshot()
 }
 
-// requireSame demands that two snapshots show the same.
+// requireSame requires that two snapshots have the same contents.
 func requireSame(t *testing.T, want, got *Snapshot) {
 	t.Helper()
 	require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreUnexported(Snapshot{}), cmpopts.EquateEmpty(),
@@ -149,8 +149,8 @@ func requireSame(t *testing.T, want, got *Snapshot) {
 		cmp.Comparer(func(a, b error) bool { return a.Error() == b.Error() })))
 }
 
-// TestMirrorEqualsAListing compares the mirror with what is listed, at each revision that it happens to show while
-// everything changes at random, and at the last.
+// TestMirrorEqualsAListing makes random changes, and compares the mirror with a listing at each revision that it
+// happens to show, and at the last one.
 func TestMirrorEqualsAListing(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
@@ -234,7 +234,7 @@ func TestSnapshotsDoNotChange(t *testing.T) {
 	}
 }
 
-// startRemote returns a store that reaches etcd through a proxy, and what writes there without one.
+// startRemote returns a store that reaches etcd through a proxy, and a writer that bypasses the proxy.
 func startRemote(t *testing.T) (*stores, *faultproxy.Proxy, *randomWrites) {
 	t.Helper()
 	random, cluster := harness.Random(t), etcdtest.Start(t)
@@ -265,8 +265,8 @@ func TestMirrorAfterCompaction(t *testing.T) {
 	require.GreaterOrEqual(t, metricstest.Read(t, s.Metrics())[`tenure_watch_resyncs_total{reason="lost"}`], 5)
 }
 
-// TestMirrorOnAMemberWithoutLeader leaves a mirror with a member that has lost its quorum. It must not sit there
-// for ever when others go on.
+// TestMirrorOnAMemberWithoutLeader leaves a mirror on an etcd node that has lost its quorum. The mirror must not stay
+// there forever while the other nodes make progress.
 func TestMirrorOnAMemberWithoutLeader(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
@@ -323,7 +323,7 @@ func TestMirrorEnds(t *testing.T) {
 	first.Close()
 	first.Close()
 	<-before.Changed()
-	<-first.Snapshot().Changed() // who did not look at Err must not wait for ever
+	<-first.Snapshot().Changed() // a caller that does not check Err must not wait forever
 	require.ErrorIs(t, first.Err(), tenure.ErrClosed)
 	require.NoError(t, second.Err())
 	require.NoError(t, s.Close(harness.Context(t)))
@@ -346,7 +346,7 @@ func TestWatchGivesUpWithItsContext(t *testing.T) {
 	d.road.Deliver()
 }
 
-// TestMirrorDenied takes the right to read away from a mirror's user for a while.
+// TestMirrorDenied temporarily revokes the read permission of a mirror's user.
 func TestMirrorDenied(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// TestMovesAreToldAsFarBackAsEtcdRemembers claims, takes and releases a partition, and asks what has become of it.
+// TestMovesAreToldAsFarBackAsEtcdRemembers claims, steals and releases a partition, and reads its history.
 func TestMovesAreToldAsFarBackAsEtcdRemembers(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -81,7 +81,7 @@ func TestMovesAreToldAsFarBackAsEtcdRemembers(t *testing.T) {
 	require.ErrorContains(t, err, "partitionID.PartitionID")
 }
 
-// An operator takes a partition twice and pauses it, and then the owner's lease ends.
+// An operator takes a partition away twice and pauses it, and then the owner loses its lease.
 func TestTheHistorySaysWhoEndedAnOwnership(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 1)

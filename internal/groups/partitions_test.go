@@ -24,7 +24,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// revisionNow returns etcd's revision, which stands still while nobody writes.
+// revisionNow returns etcd's revision, which changes only with writes.
 func revisionNow(t *testing.T, client *clientv3.Client) int64 {
 	t.Helper()
 	resp, err := client.Get(harness.Context(t), "/now")
@@ -32,8 +32,8 @@ func revisionNow(t *testing.T, client *clientv3.Client) int64 {
 	return resp.Header.Revision
 }
 
-// TestPartitionsAddedByManyAtOnceAreAllThere adds from many stores at once, over a network that loses answers and
-// connections at random. At no revision may the list lack what it had before.
+// TestPartitionsAddedByManyAtOnceAreAllThere adds partitions from many stores concurrently, over a network that drops
+// responses and connections at random. No revision of the list may lose a partition.
 func TestPartitionsAddedByManyAtOnceAreAllThere(t *testing.T) {
 	t.Parallel()
 	const stores, rounds = 5, 8
@@ -105,7 +105,7 @@ func TestPartitionsAddedByManyAtOnceAreAllThere(t *testing.T) {
 	require.Equal(t, last.ModRevision, revisionNow(t, direct), "nothing was new, nothing is written")
 }
 
-// TestTooManyPartitions adds more than the server takes in a request, or the client sends in one.
+// TestTooManyPartitions exceeds the server's limit for a request, or the client's.
 func TestTooManyPartitions(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -132,7 +132,7 @@ func TestTooManyPartitions(t *testing.T) {
 	}
 }
 
-// TestAnUnreadableListIsNotReplaced adds to a list of which nobody knows what was in it.
+// TestAnUnreadableListIsNotReplaced adds to a list that cannot be decoded.
 func TestAnUnreadableListIsNotReplaced(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -149,7 +149,7 @@ func TestAnUnreadableListIsNotReplaced(t *testing.T) {
 	require.Equal(t, before, recordAt(t, client, key))
 }
 
-// TestAMemberIsExcludedForAsLongAsTheLeaseLasts has members passed over, and readmitted.
+// TestAMemberIsExcludedForAsLongAsTheLeaseLasts excludes members and readmits them.
 func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -161,7 +161,7 @@ func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
 		t.Helper()
 		awaitMirror(t, mirror, func(s *Snapshot) bool { return reflect.DeepEqual(what, s.Controls.Excluded) })
 	}
-	// More than fit in one transaction, names that need encoding among them.
+	// More than fit in one transaction, including names that need escaping.
 	many := append(harness.Partitions(300), "a/b", "ü")
 	exclude := func(owned []tenure.Ownership, reason string) {
 		t.Helper()
@@ -241,7 +241,7 @@ func TestExcludeRefusesWhatNoRecordCanHold(t *testing.T) {
 	require.Equal(t, before, revisionNow(t, client))
 }
 
-// TestExcludeUnderALostLease has a member passed over when the lease has gone and the keeper does not know yet.
+// TestExcludeUnderALostLease excludes a member after the lease is gone, but before the keeper has noticed.
 func TestExcludeUnderALostLease(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -254,7 +254,7 @@ func TestExcludeUnderALostLease(t *testing.T) {
 	require.Empty(t, excluded, "the partitions have gone with it")
 }
 
-// TestPartitionsAreRemovedThatNobodyOwns takes from a list what a stream no longer has.
+// TestPartitionsAreRemovedThatNobodyOwns removes partitions that the stream no longer has from the list.
 func TestPartitionsAreRemovedThatNobodyOwns(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
@@ -270,7 +270,7 @@ func TestPartitionsAreRemovedThatNobodyOwns(t *testing.T) {
 
 	require.NoError(t, s.Release(harness.Context(t), won[0]))
 	relinquished := recordsOf(won[1:])
-	relinquished[0].OwnerID = "" // there is a record, and nobody owns it
+	relinquished[0].OwnerID = "" // a record without an owner
 	claimAll(t, s, relinquished)
 	require.NoError(t, s.RemovePartitions(harness.Context(t), group, harness.Partitions(199)))
 	mirror, err := s.Watch(harness.Context(t), group, nil)

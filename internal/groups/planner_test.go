@@ -36,8 +36,8 @@ func planOf(assignments byOwner) Plan { return Plan{Assignments: assignments} }
 
 func assignTo(ids ...string) *Assignment { return &Assignment{Partitions: ids} }
 
-// TestOnlyThePlannerAssigns has an operator delete the planner's record, so that the group has another one while the
-// first does not know.
+// TestOnlyThePlannerAssigns deletes the planner's record, so that the group elects another planner without the first
+// one noticing.
 func TestOnlyThePlannerAssigns(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -158,7 +158,7 @@ func TestMembersAskOnceForThePlanner(t *testing.T) {
 	})
 }
 
-// eventCounter counts the events of a stream's watches.
+// eventCounter counts the events on a watch stream.
 type eventCounter struct {
 	grpc.ClientStream
 
@@ -251,7 +251,7 @@ func TestAssignmentsOfManyPartitionsAreSpread(t *testing.T) {
 	require.Len(t, told, members)
 }
 
-// TestAReaderFollowsItsGroup compares what a reader knows after each of many changes with what a new one reads.
+// TestAReaderFollowsItsGroup compares a reader with a new one after each of many changes.
 func TestAReaderFollowsItsGroup(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)

@@ -27,7 +27,7 @@ func memberNamed(owner, instance string) Member {
 	return Member{OwnerID: owner, Instance: instance, Weight: 1, StartedAt: aTime}
 }
 
-// startMember starts a store that can join, with a lease of its own.
+// startMember starts a store that can join, with a separate lease.
 func startMember(t *testing.T, client *clientv3.Client, ttl time.Duration) *stores {
 	t.Helper()
 	return startStore(t, client, harness.StartKeeper(t, client, ttl), nil)
@@ -51,7 +51,7 @@ func recordAt(t *testing.T, client *clientv3.Client, key string) *mvccpb.KeyValu
 	return resp.Kvs[0]
 }
 
-// awaitRecord waits until done says so of the record at a key, which is nil while there is none.
+// awaitRecord waits until done returns true for the record at a key, which is nil while there is none.
 func awaitRecord(
 	t *testing.T, client *clientv3.Client, key string, done func(*mvccpb.KeyValue) bool,
 ) {
@@ -148,8 +148,8 @@ func TestJoinRefusesWhatNoRecordCanHold(t *testing.T) {
 	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
-// TestALiveDuplicateIsRefused joins under the owner id of a process that lives. What tells is that its lease is
-// renewed, of which etcd shows whole seconds only: with a short one they hardly ever change.
+// TestALiveDuplicateIsRefused joins with the owner id of a live process. Renewals of its lease show that it is alive.
+// etcd reports the TTL only in whole seconds, which hardly ever change for a short lease.
 func TestALiveDuplicateIsRefused(t *testing.T) {
 	t.Parallel()
 	fast, usual := etcdtest.Start(t), etcdtest.Start(t, etcdtest.Defaults)
@@ -171,8 +171,8 @@ func TestALiveDuplicateIsRefused(t *testing.T) {
 	}
 }
 
-// refusesDuplicate has a second process join beside a live one. It returns false if that one lost its lease meanwhile,
-// as it may on a busy machine.
+// refusesDuplicate joins a second process while the first is alive. It returns false if the first lost its lease in the
+// meantime, which can happen on a busy machine.
 func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) bool {
 	t.Helper()
 	group := harness.Group(t)
@@ -200,7 +200,7 @@ func refusesDuplicate(t *testing.T, client *clientv3.Client, ttl time.Duration) 
 	return true
 }
 
-// leftBehind puts the record of a process that is dead, on a lease that nobody renews.
+// leftBehind puts the record of a dead process, on a lease that is not renewed.
 func leftBehind(t *testing.T, client *clientv3.Client, key string, ttl int64) clientv3.LeaseID {
 	t.Helper()
 	granted, err := client.Grant(harness.Context(t), ttl)
@@ -227,8 +227,8 @@ func TestADeadDuplicateIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestANewLeaderDoesNotBringTheDeadBack has etcd give a dead process's lease its full time again, as every new leader
-// does, while another waits for its end.
+// TestANewLeaderDoesNotBringTheDeadBack makes etcd reset a dead process's lease to its full TTL, as every new leader
+// does, while another process waits for it to expire.
 func TestANewLeaderDoesNotBringTheDeadBack(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -254,7 +254,7 @@ func TestANewLeaderDoesNotBringTheDeadBack(t *testing.T) {
 	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
 }
 
-// awaitTTL waits until done says so of what is left of a lease, in whole seconds.
+// awaitTTL waits until done returns true for the remaining TTL of a lease, in whole seconds.
 func awaitTTL(t *testing.T, client *clientv3.Client, id clientv3.LeaseID, done func(int64) bool) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -312,8 +312,8 @@ func TestUpdateAfterDeletionPutsTheRecordAgain(t *testing.T) {
 	require.Equal(t, int64(leaseOf(t, other)), recordAt(t, client, key).Lease, "another's record is not touched")
 }
 
-// TestAPresenceIsMovedBeforeThePartitions stops etcd for longer than the lease and starts it again. At each revision
-// the member must be there: otherwise the others would take what it holds for a foreign owner's.
+// TestAPresenceIsMovedBeforeThePartitions stops etcd for longer than the lease TTL and restarts it. The member's record
+// must exist at every revision. Otherwise the others would attribute its partitions to an owner that is not a member.
 func TestAPresenceIsMovedBeforeThePartitions(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -357,8 +357,8 @@ func TestAPresenceIsMovedBeforeThePartitions(t *testing.T) {
 	require.Nil(t, recordAt(t, client, moved[0]))
 }
 
-// TestAnotherHasTakenThePlaceMeanwhile cuts a member off until its lease has run out and another process has its
-// owner id.
+// TestAnotherHasTakenThePlaceMeanwhile disconnects a member until its lease has expired and another process has joined
+// with its owner id.
 func TestAnotherHasTakenThePlaceMeanwhile(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -380,7 +380,7 @@ func TestAnotherHasTakenThePlaceMeanwhile(t *testing.T) {
 	require.Equal(t, before, recordAt(t, direct, key))
 }
 
-// TestALeaseLostInBetweenIsWaitedOut takes the lease away under a store whose keeper has not noticed yet.
+// TestALeaseLostInBetweenIsWaitedOut revokes the lease of a store whose keeper has not noticed yet.
 func TestALeaseLostInBetweenIsWaitedOut(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -407,7 +407,7 @@ func TestALeaseLostInBetweenIsWaitedOut(t *testing.T) {
 	require.True(t, member.Leaving)
 }
 
-// unansweredPut has call put a record at key and get no answer.
+// unansweredPut makes call put a record at key, and drops the response.
 func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned *sync.WaitGroup) {
 	t.Helper()
 	before := recordAt(t, d.direct, key)
@@ -435,8 +435,8 @@ func TestAnUnansweredJoinIsSettledByTheSameTransaction(t *testing.T) {
 	require.Nil(t, recordAt(t, d.direct, key))
 }
 
-// TestOnesOwnLeftoverIsNoDuplicate gives up a join that etcd has carried out. Its record is under a lease that this
-// very process renews.
+// TestOnesOwnLeftoverIsNoDuplicate abandons a join that etcd has applied. Its record is on a lease that the same
+// process renews.
 func TestOnesOwnLeftoverIsNoDuplicate(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -453,7 +453,7 @@ func TestOnesOwnLeftoverIsNoDuplicate(t *testing.T) {
 	require.Equal(t, int64(2), recordAt(t, d.direct, key).Version)
 }
 
-// TestLeaveAfterAnUnknownUpdate leaves when the record is a later one than the member knows of.
+// TestLeaveAfterAnUnknownUpdate leaves when the record is newer than the member knows.
 func TestLeaveAfterAnUnknownUpdate(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -471,7 +471,7 @@ func TestLeaveAfterAnUnknownUpdate(t *testing.T) {
 	require.Nil(t, recordAt(t, d.direct, key))
 }
 
-// TestJoinEndsWithItsStore closes a store that waits for another process's end.
+// TestJoinEndsWithItsStore closes a store that is waiting for another process's lease to expire.
 func TestJoinEndsWithItsStore(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -490,7 +490,7 @@ func TestJoinEndsWithItsStore(t *testing.T) {
 	require.ErrorIs(t, <-errs, tenure.ErrClosed)
 }
 
-// A member that leaves while its record is being put again, which etcd does not answer, waits no longer than it may.
+// A member leaves while its record is being restored and etcd does not respond. Leave still returns in time.
 func TestALeaveWaitsNoLongerThanItMay(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)

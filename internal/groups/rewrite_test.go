@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// rewriting is a group of many partitions whose checkpoints are at 100, and who looks at it.
+// rewriting is a group of many partitions whose checkpoints are at 100, with an observer.
 type rewriting struct {
 	t       *testing.T
 	client  *clientv3.Client
@@ -66,7 +66,7 @@ func (r *rewriting) stored() map[string]int64 {
 	return stored
 }
 
-// TestCheckpointsAreRewritten sets many back and deletes some, while one of them is owned.
+// TestCheckpointsAreRewritten rewinds many checkpoints and deletes some, while one partition is owned.
 func TestCheckpointsAreRewritten(t *testing.T) {
 	t.Parallel()
 	const partitions = 150
@@ -106,7 +106,7 @@ func TestCheckpointsAreRewritten(t *testing.T) {
 	require.Equal(t, int64(5), *start.Arrivals, "the arrival rate is unchanged")
 }
 
-// TestARewriteOfWhatHasChangedSinceIsRefused claims a partition and writes a checkpoint after somebody has looked.
+// TestARewriteOfWhatHasChangedSinceIsRefused claims a partition and writes a checkpoint after the snapshot.
 func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
@@ -138,8 +138,8 @@ func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
 		"that it was claimed and is free again does no harm")
 }
 
-// TestAnSDKsPartitionIsNotTakenAway has a processor of an Event Hubs SDK own one. It would claim it again and, since it
-// has a reader for it already, go on from where that is.
+// TestAnSDKsPartitionIsNotTakenAway rewrites a partition that an Event Hubs SDK Processor owns. The Processor would
+// claim it again, and continue from the position of its existing reader.
 func TestAnSDKsPartitionIsNotTakenAway(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
@@ -152,7 +152,7 @@ func TestAnSDKsPartitionIsNotTakenAway(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 100, "1": 100, "2": 100}, r.stored())
 }
 
-// TestARewriteIsSentAgain loses the answer to a rewrite that etcd has applied. Its second copy recognizes the first.
+// TestARewriteIsSentAgain drops the response to a rewrite that etcd has applied. The retry recognizes the first copy.
 func TestARewriteIsSentAgain(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -195,7 +195,7 @@ func TestADeletionIsSentAgain(t *testing.T) {
 	require.NoError(t, <-rewritten)
 }
 
-// TestLargeCheckpointsAreRewritten has more bytes than a server takes at a time, which is less than usual.
+// TestLargeCheckpointsAreRewritten writes more bytes than fit in one request, on a server with a lowered limit.
 func TestLargeCheckpointsAreRewritten(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t, func(cfg *embed.Config) {

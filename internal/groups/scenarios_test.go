@@ -19,7 +19,7 @@ import (
 
 // Each scenario reads from top to bottom: what processes do, and then all keys of their group in etcd.
 
-// scenario is a group on an etcd of its own.
+// scenario is a group on a dedicated etcd.
 type scenario struct {
 	t      *testing.T
 	client *clientv3.Client
@@ -63,10 +63,10 @@ func (p *process) claim(partition, etag string) *etcdstore.Claim {
 	return claimAll(p.t, p.store, []tenure.Ownership{claim})[0]
 }
 
-// changing matches what differs in each run.
+// changing matches the values that differ from run to run.
 var changing = regexp.MustCompile(`,?"(last_modified_time|claim_id|write_id|set_at|started_at)":"[^"]*"`)
 
-// requireKeys compares the group's keys, one a line, with the values but for times and identifiers.
+// requireKeys compares the group's keys and values, one per line, ignoring times and identifiers.
 func (s *scenario) requireKeys(want string) {
 	s.t.Helper()
 	prefix := "/tenure/v1/local/orders/billing/"
@@ -139,7 +139,7 @@ func TestScenarioAProcessDies(t *testing.T) {
 
 	require.NoError(t, storeaccess.Claim(a.claim("0", "")).Checkpoint(harness.Context(t), at(41)))
 	b.claim("1", "")
-	require.NoError(t, a.keeper.Close(harness.Context(t))) // as when its lease runs out
+	require.NoError(t, a.keeper.Close(harness.Context(t))) // as when its lease expires
 	s.requireKeys(`
 		checkpoint/0 {"sequence_number":41,"owner_id":"a"}
 		ownership/1 {"owner_id":"b","reason":"it was unowned"} on the lease of b

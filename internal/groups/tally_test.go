@@ -58,7 +58,7 @@ func TestPlannersTakeTurns(t *testing.T) {
 	require.Zero(t, p.Tallies().Own, "the stored tally is unknown")
 }
 
-// A copy from another etcd has the tally without its lease. It goes with the group, and so does the turnover.
+// A copy from another etcd has the tally without its lease. It is deleted with the group, and so is the turnover.
 func TestDeletingAGroupDeletesItsTally(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)

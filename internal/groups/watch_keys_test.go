@@ -12,8 +12,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// The watches of a client share a stream. etcd looks at the token with which that was opened, and refuses new watches
-// there once the token is no longer valid. Those of a store have streams of their own.
+// The watches of a client share a watch stream. etcd checks the token with which that was opened, and rejects new
+// watches on it once the token is invalid. So a store's watches use separate watch streams.
 func TestWatchesBeginWhenTheTokenOfTheirStreamIsNoLongerValid(t *testing.T) {
 	t.Parallel()
 	cluster, ctx, group := etcdtest.Start(t), harness.Context(t), harness.Group(t)
@@ -39,7 +39,7 @@ func TestWatchesBeginWhenTheTokenOfTheirStreamIsNoLongerValid(t *testing.T) {
 	keeps := client.Watch(clientv3.WithRequireLeader(ctx), "/n", clientv3.WithCreatedNotify())
 	created := <-keeps
 	require.NoError(t, created.Err())
-	_, err := root.UserChangePassword(ctx, "app", "secret") // which ends its tokens
+	_, err := root.UserChangePassword(ctx, "app", "secret") // which invalidates its tokens
 	require.NoError(t, err)
 	refused := <-client.Watch(clientv3.WithRequireLeader(ctx), "/n")
 	require.ErrorContains(t, refused.Err(), "invalid auth token")

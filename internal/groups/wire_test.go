@@ -62,7 +62,7 @@ func TestVectorsOfControls(t *testing.T) {
 	}
 }
 
-// Nor does anything that a group is planned with: what was read is written so that it is read alike.
+// No planning record makes its decoder panic, and whatever decodes survives a round trip.
 func FuzzDecodePlanning(f *testing.F) {
 	all := vectors.Read(f)
 	for _, v := range all.Members {

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whichever partitions of a balanced group begin to fail, and wherever they go then, the others stay.
+// No matter which partitions of a balanced group start to fail, and where they move, the others stay.
 func TestHealthyPartitionsDoNotMoveForFailingOnes(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -24,8 +24,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// TestAFleetWithAPassword starts members at the same time, on an etcd that spends as much on logins as one in
-// production. Then it restarts that etcd, which forgets all tokens. No member may lose its lease or its partition.
+// TestAFleetWithAPassword starts members concurrently, on an etcd where authentication is as expensive as in
+// production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its partition.
 func TestAFleetWithAPassword(t *testing.T) {
 	testenv.SkipUnderRace(t)
 	t.Parallel()
@@ -128,7 +128,7 @@ func (f *fleet) countStarts() int {
 	return f.starts
 }
 
-// countLogins returns how many logins etcd has begun since its start.
+// countLogins returns how many Authenticate calls etcd has started since it was started.
 func countLogins(t *testing.T, endpoint string) int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, endpoint+"/metrics", nil)
