@@ -48,7 +48,7 @@ func (f *fleet) own(partition, id string) Owner {
 // awaitOwner waits until a directory names an owner, or none for "". Unlike Do, it gives the directory no hint.
 func awaitOwner(t *testing.T, d *Directory, partition, id string) {
 	t.Helper()
-	for late := time.After(2 * longEnough); ; {
+	for late := time.After(2 * testTimeout); ; {
 		changed := d.owners.Lookup(partition).Changed
 		if owner, _ := d.Owner(partition); owner.ID == id {
 			return

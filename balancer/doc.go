@@ -40,8 +40,8 @@
 //   - etcd is unavailable: handlers run until the lease can no longer be trusted. Then their contexts are canceled with
 //     [ErrTrustEnded]. They restart when etcd is available again. Create the client with
 //     [github.com/tenure-go/tenure/lease.DialOptions], or it may wait up to two minutes between attempts to reconnect.
-//   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to 1
-//     min. After five consecutive failures without progress, the partition moves to another member, if there is one
+//   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
+//     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
 //     whose handlers work. Once it has failed on three members, it stops moving. The error is logged and passed to
 //     [Options].OnEvent.
 //   - A handler does not drain in time ([Options].DrainTimeout), or makes no progress for too long

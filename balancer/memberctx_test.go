@@ -149,7 +149,7 @@ func TestARunIsBehindWithoutSpace(t *testing.T) {
 		<-time.After(11 * time.Second)
 		require.True(t, r.Behind())
 		f.simulated.SetNoSpace(false)
-		require.Eventually(t, func() bool { return !r.Behind() }, longEnough, time.Second)
+		require.Eventually(t, func() bool { return !r.Behind() }, testTimeout, time.Second)
 		f.await("the mark is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
 	})
 }

@@ -57,7 +57,7 @@ func TestFiftyGroupsSettle(t *testing.T) {
 			}
 		}
 		began, want := time.Now(), slices.Repeat([]int{streams / to}, to)
-		for limit, owned := time.After(5*longEnough), map[string]int{}; owned[""] > 0 ||
+		for limit, owned := time.After(5*testTimeout), map[string]int{}; owned[""] > 0 ||
 			!slices.Equal(slices.Collect(maps.Values(owned)), want); {
 			select {
 			case owned = <-counts:
@@ -105,7 +105,7 @@ func TestAPlannerWithoutAccessToTalliesPlansAlone(t *testing.T) {
 				}
 				return slices.Equal(slices.Collect(maps.Values(leases)), []int{2, 2}) &&
 					logs.FilterMessageSnippet("tallies denied").Len() > 0
-			}, longEnough, 50*time.Millisecond)
+			}, testTimeout, 50*time.Millisecond)
 		})
 	}
 }

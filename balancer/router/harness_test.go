@@ -25,8 +25,8 @@ import (
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }
 
-// longEnough is the timeout for anything that a test waits for.
-const longEnough = time.Minute
+// testTimeout is the timeout for anything that a test waits for.
+const testTimeout = time.Minute
 
 // site is the servers of a group with the partition "tea". The test sets the owner in etcd and the server that serves
 // the partition independently, so the two can disagree for as long as it likes.
@@ -42,7 +42,7 @@ func newSite(t *testing.T) *site {
 	t.Parallel()
 	s := &site{t: t, etcd: etcdtest.NewClient(t, etcdtest.Shared()), group: harness.Group(t)}
 	var err error
-	s.store, err = etcdstore.New(t.Context(), s.etcd, &etcdstore.Options{LeaseTTL: longEnough})
+	s.store, err = etcdstore.New(t.Context(), s.etcd, &etcdstore.Options{LeaseTTL: testTimeout})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.store.Close(context.Background())) })
 	return s
@@ -71,7 +71,7 @@ type server struct {
 func (s *site) unstarted(options *Options) *server {
 	s.t.Helper()
 	if options == nil {
-		options = &Options{MaxWait: longEnough}
+		options = &Options{MaxWait: testTimeout}
 	}
 	options.Logger = zaptest.NewLogger(s.t, zaptest.Level(zap.WarnLevel))
 	router, err := Open(s.t.Context(), s.etcd, s.group, options)
@@ -131,7 +131,7 @@ func (v *server) post(room, body string) func() string {
 	var text string
 	var sending sync.WaitGroup
 	sending.Go(func() {
-		client := http.Client{Transport: v.http.Client().Transport, Timeout: longEnough}
+		client := http.Client{Transport: v.http.Client().Transport, Timeout: testTimeout}
 		response, err := client.Post(v.http.URL+"/v1/rooms/"+room, "text/plain", strings.NewReader(body))
 		if err != nil {
 			text = err.Error()
@@ -152,7 +152,7 @@ func await[T any](t *testing.T, from <-chan T) T {
 	select {
 	case value := <-from:
 		return value
-	case <-time.After(longEnough):
+	case <-time.After(testTimeout):
 		require.FailNow(t, "timed out")
 		panic("unreachable")
 	}

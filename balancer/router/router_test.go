@@ -257,7 +257,7 @@ func TestRouteRespondsIfNoHandlerDoes(t *testing.T) {
 func TestServeFailsInAMemberWithoutAnAddress(t *testing.T) {
 	s := newSite(t)
 	a := s.start(nil)
-	ctx, stop := context.WithTimeout(t.Context(), longEnough)
+	ctx, stop := context.WithTimeout(t.Context(), testTimeout)
 	defer stop()
 	failures := make(chan error, 1)
 	member, err := balancer.New(s.etcd, s.group, balancer.Fixed("tea"),
@@ -289,7 +289,7 @@ func TestWebSocketsAndTLS(t *testing.T) {
 	a.http.StartTLS()
 	roots := x509.NewCertPool()
 	roots.AddCert(a.http.Certificate())
-	b := s.start(&Options{MaxWait: longEnough, TLS: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}})
+	b := s.start(&Options{MaxWait: testTimeout, TLS: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}})
 	s.claim(a.http.URL)
 	a.serve(func(w http.ResponseWriter, r *http.Request) {
 		conn, err := new(websocket.Upgrader).Upgrade(w, r, nil)
