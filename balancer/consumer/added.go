@@ -11,8 +11,8 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// startAdded makes the partitions that were added to a stream since the group started begin at their first event. It
-// returns those of ids that the member may list. ctx is that of the member's source.
+// startAdded makes partitions that were added after the group started begin at their first event. It returns the subset
+// of ids that the member may list. ctx must be the context of the member's source.
 func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, ids []string) ([]string, error) {
 	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
 		return ids, nil
@@ -39,7 +39,7 @@ func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, i
 	return ids, nil
 }
 
-// checkpointAtEarliest writes a checkpoint before the first event of those partitions that have none.
+// checkpointAtEarliest writes a checkpoint at [tenure.Earliest] for each of the partitions that has no checkpoint.
 func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenure.Group, ids []string) error {
 	if len(ids) == 0 {
 		return nil

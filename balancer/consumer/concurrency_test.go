@@ -18,8 +18,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// Random deploys, with another concurrency each time, and calls that fail now and then. The stream has every third
-// sequence number. Nothing is repeated, and each key stays in order.
+// Random deploys, each with a different concurrency, and occasional failed calls. The stream uses every third sequence
+// number. Nothing is repeated, and each key stays in order.
 func TestDeploysWithKeysAndGaps(t *testing.T) {
 	t.Parallel()
 	for i := range testenv.Trials(10) {
@@ -58,7 +58,7 @@ func TestDeploysWithKeysAndGaps(t *testing.T) {
 	}
 }
 
-// The stall limit applies to each call, although others succeed.
+// The stall limit applies to each call, even while others succeed.
 func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var tries atomic.Int32
@@ -82,7 +82,7 @@ func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
 	})
 }
 
-// Few keys have all events. The calls share them, so that as many keys as possible are handled at a time.
+// All events belong to a few keys. The keys are divided among the calls, so that as many as possible run concurrently.
 func TestCallsShareTheKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		const events, work = 2000, 100 * time.Millisecond

@@ -61,7 +61,7 @@ func TestBulkWritersGetLargeBatches(t *testing.T) {
 	})
 }
 
-// A batch waits to fill for as long as it was told, counted from its first event. A drain does not wait for it.
+// A batch waits to fill for the configured time, counted from its first event. A drain does not wait for it.
 func TestABatchWaitsToFill(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		trickle := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
@@ -170,7 +170,7 @@ func TestCheckpointCountLimitsRepeats(t *testing.T) {
 	}
 }
 
-// A callback ends its goroutine. The run of the partition fails, and the member starts it again.
+// A callback calls runtime.Goexit. The partition's run fails, and the member restarts it.
 func TestGoexitEndsTheRun(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {

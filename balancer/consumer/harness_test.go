@@ -133,7 +133,7 @@ func (p *process) stop() error {
 	return p.err
 }
 
-// crash makes etcd learn nothing more from the process.
+// crash cuts the process off from etcd.
 func (p *process) crash() {
 	p.link.Cut(etcdsim.ToServer)
 	_ = p.stop() // It cannot leave.

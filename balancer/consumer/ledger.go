@@ -15,13 +15,13 @@ import (
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
 // Package exactlyonce implements it for Postgres. Events need sequence numbers.
 //
-// The ledger is the authority. Each checkpoint carries a summary of its [Record]. If a later record with the same ID
-// lacks some of these events, as after a restore from a backup, the consumer logs a warning, rewinds, and delivers them
-// again. It does not deliver those that were skipped, or that an operator's reset has passed. A reset clears the
-// summary.
+// The ledger is the source of truth. Each checkpoint carries a summary of its [Record]. If a later record with the same
+// ID lacks some of those events, for example after a restore from a backup, the consumer logs a warning, rewinds, and
+// delivers them again. It does not redeliver events that were skipped, or that an operator's reset moved past. A reset
+// clears the summary.
 type Ledger[T any] interface {
-	// Resume is called first. It reads the record of a generation of the stream, as in a position. The
-	// events may turn out to have another one.
+	// Resume is called first. It reads the record for the given stream generation (see [tenure.Position.Generation]).
+	// The events that follow may belong to a different generation.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
 	Resume(ctx context.Context, generation string) error
@@ -30,12 +30,14 @@ type Ledger[T any] interface {
 	// [Options].Concurrency, it is called concurrently.
 	Apply(ctx context.Context, events []Event[T]) error
 
-	// Record returns all that this ledger has read from its record or committed to it, even if the record has lost some
-	// of that since. It is called for each checkpoint, possibly during other calls, and must not block.
+	// Record returns everything that this ledger has read from its record or committed to it, even if the record has
+	// since lost some of it. It is called for each checkpoint, possibly concurrently with other methods, and must not
+	// block.
 	Record() Record
 
-	// Verify checks that the record has lost nothing. It is called every CheckpointInterval while no Apply succeeds, and
-	// never during one. A drain cancels ctx. Errors other than [ErrLedgerChanged] are only logged.
+	// Verify checks that the record has lost nothing. It is called after each CheckpointInterval without a successful
+	// Apply, and never concurrently with Apply. A drain cancels ctx. Errors other than [ErrLedgerChanged] are only
+	// logged.
 	Verify(ctx context.Context) error
 
 	// Close is always called, after all other calls have returned. Its error is only logged.
@@ -44,33 +46,34 @@ type Ledger[T any] interface {
 
 // Record is what a [Ledger] has recorded for one generation of a partition.
 type Record struct {
-	// ID identifies the destination, and must be the same after a restore from a backup. If it differs from that of the
-	// checkpoint, the record says nothing about earlier events: the consumer logs a warning, and does not rewind. If the
-	// former ID returns, it gets the events that it has lost, and those that were applied elsewhere meanwhile.
+	// ID identifies the destination, and must survive a restore from a backup. If it differs from the ID in the
+	// checkpoint, the record proves nothing about earlier events: the consumer logs a warning and does not rewind. If
+	// the former ID comes back, that destination receives the events that it lost and those applied elsewhere in the
+	// meantime.
 	ID string
 
-	// Name distinguishes several records of a partition in one destination. A change is like one of ID, but a former name
-	// that returns gets no events: their effects are already there.
+	// Name distinguishes several records of a partition in one destination. A new name is treated like a new ID, except
+	// that no events are redelivered if a former name comes back: their effects are already in the destination.
 	Name string
 
-	// Generation is that of the events.
+	// Generation is the stream generation of the events.
 	Generation string
 
-	// Applied has the sequence numbers of the applied events, in ascending ranges that do not overlap. Record each event
-	// together with its [Event].Gap, or there is a range for each gap.
+	// Applied holds the sequence numbers of the applied events, as ascending, disjoint ranges. Record each event
+	// together with its [Event].Gap, or every gap starts a new range.
 	Applied []Range
 }
 
-// Range is a range of sequence numbers, both included.
+// Range is an inclusive range of sequence numbers.
 type Range struct{ From, To int64 }
 
-// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record has lost events, or has another ID. It is not
-// a failure of the event: the consumer closes the ledger, opens another one, and resumes with that.
+// ErrLedgerChanged is returned by [Ledger].Apply and Verify if the record has lost events or its ID has changed. It
+// does not count as a failure of the event: the consumer closes the ledger, opens a new one, and resumes.
 var ErrLedgerChanged = errors.New("the ledger's record has changed")
 
-// WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are
-// those of [Batch]. The context of open lasts as long as the ledger. If open fails, the partition restarts with
-// exponential backoff.
+// WithLedger returns a handler that opens a ledger for each partition that the process acquires. size and wait are as
+// for [Batch]. The context passed to open is valid for the lifetime of the ledger. If open fails, the partition
+// restarts with exponential backoff.
 func WithLedger[T any](
 	size int, wait time.Duration, open func(ctx context.Context, p *Partition) (Ledger[T], error),
 ) Handler[T] {
@@ -80,7 +83,7 @@ func WithLedger[T any](
 // maxLedgerChanges is how many ledgers in a row may report a change before any Apply or Verify succeeds.
 const maxLedgerChanges = 5
 
-// intoLedgers delivers the partition's events to one ledger after the other, for as long as they report changes.
+// intoLedgers delivers the partition's events to a ledger, and opens a new one whenever it reports a change.
 func (o *ownership[T]) intoLedgers(start memberctx.Progress) error {
 	pause := backoff.New(100*time.Millisecond, 10*time.Second)
 	for changes := 1; ; changes++ {
@@ -94,10 +97,10 @@ func (o *ownership[T]) intoLedgers(start memberctx.Progress) error {
 			pause.Reset()
 		}
 		if changes == maxLedgerChanges {
-			return fmt.Errorf("%d ledgers in a row did not work: %w", changes, err)
+			return fmt.Errorf("the ledger changed %d times in a row: %w", changes, err)
 		}
 		o.log.Warn("ledger has changed, resuming from its record", zap.Error(err))
-		if err := d.save(); err != nil { // The next ledger must learn of all that this one has applied.
+		if err := d.save(); err != nil { // The next ledger must be checked against all that this one applied.
 			return err
 		}
 		if start = d.progress(); pause.Wait(o.stopping) != nil {
@@ -148,7 +151,7 @@ func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	return nil
 }
 
-// verify lets the ledger of a partition without progress check its record.
+// verify asks the ledger of an idle partition to check its record.
 func (d *delivery[T]) verify() error {
 	err := d.guard("verify the ledger", func() error { return d.ledger.Verify(d.stopping) })
 	if errors.Is(err, ErrLedgerChanged) || errors.Is(err, errPanic) {

@@ -15,15 +15,15 @@ import (
 
 // Options configure a consumer.
 type Options struct {
-	// Options configure the consumer as a member of its group. StallLimit applies to each call of the handler: when it
-	// expires, the context is canceled and the partition restarts. If the call then returns, and its events have
-	// sequence numbers, it counts as failed unless its error is transient: a batch is split, and a single event has
-	// used one of the attempts of SkipAfter. Lag defaults to the method of a [Lagger].
+	// Options configure the consumer as a member of its group. StallLimit applies to each handler call: when it
+	// expires, the context is canceled and the partition restarts. If the call then returns and its events have
+	// sequence numbers, it counts as failed unless its error is transient: a batch is split, and a single event uses up
+	// one of its SkipAfter attempts. If the stream is a [Lagger], Lag defaults to its Lag method.
 	balancer.Options
 
-	// Concurrency is the maximum number of concurrent calls per partition. Events with the same key stay in order, and a
-	// key that fails delays only itself. It requires a sequence number for each event. Defaults to 1, which keeps all
-	// events of a partition in order.
+	// Concurrency is the maximum number of concurrent calls per partition. Events with the same key stay in order, and
+	// a failing key does not delay other keys. Values above 1 require a sequence number for each event. Defaults to 1,
+	// which keeps all events of a partition in order.
 	//
 	// Concurrent batches share the waiting events, so they are full only while there are enough for all calls. New logs
 	// a warning if CheckpointCount or ReadAhead is too low for that.
@@ -33,40 +33,40 @@ type Options struct {
 	RetryDelay time.Duration
 
 	// SkipAfter is the number of failed attempts after which an event is skipped. "tenure event list" shows skipped
-	// events; those without a sequence number need [Handler.OnSkip]. Each process counts its own attempts. An outage of a
-	// dependency skips good events too, unless its errors are marked with [tenure.Transient]. Defaults to 0: skip only
-	// after an error that is [tenure.Permanent].
+	// events. Events without a sequence number need [Handler.OnSkip]. Attempts are counted per process. During an
+	// outage of a dependency, good events are skipped too, unless the errors are marked with [tenure.Transient].
+	// Defaults to 0: skip only after a [tenure.Permanent] error.
 	SkipAfter int
 
-	// MaxConsecutiveSkips limits the damage of a broken deployment or dependency: after this many skips without a
-	// success, the partition keeps retrying its next event instead. If events have sequence numbers, the count survives
-	// restarts and moves, in the records of skipped events: exactly at a Concurrency of 1, and approximately above it.
-	// Errors that are [tenure.Permanent] count too, so by default the eleventh in a row blocks the partition: to ignore
-	// an event, return nil. Defaults to 10.
+	// MaxConsecutiveSkips limits the damage from a broken deployment or dependency: after this many skips without a
+	// success, the partition keeps retrying its next event instead. If events have sequence numbers, the count is
+	// stored in the records of skipped events and survives restarts and moves. It is exact at a Concurrency of 1, and
+	// approximate otherwise. [tenure.Permanent] errors count too, so by default the eleventh in a row blocks the
+	// partition. To ignore an event, return nil. Defaults to 10.
 	MaxConsecutiveSkips int
 
-	// CheckpointCount is the maximum number of processed events of a partition without a checkpoint, and so of those that
-	// a crash repeats. If only pages have positions, a crash also repeats the current page. No batch is larger, and
-	// concurrent batches share a quarter of it. Defaults to 1,000, or if that is more, to the batch size, or with
-	// Concurrency to 4 × Concurrency × the batch size.
+	// CheckpointCount is the maximum number of processed events per partition that no checkpoint covers, and so bounds
+	// how many a crash repeats. If only pages have positions, a crash also repeats the current page. It also caps the
+	// batch size, and concurrent batches share a quarter of it. Defaults to the largest of 1,000, the batch size, and
+	// (if Concurrency is above 1) 4 × Concurrency × the batch size.
 	CheckpointCount int
 
-	// ReadAhead is the maximum number of events of a partition to request at a time. Up to twice as many wait in memory,
-	// as far as BufferBytes allows. It must be at least the batch size. Defaults to 1,000, or if that is more, to the
-	// batch size, or with Concurrency to 2 × Concurrency × the batch size, up to 10,000.
+	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are
+	// buffered, within the limit of BufferBytes. It must be at least the batch size. Defaults to the largest of 1,000,
+	// the batch size, Concurrency, and (if Concurrency is above 1) min(2 × Concurrency × the batch size, 10,000).
 	ReadAhead int
 
-	// BufferBytes is the approximate memory for events that were read and are not yet processed, according to
-	// [Event].Size. All partitions of the consumer share it equally. Each may exceed its share by one event, or by one
-	// page of [Poll]. Defaults to 64 MiB.
+	// BufferBytes is the approximate memory limit for events that are read but not yet processed, as measured by
+	// [Event].Size. It is divided equally among the consumer's partitions. Each may exceed its share by one event, or
+	// by one page of [Poll]. Defaults to 64 MiB.
 	BufferBytes int64
 }
 
-// mostReadAhead limits the default of ReadAhead for concurrent batches. Each event in memory can add a range to the
-// checkpoint's list, which must fit into a record.
-const mostReadAhead = 10_000
+// readAheadCap caps the default ReadAhead for concurrent batches. Each buffered event can add a range to the
+// checkpoint's list, which must fit in a record.
+const readAheadCap = 10_000
 
-// withDefaults returns the options with defaults filled in, and reports each invalid option that is the consumer's own.
+// withDefaults returns the options with defaults filled in. It validates all but the embedded [balancer.Options].
 func (o *Options) withDefaults(batchSize int, isSink bool, problems *record.Problems) Options {
 	var filled Options
 	if o != nil {
@@ -93,7 +93,7 @@ func (o *Options) withDefaults(batchSize int, isSink bool, problems *record.Prob
 		inCalls = n * min(batchSize, math.MaxInt/4/n)
 	}
 	filled.CheckpointCount = cmp.Or(filled.CheckpointCount, max(1000, batchSize, 4*inCalls))
-	filled.ReadAhead = cmp.Or(filled.ReadAhead, max(1000, batchSize, filled.Concurrency, min(2*inCalls, mostReadAhead)))
+	filled.ReadAhead = cmp.Or(filled.ReadAhead, max(1000, batchSize, filled.Concurrency, min(2*inCalls, readAheadCap)))
 	filled.BufferBytes = cmp.Or(filled.BufferBytes, 64<<20)
 	filled.CheckpointInterval = cmp.Or(filled.CheckpointInterval, memberctx.DefaultCheckpointInterval)
 	filled.DrainTimeout = cmp.Or(filled.DrainTimeout, memberctx.DefaultDrainTimeout)
@@ -101,12 +101,12 @@ func (o *Options) withDefaults(batchSize int, isSink bool, problems *record.Prob
 	return filled
 }
 
-// largestCall returns how many events a call may have.
+// largestCall returns the maximum number of events in a call.
 func (o *Options) largestCall(batchSize int) int {
 	if o.Concurrency == 1 {
 		return min(batchSize, o.CheckpointCount)
 	}
-	// So calls need not wait while a checkpoint is being written.
+	// Leave enough headroom for calls to continue while a checkpoint is being written.
 	return min(batchSize, max(1, o.CheckpointCount/4/o.Concurrency))
 }
 

@@ -201,7 +201,8 @@ func TestARecordThatReturnsRewinds(t *testing.T) {
 	})
 }
 
-// A rollout moves a partition back and forth between two records, of which the new one started next to the effects.
+// A rollout moves a partition back and forth between two records. The new one was created when the effects already
+// existed.
 func TestAlternatingRecordsRepeatNoEffects(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

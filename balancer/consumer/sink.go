@@ -10,23 +10,23 @@ import (
 // Sink holds the state of one owned partition, such as an open file. Its methods are never called concurrently, so it
 // does not work with [Options].Concurrency.
 type Sink[T any] interface {
-	// Write takes one event. It is retried and skipped like a call of [Each], on the same sink, so it must not keep an
-	// event for which it returns an error.
+	// Write accepts one event. It is retried and skipped like a call of [Each], on the same sink, so it must not keep
+	// an event for which it returns an error.
 	Write(ctx context.Context, event Event[T]) error
 
 	// Flush makes all written events durable. It is called before each checkpoint that covers new events: according to
 	// CheckpointInterval and [Options].CheckpointCount, when an event fails, and at the end of a drain.
 	//
-	// If it fails, the partition restarts, and a new sink gets the events since the last checkpoint. Nothing is skipped:
-	// if single events can be to blame, use [Batch].
+	// If it fails, the partition restarts, and a new sink receives the events since the last checkpoint. No event is
+	// skipped, so use [Batch] if a single event can cause the failure.
 	Flush(ctx context.Context) error
 
 	// Close is always called, and discards whatever was not flushed. Its error is only logged.
 	Close() error
 }
 
-// Into returns a handler that opens a sink for each partition that the process acquires. The context of open lasts as
-// long as the sink. If open fails, the partition restarts with exponential backoff.
+// Into returns a handler that opens a sink for each partition that the process acquires. The context passed to open is
+// valid for the lifetime of the sink. If open fails, the partition restarts with exponential backoff.
 func Into[T any](open func(ctx context.Context, p *Partition) (Sink[T], error)) Handler[T] {
 	return Handler[T]{size: 1, openSink: open}
 }
@@ -55,7 +55,7 @@ func (d *delivery[T]) intoSink() error {
 	return d.deliver(func(ctx context.Context, events []Event[T]) error { return d.sink.Write(ctx, events[0]) })
 }
 
-// flush makes the events that the sink has taken durable. No call runs meanwhile.
+// flush makes the events written to the sink durable. No handler call runs concurrently.
 func (d *delivery[T]) flush() error {
 	d.mu.Lock()
 	events, after := d.handled-d.durable, d.latest.Position

@@ -1,5 +1,5 @@
-// Command archive writes the events of an event hub to files in the current folder, one for each partition and ten
-// minutes. That is more than fits into memory, so it is a plain handler that reads the stream itself.
+// Command archive writes the events of an event hub to files in the current directory, one per partition every ten
+// minutes. That is more than fits in memory, so it uses a plain handler that reads the stream itself.
 //
 //	export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...;EntityPath=orders'
 //	export TENURE_ENDPOINTS=localhost:2379

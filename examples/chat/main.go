@@ -1,6 +1,6 @@
-// Command chat is a server of twelve chat rooms. Each room lives in the memory of one server, which numbers its
-// messages 1, 2, 3. Any server accepts a message, and passes it on to the room's owner. A deploy fails no request and
-// leaves no gap in the numbers, and not even a crash makes a number occur twice. The program needs only an etcd:
+// Command chat serves twelve chat rooms. Each room lives in the memory of one server, which numbers its messages 1, 2,
+// 3. Any server accepts a message, and forwards it to the room's owner. A deploy fails no request and leaves no gap in
+// the numbers, and even a crash never repeats a number. The program needs only etcd:
 //
 //	tenure dev &
 //	go run ./examples/chat a 8081 &
@@ -88,8 +88,8 @@ func run(ctx context.Context, name, port string) error {
 		return nil
 	})
 	running.Go(func() error {
-		err := member.Run(serving) // It hands the rooms over, while the server still passes requests on.
-		// Requests get more time than MaxWait. A stream would never end by itself.
+		err := member.Run(serving) // It hands the rooms over while the server still forwards requests.
+		// Give requests longer than MaxWait, but not forever: a streaming response never ends.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 		defer cancel()
 		return errors.Join(err, server.Shutdown(closing))
@@ -106,7 +106,7 @@ type room struct {
 	last int64 // the number of the last message
 }
 
-// ServeHTTP gives a message the next number. It stores the number before anyone sees it. With Mark instead of
+// ServeHTTP assigns the next number to a message, and stores it before responding. With Mark instead of
 // Checkpoint, the next owner after a crash would repeat numbers.
 func (r *room) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	r.mu.Lock()

@@ -39,8 +39,8 @@ func TestMain(m *testing.M) {
 	etcdtest.Main(m)
 }
 
-// patience is the timeout for anything that the test waits for.
-const patience = 2 * time.Minute
+// timeout bounds every wait in the test.
+const timeout = 2 * time.Minute
 
 // message is a number that a server has given in a room.
 type message struct {
@@ -72,7 +72,7 @@ func (s *service) update(change func()) {
 // await waits until a condition holds, which is evaluated under the mutex.
 func (s *service) await(what string, holds func() bool) {
 	s.t.Helper()
-	late := time.After(patience)
+	late := time.After(timeout)
 	for {
 		s.mu.Lock()
 		done, changed := holds(), s.changed
@@ -138,8 +138,8 @@ func (s *service) awaitAllRooms() {
 	})
 }
 
-// post sends a message to a random server. It is no failure if that server does not accept it, because a load balancer
-// would try another one. A server has accepted a request when it asks for the body.
+// post sends a message to a random server. It is not a failure if that server does not accept it, because a load
+// balancer would try another one. A server has accepted a request once it asks for the body.
 func (s *service) post(client *http.Client, room string) {
 	s.mu.Lock()
 	addresses := slices.Collect(maps.Values(s.addresses))
@@ -171,7 +171,7 @@ func (s *service) post(client *http.Client, room string) {
 // load starts two clients for each room. stop waits for their last requests.
 func (s *service) load() (stop func()) {
 	client := &http.Client{
-		Timeout: patience, Transport: &http.Transport{ExpectContinueTimeout: patience, MaxIdleConnsPerHost: 24},
+		Timeout: timeout, Transport: &http.Transport{ExpectContinueTimeout: timeout, MaxIdleConnsPerHost: 24},
 	}
 	stopped := make(chan struct{})
 	var clients sync.WaitGroup

@@ -1,5 +1,5 @@
-// Command counting counts in each of its partitions. Start it several times: the processes share the partitions. When a
-// partition moves, its next owner continues with the next number.
+// Command counting runs a counter for each of its partitions. Start it several times: the processes share the
+// partitions. When a partition moves, its next owner continues with the next number.
 //
 //	tenure dev
 //	go run ./examples/counting
@@ -44,7 +44,7 @@ func run(ctx context.Context) error {
 }
 
 func count(ctx context.Context, p *balancer.Partition) error {
-	for ctx.Err() == nil { // ctx is canceled when the partition moves, or the program ends.
+	for ctx.Err() == nil { // ctx is canceled when the partition moves or the program stops.
 		n := p.Position().SequenceNumber() + 1
 		fmt.Println("partition", p.ID(), "event", n)
 		if err := p.Checkpoint(tenure.At(n)); err != nil { // p.Mark costs less, but a crash repeats up to 5 s.

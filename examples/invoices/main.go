@@ -1,6 +1,6 @@
 // Command invoices writes one invoice for each customer, in Postgres. Each country is a part of the job. Start it on
-// any number of machines: all return when the job is done, and a process that is killed repeats or forgets no invoice.
-// This starts all that it needs on your machine:
+// any number of machines: they all exit when the job is done, and killing a process neither duplicates nor loses an
+// invoice. To run it locally with its dependencies:
 //
 //	go run ./integration/services ./examples/invoices
 package main
@@ -25,7 +25,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
-// customers are example data. The lock lets one process after the other create them.
+// customers creates the example data. The lock serializes processes that start at the same time.
 const customers = `
 	select pg_advisory_xact_lock(1);
 	create table if not exists customers (id bigint primary key, country text not null);
@@ -51,7 +51,7 @@ func run(ctx context.Context) error {
 
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
-		return fmt.Errorf("make the pool of connections: %w", err)
+		return fmt.Errorf("create the connection pool: %w", err)
 	}
 	defer pool.Close()
 	if _, err := pool.Exec(ctx, customers); err != nil {

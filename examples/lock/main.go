@@ -37,7 +37,7 @@ func run(ctx context.Context) error {
 		return printLabels(ctx) // Only one process prints.
 	}, nil)
 	if ctx.Err() != nil {
-		return nil // Ctrl-C is no error.
+		return nil // Ctrl-C is not an error.
 	}
 	return err
 }

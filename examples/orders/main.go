@@ -1,5 +1,5 @@
-// Command orders writes each event of an event hub to Postgres exactly once, even if processes are killed, or are
-// replaced by a deploy. Start any number of them. This starts all that it needs on your machine:
+// Command orders writes each event of an event hub to Postgres exactly once, even if processes are killed or replaced
+// by a deploy. Start any number of them. To run it locally with its dependencies:
 //
 //	go run ./integration/services ./examples/orders
 package main
@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
-// orders is usually a migration. The lock lets one process after the other execute it.
+// orders would usually be a migration. The lock serializes processes that start at the same time.
 const orders = `
 	select pg_advisory_xact_lock(1);
 	create table if not exists orders (partition text, number bigint, body text)`
@@ -44,7 +44,7 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	// The processes of this program share a consumer group. Another program needs one of its own.
+	// The processes of this program share a consumer group. Other programs need their own.
 	hub, err := eventhubs.FromConnectionString(
 		os.Getenv("EVENTHUB_CONNECTION_STRING"), "", azeventhubs.DefaultConsumerGroup, nil)
 	if err != nil {
@@ -54,7 +54,7 @@ func run(ctx context.Context) error {
 
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL")) // such as postgres://…/shop?pool_max_conns=20
 	if err != nil {
-		return fmt.Errorf("make the pool of connections: %w", err)
+		return fmt.Errorf("create the connection pool: %w", err)
 	}
 	defer pool.Close()
 	if _, err := pool.Exec(ctx, orders); err != nil {

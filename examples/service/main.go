@@ -1,6 +1,6 @@
-// Command service is a consumer that is ready for production: it is configured by environment variables, serves probes
-// and metrics, and drains on SIGTERM. Copy this folder, and replace fetch and handle. docs/go.md takes it to a
-// Kubernetes cluster. Its stream is made up, so it needs only an etcd:
+// Command service is a production-ready consumer: it is configured by environment variables, serves probes and metrics,
+// and drains on SIGTERM. Copy this directory, and replace fetch and handle. docs/go.md shows how to deploy it to
+// Kubernetes. Its stream is simulated, so it needs only etcd:
 //
 //	tenure dev &
 //	TENURE_METRICS_ADDR=localhost:9090 go run ./examples/service
@@ -97,7 +97,7 @@ type order struct {
 	Number    int64  `json:"n"`
 }
 
-// fetch stands for an API with a cursor. It returns the next order of a partition after a second.
+// fetch simulates an API with a cursor. It returns the next order of a partition after a second.
 func fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[order], error) {
 	select {
 	case <-time.After(time.Second):

@@ -1,4 +1,4 @@
-# The values with which Tenure's chart runs this service. deploy/chart/values.yaml explains all others.
+# Values for running this service with Tenure's chart. deploy/chart/values.yaml documents all others.
 etcd:
   endpoints: [https://etcd.default:2379]
   tlsSecret: billing-etcd-tls

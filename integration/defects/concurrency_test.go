@@ -73,7 +73,7 @@ func concurrency() []Defect {
 			`	if from != d.start {`, `	if false {`,
 		), Finder{consumer, "TestALedgerRewinds"}},
 		{"A rewind retries skipped events and undoes resets", delivery("rewind.go",
-			`rest[1:min(len(rest), mostReadAhead)]`, `nil`,
+			`rest[1:min(len(rest), readAheadCap)]`, `nil`,
 		), Finder{consumer, "TestARewindKeepsSkipsAndResets"}},
 		{"A record that was created anew counts as restored", delivery("rewind.go",
 			`stored.Expect(found.ID, found.Name)`, `stored.Expect(stored.Record, found.Name)`,

@@ -1,8 +1,9 @@
-// Package ledger has the mark that a checkpoint carries about a consumer's ledger, and computes from it which events a
-// restored ledger has lost. See docs/wire-format.md and decision 62.
+// Package ledger encodes the mark that a checkpoint carries for a consumer's ledger, and uses it to compute which
+// events a restored ledger has lost. See docs/wire-format.md and decision 62.
 //
-// The version of a record is the set of its events, not a counter. The set only grows, so a record that lacks a part of
-// the mark was restored, whatever has been written to it since. The difference is exactly what must be applied again.
+// A record is versioned by its set of events, not by a counter. The set only grows, so a record that lacks part of the
+// mark must have been restored, no matter what was written to it since. The difference is exactly what must be applied
+// again.
 package ledger
 
 import (
@@ -16,27 +17,27 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// Mark describes the record that a checkpoint was written after.
+// Mark summarizes a ledger's record at the time of a checkpoint.
 type Mark struct {
-	// Record is the identity of the destination, Name that of the record in it, and Generation that of its events.
+	// Record identifies the destination, Name the record within it, and Generation the stream generation of its events.
 	Record, Name, Generation string
 
 	Applied []Segment
 
-	// LastEvent is the sequence number of the stream's last event up to the checkpoint, whose own number is At. They
-	// differ if a page ends in a gap. Equal numbers say nothing.
+	// LastEvent is the sequence number of the stream's last event up to the checkpoint, and At is the checkpoint's
+	// sequence number. They differ if a page ends in a gap. If they are equal, they carry no information.
 	LastEvent, At int64
 
-	// Rewound is when the partition was last rewound, and Missing when its record was last missing altogether. They are
-	// informational, by the owner's wall clock, and zero for never.
+	// Rewound is when the partition was last rewound, and Missing is when its record was last found to be missing. Both
+	// are informational, taken from the owner's wall clock, and zero if it never happened.
 	Rewound, Missing time.Time
 
-	// Former has the last marks of the destinations that this one has replaced, the latest first. A restore may bring one
-	// of them back. They have only Record, Generation and Applied.
+	// Former holds the last marks of the destinations that this one has replaced, newest first, because a restore may
+	// bring one of them back. Only their Record, Generation and Applied are set.
 	Former []Mark
 }
 
-// Segment is a range of sequence numbers that the record has, except for Holes of them.
+// Segment is a range of sequence numbers in the record. Holes is how many of them are absent.
 type Segment struct {
 	seqset.Run
 
@@ -81,7 +82,7 @@ func (m Mark) Encode() string {
 	return strings.Join(fields, " ")
 }
 
-// Decode returns the mark in a text, or the zero value and false if it has none. It ignores unknown fields.
+// Decode parses a mark, ignoring unknown fields. It returns the zero value and false if text is not a valid mark.
 func Decode(text string) (Mark, bool) {
 	texts := strings.Split(text, "|")
 	m, ok := decodeOne(texts[0])
@@ -140,10 +141,10 @@ func decodeOne(text string) (m Mark, ok bool) {
 // MaxFormer is how many replaced destinations a mark remembers.
 const MaxFormer = 3
 
-// Expect returns the marks whose events a record must have: its own, and those of the destinations that have replaced
-// it meanwhile. It returns none if the record is unknown. former is for the record's next marks.
+// Expect returns the marks whose events a record must contain: its own, and those of the destinations that replaced it
+// in the meantime. It returns none if the record is unknown. former is the value of Former for the record's next marks.
 //
-// A record is never expected to have the events of an earlier one, whose effects may have been copied. Nor those of
+// A record is never expected to contain the events of an earlier destination, whose effects may have been copied, or of
 // another name, whose effects are in the same destination.
 func (m Mark) Expect(record, name string) (expected, former []Mark) {
 	if name != m.Name {
@@ -157,12 +158,12 @@ func (m Mark) Expect(record, name string) (expected, former []Mark) {
 	return nil, all[:min(len(all), MaxFormer)]
 }
 
-// MaxHoles is how many holes a mark lists before the checkpoint's position, and how many after it. The former are
-// skipped events and resets, and most of the latter are events in flight.
+// MaxHoles is the maximum number of holes that a mark lists on each side of the checkpoint's position. Holes before it
+// are skipped events and resets. Most holes after it are events in flight.
 const MaxHoles = 100
 
-// Summarize returns the segments of a record's events. It lists the widest holes, because nothing else in etcd
-// remembers a reset, and of equal ones the latest. The others are only counted.
+// Summarize condenses a record's events into segments. It lists the widest holes, because nothing else in etcd records
+// a reset, and breaks ties in favor of later holes. The remaining holes are only counted.
 func Summarize(applied []seqset.Run, position int64) []Segment {
 	var before, after []int // the indexes of the runs that follow the holes
 	for i := 1; i < len(applied); i++ {
@@ -192,8 +193,9 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 	return segments
 }
 
-// Lost returns the events of the mark that a record lacks. Where the mark only counts holes, it takes them to be the
-// skipped events, and returns all others. If these are too few, a skipped event was applied later, so it returns all.
+// Lost returns the events that the mark covers and a record lacks. Where the mark only counts holes, Lost assumes that
+// they are the skipped events, and returns all other absent events. If that leaves too few, a skipped event was applied
+// later, so it returns all absent events.
 func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
 	for _, s := range m.Applied {
 		absent := seqset.Subtract([]seqset.Run{s.Run}, applied)
@@ -209,7 +211,7 @@ func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
 	return lost
 }
 
-// CountsHoles reports whether [Mark.Lost] has a use for the skipped events.
+// CountsHoles reports whether [Mark.Lost] needs the skipped events.
 func (m Mark) CountsHoles() bool {
 	return slices.ContainsFunc(m.Applied, func(s Segment) bool { return s.Holes > 0 })
 }

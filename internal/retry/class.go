@@ -1,4 +1,4 @@
-// Package retry has the marks with which a handler says whether to retry an error. Package tenure sets them, and
+// Package retry defines the marks that a handler puts on an error to control retries. Package tenure sets them, and
 // packages consumer and job read them.
 package retry
 
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Class is what an error says about a retry.
+// Class determines how an error is retried.
 type Class int
 
 // The classes of errors.
@@ -26,7 +26,8 @@ type marked struct {
 
 func (m *marked) Unwrap() error { return m.error }
 
-// Mark returns err with a class and the delay before the retry, or 0 for the usual backoff. It returns nil for nil.
+// Mark wraps err with a class and a retry delay. A delay of 0 selects the usual backoff. Mark returns nil if err is
+// nil.
 func Mark(err error, class Class, delay time.Duration) error {
 	if err == nil {
 		return nil

@@ -1,9 +1,9 @@
-// Package seqset has the list of events that are handled although an earlier one is not. A checkpoint contains it beside
-// its position, see docs/wire-format.md.
+// Package seqset implements sets of sequence numbers as sorted runs. A checkpoint uses one to list the events after its
+// position that are already handled, see docs/wire-format.md.
 //
-// As text, a list is comma-separated numbers: the sequence number of the position that it belongs to, the number of
-// events that wait because an earlier event of their key fails, and then pairs. Each pair is how many sequence numbers
-// are not handled, and how many after these are.
+// An encoded list is a sequence of comma-separated numbers: the sequence number of the position that it belongs to, the
+// number of events blocked by a failing event of their key, and then pairs. Each pair is a count of unhandled sequence
+// numbers, followed by a count of handled ones.
 package seqset
 
 import (
@@ -13,10 +13,10 @@ import (
 	"strings"
 )
 
-// Run is a range of sequence numbers, both included.
+// Run is an inclusive range of sequence numbers.
 type Run struct{ From, To int64 }
 
-// Encode returns the list of a position as text. It returns "" if no events are handled after the position and none are
+// Encode encodes the list for a position. It returns "" if no events after the position are handled and none are
 // blocked.
 func Encode(position int64, blocked int, runs []Run) string {
 	if len(runs) == 0 && blocked == 0 {
@@ -33,9 +33,9 @@ func Encode(position int64, blocked int, runs []Run) string {
 	return string(text)
 }
 
-// Decode returns the events that are handled after a position, in order, and the number of blocked events. It returns
-// none if the list belongs to another position: a tool may have changed only the position. ok is false if the text is
-// not a list.
+// Decode returns the handled events after a position, in order, and the number of blocked events. It returns none if
+// the list belongs to another position, because a tool may have changed only the position. ok is false if text is
+// malformed.
 func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 	if text == "" {
 		return nil, 0, true
@@ -54,7 +54,7 @@ func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 	last := numbers[0]
 	for i := 2; i < len(numbers); i += 2 {
 		r := Run{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
-		if r.To < r.From { // also an overflow
+		if r.To < r.From { // also catches an overflow
 			return nil, 0, false
 		}
 		runs, last = append(runs, r), r.To
@@ -65,7 +65,7 @@ func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 	return runs, numbers[1], true
 }
 
-// Count returns how many sequence numbers in a range are in the runs. The range excludes after and includes last.
+// Count returns how many sequence numbers in (after, last] are in the runs.
 func Count(runs []Run, after, last int64) (n int64) {
 	for _, r := range runs {
 		n += max(0, min(r.To, last)-max(r.From-1, after))
@@ -73,7 +73,7 @@ func Count(runs []Run, after, last int64) (n int64) {
 	return n
 }
 
-// find returns the index of the first run that ends at an event or after it.
+// find returns the index of the first run that ends at or after event.
 func find(runs []Run, event int64) int {
 	i, _ := slices.BinarySearchFunc(runs, event, func(r Run, event int64) int { return cmp.Compare(r.To, event) })
 	return i
@@ -85,7 +85,7 @@ func Has(runs []Run, event int64) bool {
 	return i < len(runs) && runs[i].From <= event
 }
 
-// Add returns the runs with events that they do not have yet. It changes them.
+// Add inserts events, which must not be in the runs yet, and returns the result. It modifies runs.
 func Add(runs []Run, events ...int64) []Run {
 	for _, event := range events {
 		i := find(runs, event)
@@ -105,8 +105,8 @@ func Add(runs []Run, events ...int64) []Run {
 	return runs
 }
 
-// Fill returns the runs with those parts of others that overlap them or directly precede or follow them. So they become
-// fewer when the others fill their gaps.
+// Fill extends each run by the ranges of others that overlap or adjoin it, and merges runs that then meet. The result
+// has fewer runs if others fill their gaps.
 func Fill(runs, others []Run) []Run {
 	filled := make([]Run, 0, len(runs))
 	for _, r := range runs {
@@ -145,8 +145,8 @@ func Subtract(runs, others []Run) (rest []Run) {
 	return rest
 }
 
-// Insert returns a position and the events handled after it, once another event is handled. isNew is false if the event
-// already was.
+// Insert marks an event as handled, and returns the resulting position and the handled events after it. isNew is false
+// if the event was already handled.
 func Insert(position int64, runs []Run, event int64) (at int64, after []Run, isNew bool) {
 	if event <= position || Has(runs, event) {
 		return position, runs, false
