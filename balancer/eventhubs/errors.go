@@ -12,28 +12,29 @@ import (
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
-// Errors of a stream's readers. A consumer logs them, reports them to its OnEvent, and restarts the partition after a
-// delay.
+// Errors returned by a stream's readers. A consumer logs them, reports them to its OnEvent, and restarts the partition
+// after a delay.
 var (
-	// ErrStartRefused means that Event Hubs rejects the partition's start position. The error says how to continue.
+	// ErrStartRefused means that Event Hubs rejected the partition's start position. The error text includes a remedy.
 	ErrStartRefused = errors.New("event hubs rejects the start position")
 
-	// ErrLinkStolen means that another reader of the consumer group has taken over the partition's link, or holds it with
-	// a higher owner level. It is usually the partition's next owner, or an SDK processor in a mixed group. If this
-	// consumer still owns the partition in etcd, the reader is another program, which needs a consumer group of its own.
-	// It matches [consumer.ErrTakenOver].
+	// ErrLinkStolen means that another reader in the consumer group has taken over the partition's link, or holds it
+	// with a higher owner level. That is usually the partition's next owner, or an SDK processor in a mixed group. If
+	// this consumer still owns the partition in etcd, the reader is another program, which needs its own consumer
+	// group. The error matches [consumer.ErrTakenOver].
 	ErrLinkStolen = fmt.Errorf("%w's link", consumer.ErrTakenOver)
 
-	// ErrNoConsumerGroup means that the consumer group does not exist. It ends the consumer's Run, unless the stream has
-	// read events before. In that case the group was deleted, and the partitions wait until it exists again.
+	// ErrNoConsumerGroup means that the consumer group does not exist. It makes the consumer's Run return, unless the
+	// stream has already read events. In that case the group was deleted, and the partitions wait until it is
+	// recreated.
 	ErrNoConsumerGroup = errors.New("the event hub has no such consumer group")
 
-	// ErrUnauthorized means that Event Hubs rejects the key, SAS token or identity, or that it lacks the permission to
-	// read. The error says which, and how to fix it.
+	// ErrUnauthorized means that Event Hubs rejected the key, SAS token or identity, or that it has no permission to
+	// read. The error text names the credentials and a remedy.
 	ErrUnauthorized = hubclient.ErrUnauthorized
 
-	// ErrUndecodable is the Err of an event that cannot be decoded, even with unsupported types as text. The event's Body
-	// is then the raw AMQP message. See [Options].SkipUndecodable.
+	// ErrUndecodable is the Err of an event that cannot be decoded, even after unsupported types are converted to text.
+	// The event's Body is then the raw AMQP message. See [Options].SkipUndecodable.
 	ErrUndecodable = errors.New("an event cannot be decoded")
 )
 
@@ -66,20 +67,20 @@ func remedy(err error) string {
 	return ""
 }
 
-// isUnreachable reports whether the connection to Event Hubs failed. If its host is unknown, the namespace is probably
-// wrong.
+// isUnreachable reports whether the connection to Event Hubs failed. An unknown host does not count, because it
+// probably means that the namespace is wrong.
 func isUnreachable(err error) bool {
 	if host, ok := errors.AsType[*net.DNSError](err); ok && host.IsNotFound {
 		return false
 	}
 	sdk, ok := errors.AsType[*azeventhubs.Error](err)
-	_, isNet := errors.AsType[*net.OpError](err) // The SDK returns some errors as they are.
+	_, isNet := errors.AsType[*net.OpError](err) // The SDK returns some errors unwrapped.
 	return isNet || ok && sdk.Code == azeventhubs.ErrorCodeConnectionLost
 }
 
 func isStartRefused(err error) bool { return strings.Contains(err.Error(), conditionArgument) }
 
-func isCutOff(err error) bool {
+func isLinkStolen(err error) bool {
 	sdk, ok := errors.AsType[*azeventhubs.Error](err)
 	return ok && sdk.Code == azeventhubs.ErrorCodeOwnershipLost || strings.Contains(err.Error(), conditionStolen)
 }

@@ -20,22 +20,22 @@ const (
 	// costs more CPU time.
 	pageWait = 5 * time.Millisecond
 
-	// minPage is how many events are worth that wait. A larger limit is filled by half, so that the service keeps sending
-	// while the page is processed.
+	// minPage is the page size that justifies that wait. With a larger limit, the page is filled halfway, so that the
+	// service keeps sending while it is processed.
 	minPage = 300
 
-	// creditLimit is the SDK's limit for a single request of events without a prefetch.
+	// creditLimit is the maximum number of events per request that the SDK allows when prefetching is disabled.
 	creditLimit = 5000
 )
 
-// link receives the events of a partition. It requests only as many as its reader is allowed to.
+// link receives the events of a partition. It never requests more events than its reader's limit.
 type link struct {
 	reader    *reader
 	sdk       *azeventhubs.ConsumerClient
 	receiver  *azeventhubs.PartitionClient
 	requested int // events that may be in flight
 
-	purpose  string      // for package refusal
+	purpose  string      // for package authfail
 	accepted *time.Timer // nil once the link has delivered an event
 }
 
@@ -53,12 +53,12 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
 	r.env.Log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
-	l.accepted = time.AfterFunc(hubclient.LinkOpens, func() { authfail.Of(ctx).Accepted(l.purpose) })
+	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { authfail.Of(ctx).Accepted(l.purpose) })
 	return l, nil
 }
 
-// ownerLevel returns the owner level for a new link, or nil for none. While the group includes an SDK Processor, it is
-// the Processor's own level, because the Processor could not take over a link with a higher one.
+// ownerLevel returns the owner level for a new link, or nil for none. While the group includes an SDK Processor, it
+// returns the Processor's level, because the Processor could not take over a link with a higher one.
 func (r *reader) ownerLevel() *int64 {
 	switch {
 	case r.partition.FencingToken == 0:
@@ -119,7 +119,8 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 	return events, nil
 }
 
-// awaitSilence reports whether the hub has had more events for a whole SilenceLimit, before ctx was canceled.
+// awaitSilence reports whether the link stayed silent for a whole SilenceLimit while the hub had more events. It
+// returns false if ctx is canceled first.
 func (r *reader) awaitSilence(ctx context.Context) bool {
 	if !r.last.HasSequenceNumber() && !isSet(r.start.Earliest) {
 		return false // The next event may be in the distant future.
@@ -134,8 +135,8 @@ func (r *reader) awaitSilence(ctx context.Context) bool {
 	return false
 }
 
-// take raises the SDK's credit to the given number of events, unless it is higher already, and waits for them until ctx
-// is canceled. If it is canceled already, take returns the events that have arrived.
+// take raises the link's credit to at least the given number of events, and waits for them until ctx is canceled. If
+// ctx is already canceled, it returns the events that have arrived.
 func (l *link) take(ctx context.Context, most int) ([]*azeventhubs.ReceivedEventData, error) {
 	l.requested = max(l.requested, most)
 	events, err := l.receiver.ReceiveEvents(ctx, most, nil)

@@ -19,11 +19,11 @@ type Options struct {
 	// StartPositions are the start positions of partitions without a checkpoint. Partitions that are added to the hub
 	// later never start at the latest event.
 	//
-	// Defaults to the earliest event that Event Hubs still has. The SDK's Processor starts at the latest one.
+	// Defaults to the earliest event that Event Hubs still retains. The SDK's Processor starts at the latest one.
 	StartPositions azeventhubs.StartPositions
 
-	// Key returns the key of an event for the consumer's Concurrency, such as a customer's number in its body. It must
-	// always return the same key for an event. "" means none.
+	// Key returns an event's ordering key for the consumer's Concurrency, such as a customer ID from its body. It must
+	// always return the same key for the same event. "" means no key.
 	//
 	// Defaults to the event's partition key.
 	Key func(event *azeventhubs.ReceivedEventData) string
@@ -34,7 +34,7 @@ type Options struct {
 	SkipUndecodable bool
 
 	// SilenceLimit is how long a link may deliver no events before its reader asks Event Hubs whether the partition has
-	// more. If it does, and the link delivers none for the same time again, the reader fails, and is opened again.
+	// more. If it does, and the link stays silent for another SilenceLimit, the reader fails and is reopened.
 	//
 	// Defaults to 30 s.
 	SilenceLimit time.Duration
@@ -50,7 +50,7 @@ type Options struct {
 func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
 	problems := new(record.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
-	check := func(field string, start azeventhubs.StartPosition) { // with the SDK, which does not connect
+	check := func(field string, start azeventhubs.StartPosition) { // The SDK validates it without connecting.
 		if _, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{StartPosition: start}); err != nil {
 			problems.At("Options.StartPositions").Add(field, describe(start), "one position: "+err.Error())
 		}

@@ -22,7 +22,7 @@ const gapPause = time.Minute
 
 type page = consumer.Page[*azeventhubs.ReceivedEventData]
 
-// reader reads one partition. It opens its link with the first read that needs one.
+// reader reads one partition. It opens its link lazily.
 type reader struct {
 	*Stream
 
@@ -30,16 +30,16 @@ type reader struct {
 	partition *consumer.Partition
 
 	generation string
-	checked    time.Time // until when lost connections are known not to have changed the hub
-	compacted  time.Time // when a gap was last found not to be expired events
+	checked    time.Time // reconnections up to this time are known not to have changed the hub
+	compacted  time.Time // when a gap was last found that expiry did not cause
 
 	start    azeventhubs.StartPosition // of the next link
-	last     tenure.Position           // that reading continues after; zero if unknown
-	announce bool                      // last is not what Open was given, and no page has said so yet
-	returned bool                      // a page
+	last     tenure.Position           // where reading resumes; zero if unknown
+	announce bool                      // last differs from the argument of Open, and no page has reported it yet
+	returned bool                      // a page has been returned
 
 	link    *link
-	pending []*azeventhubs.ReceivedEventData // received, but behind a gap
+	pending []*azeventhubs.ReceivedEventData // received but not yet returned, because they follow a gap
 }
 
 // Read implements [consumer.Reader].
@@ -79,8 +79,7 @@ func (r *reader) receive(ctx context.Context, limit int) (err error) {
 	return nil
 }
 
-// explain adds the class and the remedy to the error of a link. It returns nil if the reader continues with another
-// link.
+// explain classifies the error of a link and adds a remedy. It returns nil if the reader can continue with a new link.
 func (r *reader) explain(ctx context.Context, err error) error {
 	what := fmt.Sprintf("partition %s of %s", r.partition.ID, r.Group())
 	switch {
@@ -94,7 +93,7 @@ func (r *reader) explain(ctx context.Context, err error) error {
 		r.announce = true
 	case isForeignOffset(err): // Only the first page of an ownership can go back.
 		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))
-	case isCutOff(err):
+	case isLinkStolen(err):
 		return tenure.Permanent(fmt.Errorf("%w: %s; other programs need their own consumer groups: %w",
 			ErrLinkStolen, what, err))
 	case isNotFound(err):
@@ -116,13 +115,14 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	return nil
 }
 
-// notFound finds out which entity does not exist. A consumer group that has never worked ends the consumer.
+// notFound determines whether the hub or the consumer group is missing. A missing consumer group is fatal, unless the
+// stream has already read from it.
 func (r *reader) notFound(ctx context.Context, err error) error {
 	properties, hubErr := r.client.HubProperties(ctx, time.Now())
 	if hubErr != nil {
 		return fmt.Errorf("%w: %w", hubErr, err)
 	}
-	err = fmt.Errorf("%w: create %s in event hub %s, or name another: %w",
+	err = fmt.Errorf("%w: create %s in event hub %s, or use an existing one: %w",
 		ErrNoConsumerGroup, r.Group().Name, properties.Name, err)
 	if !r.hasRead.Load() {
 		r.env.Fatal(err)
@@ -133,9 +133,9 @@ func (r *reader) notFound(ctx context.Context, err error) error {
 // nextPage returns the pending events up to the next gap, because a page can only report expired events before it.
 func (r *reader) nextPage(ctx context.Context) page {
 	p := page{Expired: r.expiredBefore(ctx, r.pending[0].SequenceNumber), Events: make([]Event, 0, len(r.pending))}
-	minds := time.Since(r.compacted) > gapPause
+	checksGaps := time.Since(r.compacted) > gapPause
 	for i, received := range r.pending {
-		if minds && i > 0 && received.SequenceNumber > r.pending[i-1].SequenceNumber+1 {
+		if checksGaps && i > 0 && received.SequenceNumber > r.pending[i-1].SequenceNumber+1 {
 			break
 		}
 		p.Events = append(p.Events, r.eventOf(received))
@@ -147,7 +147,7 @@ func (r *reader) nextPage(ctx context.Context) page {
 	return p
 }
 
-// expiredBefore returns how many events of the gap before a sequence number have expired.
+// expiredBefore returns how many events in the gap before the sequence number next have expired.
 func (r *reader) expiredBefore(ctx context.Context, next int64) int64 {
 	last := r.last.SequenceNumber()
 	if !r.last.HasSequenceNumber() || next <= last+1 || time.Since(r.compacted) < gapPause {

@@ -14,11 +14,11 @@ import (
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
-// hubAge is how old the hub's properties may be when a partition is opened. It is too short for a hub to be deleted and
-// recreated.
+// hubAge is the maximum age of the hub's cached properties when a partition is opened. A hub cannot be deleted and
+// recreated in that time.
 const hubAge = time.Second
 
-// begin determines where reading starts. If that is not after, the first page says so.
+// begin determines where reading starts. If that differs from after, the first page reports it.
 func (r *reader) begin(ctx context.Context, after tenure.Position) error {
 	r.checked = slices.MaxFunc([]time.Time{time.Now().Add(-hubAge), r.client.Dialed(), *r.linkLost.Load()},
 		time.Time.Compare)
@@ -40,7 +40,7 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) error {
 	return nil
 }
 
-// resolve returns the position to read after. It is zero if only Event Hubs can tell, from r.start.
+// resolve returns the position to read after, or zero if Event Hubs has to resolve r.start itself.
 func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Position, error) {
 	if after.IsZero() {
 		r.start = startWithout(r.options.StartPositions, r.partition.ID)

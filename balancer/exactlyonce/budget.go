@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// budget limits the calls that hold a connection of one pool, and may need a second one meanwhile. It has a unit for
-// each connection but one. That one serves takeovers, and the queries that functions send to the pool itself. Without
-// it, every connection could have a transaction that waits for another connection.
+// budget limits the number of calls that hold a connection from one pool and may need a second one. It has one unit
+// less than the pool has connections. The spare connection serves takeovers, and queries that functions send to the
+// pool directly. Without it, every connection could be held by a transaction that is waiting for another connection.
 type budget struct {
-	units *semaphore.Weighted
-	turn  *semaphore.Weighted // comes first, for the calls of databases that take turns
-	users int                 // calls that have a unit or wait for one; guarded by the mutex of budgets
+	units  *semaphore.Weighted
+	serial *semaphore.Weighted // acquired first, by calls of databases that are serialized
+	users  int                 // calls that hold a unit or wait for one; guarded by the mutex of budgets
 }
 
 // budgets has an entry for a pool only while a call uses it, so it keeps no pool alive.
@@ -37,7 +37,7 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 		if connections := db.driver.connections(); connections > 0 {
 			units = max(int64(connections)-1, 1)
 		}
-		b = &budget{units: semaphore.NewWeighted(units), turn: semaphore.NewWeighted(1)}
+		b = &budget{units: semaphore.NewWeighted(units), serial: semaphore.NewWeighted(1)}
 		budgets.byPool[pool] = b
 	}
 	b.users++
@@ -54,8 +54,8 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 			delete(budgets.byPool, pool)
 		}
 	})
-	needed := []*semaphore.Weighted{b.turn, b.units}
-	if !db.takesTurns() {
+	needed := []*semaphore.Weighted{b.serial, b.units}
+	if !db.isSerialized() {
 		needed = needed[1:]
 	}
 	for i, s := range needed {
@@ -68,10 +68,10 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 	return release, nil
 }
 
-// disconnectAfter is how long a function keeps its connection after its context was canceled.
+// disconnectAfter is how long a function may keep its connection after its context is canceled.
 const disconnectAfter = time.Second
 
-// whenOverdue calls f disconnectAfter after ctx is canceled, unless stop is called before. stop waits for f.
+// whenOverdue calls f once ctx has been canceled for disconnectAfter, unless stop is called first. stop waits for f.
 func whenOverdue(ctx context.Context, f func()) (stop func()) {
 	stopped, done := make(chan struct{}), make(chan struct{})
 	unregister := context.AfterFunc(ctx, func() {

@@ -46,7 +46,7 @@ func (w *world) sharedPool(size int) sharedPool {
 	}, pool.PingContext, func() { assert.NoError(w.t, pool.Close()) }}
 }
 
-// users returns how many calls have a unit of the pool's budget or wait for one, and whether the table has the pool.
+// users returns how many calls hold a unit of the pool's budget or wait for one, and whether the pool is in budgets.
 func (p sharedPool) users() (n int, isListed bool) {
 	budgets.Lock()
 	defer budgets.Unlock()
@@ -56,8 +56,8 @@ func (p sharedPool) users() (n int, isListed bool) {
 	return 0, false
 }
 
-// Packages that know nothing of each other open the same pool, even while the others' transactions fill it. Their
-// functions also query the pool.
+// Independent packages open the same pool, even while the others' transactions fill it. Their functions also query the
+// pool.
 func TestDatabasesOfOnePoolLeaveAConnectionFree(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
@@ -154,7 +154,7 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 	})
 }
 
-// Databases whose calls keep deadlocking take turns with each other. One deadlock changes nothing.
+// Databases whose calls keep deadlocking are serialized together. A single deadlock changes nothing.
 func TestCallsThatKeepDeadlockingTakeTurns(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// Schema is the SQL statement that creates the tables of the record, unless they exist. [Pgx] and [SQL] execute it. If
-// their user may not create tables, execute it once as one who may, for example with your other migrations. Its
-// comments describe the tables, and the privileges that the service needs.
+// Schema is the SQL statement that creates the record's tables if they do not exist. [Pgx] and [SQL] execute it. If the
+// service's database user cannot create tables, execute it once as a user who can, for example with your other
+// migrations. Its comments describe the tables and the privileges that the service needs.
 //
 //go:embed schema.sql
 var Schema string
@@ -23,32 +23,32 @@ var Schema string
 //
 // Create it with [Pgx] or [SQL]. Consumers and jobs can share one, or each create their own from the same pool.
 type Database[Tx any] struct {
-	driver     driver[Tx]
-	turnsUntil atomic.Pointer[time.Time] // see takesTurns
+	driver          driver[Tx]
+	serializedUntil atomic.Pointer[time.Time] // see isSerialized
 
-	identity, stream, events, part string // the full names of the tables
+	identity, stream, events, part string // schema-qualified table names
 }
 
-// driver is what the package needs of a Postgres driver.
+// driver abstracts a Postgres driver.
 type driver[Tx any] interface {
-	// begin begins a transaction at READ COMMITTED. Its first statement is guard, which must change or return a row.
+	// begin starts a transaction at READ COMMITTED. Its first statement is guard, which must change or return a row.
 	// Otherwise another run has replaced this one, and begin or the first use of the transaction returns errReplaced.
-	// The caller ends the transaction also after an error, unless it is nil.
+	// The caller must end a non-nil transaction even after an error.
 	begin(ctx context.Context, guard statement) (transaction[Tx], error)
 
-	// row and exec execute a statement in a transaction of its own. row scans the only row, and returns errNoRows if there
+	// row and exec execute a statement in its own transaction. row scans the only row, and returns errNoRows if there
 	// is none.
 	row(ctx context.Context, s statement, into ...any) error
 	exec(ctx context.Context, sql string) error
 
-	// key returns the pointer to the pool, for the table of budgets.
+	// key returns the pointer to the pool, which is its key in budgets.
 	key() any
 
 	// connections returns the maximum number of connections of the pool, or 0 if it has no limit.
 	connections() int
 
-	// reset replaces the pool's idle connections if the driver can do that. Otherwise it returns how many connections
-	// there are: each is replaced when its transaction has failed.
+	// reset replaces the pool's idle connections if the driver supports that. Otherwise it returns the number of open
+	// connections, each of which is replaced when its transaction fails.
 	reset() (left int)
 
 	// checkPooler returns an error if prepared statements get lost between this process and Postgres.
@@ -57,7 +57,7 @@ type driver[Tx any] interface {
 
 // transaction is a transaction for one call of a function.
 type transaction[Tx any] interface {
-	// tx returns what the function gets.
+	// tx returns the value that is passed to the function.
 	tx() Tx
 
 	row(ctx context.Context, s statement, into ...any) error
@@ -65,19 +65,19 @@ type transaction[Tx any] interface {
 	// start executes BEGIN and the guard, if they are still waiting for a first statement.
 	start(ctx context.Context) error
 
-	// commit commits. It returns errAborted or errCommitRefused if the transaction could only be rolled back.
+	// commit returns errAborted or errCommitRefused if the transaction could only be rolled back.
 	commit(ctx context.Context) error
 
-	// rollback ends the transaction, unless it has ended. It returns an error if the connection is lost. isStale says that
-	// the pool must not use the connection again.
+	// rollback rolls the transaction back, unless it has already ended. It returns an error if the connection is lost.
+	// If isStale is set, the pool must not reuse the connection.
 	rollback(ctx context.Context, isStale bool) error
 
-	// disconnect closes the connection, and frees its place in the pool. It is the only method that may be called while
-	// the function runs, whose further statements then fail.
+	// disconnect closes the connection and frees its slot in the pool. It is the only method that may be called while
+	// the function is running. The function's later statements fail.
 	disconnect()
 
-	// failures returns the error of BEGIN or the guard, and that of the first statement that failed, if the driver knows
-	// it.
+	// failures returns the error from BEGIN or the guard, and the error from the first failed statement, if the driver
+	// knows it.
 	failures() (guard, first error)
 }
 
@@ -98,12 +98,12 @@ var (
 		"it in a savepoint)")
 )
 
-// open checks what would otherwise fail later, or never: the pool, the server and the tables.
+// open checks the pool, the server and the tables up front, because problems would otherwise surface late or never.
 func open[Tx any](ctx context.Context, d driver[Tx]) (*Database[Tx], error) {
 	db := &Database[Tx]{driver: d}
 	if d.connections() == 1 {
-		return nil, errors.New("exactlyonce: the pool may have only 1 connection: allow 2 or more, because a transaction " +
-			"must not wait for a connection that it has itself")
+		return nil, errors.New("exactlyonce: the pool is limited to 1 connection: allow 2 or more, or a transaction " +
+			"could wait for the connection that it holds")
 	}
 	release, err := db.reserve(ctx) // checkPooler holds one connection while it waits for another.
 	if err != nil {
@@ -124,18 +124,17 @@ func open[Tx any](ctx context.Context, d driver[Tx]) (*Database[Tx], error) {
 	return db, nil
 }
 
-// A pooler in transaction mode gives each transaction another connection of the server. Prepared statements are then
-// missing, or those of another client are in the way. With one client at a time, this is rarely noticed.
+// A pooler in transaction mode may run each transaction on a different server connection. Prepared statements are then
+// missing, or collide with another client's. This rarely shows with only one client at a time.
 const (
 	noStatement     = "26000" // invalid_sql_statement_name
 	statementExists = "42P05" // duplicate_prepared_statement
 )
 
-// checkPooler returns an error if a statement that was prepared on one connection is missing there while another
-// connection has a transaction. execute executes it on the first one, and inTx calls a function during a transaction of
-// the second one.
+// checkPooler returns an error if a statement prepared on one connection goes missing while another connection is in a
+// transaction. execute runs a query on the first connection, and inTx calls f during a transaction on the second.
 func checkPooler(execute func(query string) error, inTx func(f func() error) error) error {
-	// The server's connections may have statements of earlier processes, so this one is new.
+	// Server connections may still hold statements from earlier processes, so use a unique one.
 	query := fmt.Sprintf(`select cast($1 as int) as check_%d`, rand.Int64())
 	if err := execute(query); err != nil {
 		return err
@@ -146,7 +145,7 @@ func checkPooler(execute func(query string) error, inTx func(f func() error) err
 // minVersion is the first version of Postgres with multiranges.
 const minVersion = 14
 
-// findTables finds the tables once, and creates them if there are none. Later statements name their schema, because a
+// findTables locates the tables, and creates them if necessary. Later statements use schema-qualified names, because a
 // function may change the search_path of its connection.
 func (db *Database[Tx]) findTables(ctx context.Context) error {
 	var version int
@@ -159,12 +158,12 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		return fmt.Errorf("the server is Postgres %d, but %d or later is needed", version, minVersion)
 	}
 	if isStandby {
-		return errors.New("the server is a standby, which only reads: connect to the primary, for example with " +
+		return errors.New("the server is a read-only standby: connect to the primary, for example with " +
 			"target_session_attrs=read-write")
 	}
 	if err := db.driver.exec(ctx, Schema); err != nil {
-		return fmt.Errorf("create the tables of the record (if this user may not, execute exactlyonce.Schema as one who "+
-			"may, and grant select, insert, update, delete on them): %w", err)
+		return fmt.Errorf("create the tables of the record (if this user cannot, execute exactlyonce.Schema as one who "+
+			"can, and grant select, insert, update, delete on them): %w", err)
 	}
 	for _, table := range []struct {
 		full          *string
@@ -187,7 +186,7 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		}
 		*full = schema + "." + name
 		if !may {
-			return fmt.Errorf("the user may not use the table %s: grant select, insert, update, delete on %[1]s", *full)
+			return fmt.Errorf("missing privileges on the table %s: grant select, insert, update, delete on %[1]s", *full)
 		}
 		if err := db.driver.exec(ctx, "select "+table.columns+" from "+*full+" limit 0"); err != nil {
 			return fmt.Errorf("check that the table %s has the columns of exactlyonce.Schema: %w", *full, err)
@@ -196,7 +195,7 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	return nil
 }
 
-// sql returns a statement in which :identity, :stream, :events and :part are the names of the tables.
+// sql replaces :identity, :stream, :events and :part in text with the table names.
 func (db *Database[Tx]) sql(text string) string {
 	return strings.NewReplacer(
 		":identity", db.identity, ":stream", db.stream, ":events", db.events, ":part", db.part,

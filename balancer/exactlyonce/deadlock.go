@@ -9,32 +9,31 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// Batches that change shared rows in the order of their events nearly always deadlock, and so do their retries. Each
-// deadlock costs a second. They are much faster one at a time, so after repeated deadlocks they take turns, see
-// [budget].
+// Batches that update shared rows in event order nearly always deadlock, and so do their retries. Each deadlock costs a
+// second. Such batches are much faster one at a time, so they are serialized after repeated deadlocks, see [budget].
 
 const (
 	deadlockDetected = "40P01"
 
-	// maxDeadlocks is how many tries of one call must deadlock. A single one can be chance, and must not cost the
-	// concurrency.
+	// maxDeadlocks is how many tries of one call must deadlock before calls are serialized. A single deadlock may be a
+	// coincidence, and does not justify giving up concurrency.
 	maxDeadlocks = 2
 
-	// turnsFor is how long calls then take turns, before they try concurrency again.
-	turnsFor = time.Minute
+	// serializeFor is how long calls stay serialized before they run concurrently again.
+	serializeFor = time.Minute
 )
 
-// takesTurns reports whether the database's calls have recently kept deadlocking.
-func (db *Database[Tx]) takesTurns() bool {
-	until := db.turnsUntil.Load()
+// isSerialized reports whether calls must run one at a time because of recent deadlocks.
+func (db *Database[Tx]) isSerialized() bool {
+	until := db.serializedUntil.Load()
 	return until != nil && time.Now().Before(*until)
 }
 
-// beginTurns is called with the last of a call's deadlocks.
-func (db *Database[Tx]) beginTurns(ctx context.Context, deadlock error) {
-	if run := memberctx.RunOf(ctx); run != nil && !db.takesTurns() {
+// serialize serializes calls for serializeFor. deadlock is the error to log.
+func (db *Database[Tx]) serialize(ctx context.Context, deadlock error) {
+	if run := memberctx.RunOf(ctx); run != nil && !db.isSerialized() {
 		run.Log().Warn("transactions keep deadlocking, running them one at a time", zap.Error(deadlock),
 			zap.String("remedy", "change rows that several calls share in the same order, such as sorted by their key"))
 	}
-	db.turnsUntil.Store(new(time.Now().Add(turnsFor)))
+	db.serializedUntil.Store(new(time.Now().Add(serializeFor)))
 }

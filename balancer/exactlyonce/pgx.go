@@ -13,14 +13,15 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Pgx returns the database of a pgx pool. It creates the tables of the record if there are none, see [Schema].
+// Pgx returns a [Database] for a pgx pool. It creates the record's tables if they do not exist, see [Schema].
 //
-// The pool needs at least 2 connections (pgxpool.Config.MaxConns). The transactions of all handlers together leave one
-// of them free, however often Pgx is called with the same pool. So a function may also use the pool itself, for one
-// query at a time. A connection that the program keeps, as for LISTEN, can be that last one: open it outside the pool.
+// The pool needs at least 2 connections (pgxpool.Config.MaxConns). The transactions of all handlers always leave one
+// connection free, even if Pgx is called several times with the same pool. A function may therefore use the pool
+// directly, for one query at a time. A connection that the program holds permanently, such as for LISTEN, could take
+// the free one, so open it outside the pool.
 //
-// It returns an error if the server is unreachable, older than Postgres 14 or a standby, if the user lacks a privilege,
-// or if a pooler such as PgBouncer loses prepared statements.
+// Pgx returns an error if the server is unreachable, older than Postgres 14 or a standby, if the user lacks a
+// privilege, or if a pooler such as PgBouncer loses prepared statements.
 func Pgx(ctx context.Context, pool *pgxpool.Pool) (*Database[pgx.Tx], error) {
 	return open(ctx, pgxDriver{pool})
 }
@@ -55,8 +56,8 @@ func (d pgxDriver) begin(_ context.Context, guard statement) (transaction[pgx.Tx
 	return &pgxTx{pool: d.pool, guard: guard}, nil
 }
 
-// pgxTx is a transaction whose BEGIN and guard travel with the function's first statement. So it takes one round trip
-// less than a plain transaction, which pays for the guard.
+// pgxTx is a transaction that pipelines BEGIN and the guard with the function's first statement. That saves a round
+// trip compared with a plain transaction, which offsets the cost of the guard.
 type pgxTx struct {
 	pgx.Tx // nil until the first statement
 
@@ -68,7 +69,7 @@ type pgxTx struct {
 	failed      error // the first error of any statement
 
 	mu           sync.Mutex    // for disconnect
-	conn         *pgxpool.Conn // nil unless the transaction has a place in the pool
+	conn         *pgxpool.Conn // nil unless the transaction holds a pool connection
 	disconnected bool
 }
 
@@ -122,14 +123,14 @@ func (t *pgxTx) commit(ctx context.Context) error {
 	if err == nil { // Otherwise rollback follows.
 		t.release()
 	}
-	if errors.Is(err, pgx.ErrTxCommitRollback) || errors.Is(err, pgx.ErrTxClosed) { // Closed: it has never begun.
+	if errors.Is(err, pgx.ErrTxCommitRollback) || errors.Is(err, pgx.ErrTxClosed) { // Closed means it never began.
 		return errAborted
 	}
 	return err
 }
 
-// rollbackTimeout is for connections that are cut off. Postgres rolls back when it notices that, or when the next run
-// ends the transaction.
+// rollbackTimeout bounds a rollback on a dead connection. Postgres rolls back when it detects the disconnect, or when
+// the next run terminates the transaction.
 const rollbackTimeout = 5 * time.Second
 
 func (t *pgxTx) rollback(ctx context.Context, _ bool) error {
@@ -170,8 +171,8 @@ func (t *pgxTx) note(err error) error {
 	return err
 }
 
-// send sends BEGIN, the guard and the function's first statements, and reads the result of the guard. The caller reads
-// the others. The results must be closed, also after an error.
+// send sends BEGIN, the guard and the function's first statements, and reads the guard's result. The caller reads the
+// remaining results, and must close them even after an error.
 func (t *pgxTx) send(ctx context.Context, first ...*pgx.QueuedQuery) (pgx.BatchResults, error) {
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
@@ -206,7 +207,7 @@ func (t *pgxTx) send(ctx context.Context, first ...*pgx.QueuedQuery) (pgx.BatchR
 	return results, t.note(err)
 }
 
-// start begins the transaction without a statement of the function, unless it has begun.
+// start begins the transaction without a statement from the function, unless it has already begun.
 func (t *pgxTx) start(ctx context.Context) error {
 	if t.Tx != nil {
 		return t.replaced()
@@ -226,7 +227,7 @@ func (t *pgxTx) replaced() error {
 	return nil
 }
 
-// fits reports whether a statement can be in a batch: it is only one, and has no options of pgx.
+// fits reports whether sql can be sent in a batch: it must be a single statement without pgx query options.
 func fits(sql string, args []any) bool {
 	if len(args) == 0 {
 		return !strings.Contains(sql, ";")
@@ -312,7 +313,7 @@ func (t *pgxTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err := t.start(ctx); err != nil {
 		return nil, err
 	}
-	return t.Tx.Begin(ctx) // Errors in a savepoint are the function's business.
+	return t.Tx.Begin(ctx) // The function handles errors in a savepoint itself.
 }
 
 func (t *pgxTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
@@ -339,7 +340,7 @@ var errEnds = errors.New("the function must not end the transaction: it is commi
 func (t *pgxTx) Commit(context.Context) error   { return errEnds }
 func (t *pgxTx) Rollback(context.Context) error { return errEnds }
 
-// notedResults are the results of a batch.
+// notedResults wraps the results of a batch to record the transaction's first error.
 type notedResults struct {
 	pgx.BatchResults
 
@@ -354,7 +355,7 @@ func (r *notedResults) Exec() (pgconn.CommandTag, error) {
 func (r *notedResults) Close() error { return r.of.note(r.BatchResults.Close()) }
 func (r *notedResults) Tx() pgx.Tx   { return nil }
 
-// notedRows are the rows of a statement.
+// notedRows wraps the rows of a statement to record the transaction's first error.
 type notedRows struct {
 	pgx.Rows
 

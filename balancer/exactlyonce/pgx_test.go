@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A function can do with its transaction all that it could do with one of pgx, in its first statement and later. BEGIN
-// and the record travel with the first one.
+// The function's transaction supports everything that a pgx transaction does, in its first statement and later. BEGIN
+// and the record's statement are pipelined with the first one.
 func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have nothing in common.
 	t.Parallel()
 	w := newWorld(t, clients()[0])
@@ -143,7 +143,8 @@ func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have no
 	}
 }
 
-// If another run has begun, nothing of the function is committed, whatever it does first and with its errors.
+// If another run has started, nothing that the function does is committed, whatever its first statement is and however
+// it handles errors.
 func TestReplacedTransactionsOfPgx(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// merge returns the union of sorted, disjoint ranges, which it changes, and further ones.
+// merge adds more to the sorted, disjoint ranges, and returns the union. It modifies ranges.
 func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
 	for _, r := range more {
 		first := sort.Search(len(ranges), func(i int) bool { return ranges[i].To >= r.From-1 })
@@ -23,7 +23,7 @@ func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
 	return ranges
 }
 
-// multirange returns ranges of events as Postgres reads them, such as "{[1,3],[7,7]}".
+// multirange formats ranges as Postgres input, such as "{[1,3],[7,7]}".
 func multirange(ranges []seqset.Run) string {
 	text := append(make([]byte, 0, 2+24*len(ranges)), '{')
 	for i, r := range ranges {
@@ -36,7 +36,7 @@ func multirange(ranges []seqset.Run) string {
 	return string(append(text, '}'))
 }
 
-// parseMultirange returns the ranges of a multirange as Postgres writes it, such as "{[1,4),[7,8)}".
+// parseMultirange parses a multirange in Postgres's output format, such as "{[1,4),[7,8)}".
 func parseMultirange(text string) ([]seqset.Run, error) {
 	var ranges []seqset.Run
 	for part := range strings.SplitSeq(strings.Trim(text, "{}"), "),") {

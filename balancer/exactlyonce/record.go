@@ -17,7 +17,7 @@ type recordKey struct{ handler, group, partition, generation string }
 
 func (k recordKey) args() []any { return []any{k.handler, k.group, k.partition, k.generation} }
 
-// isRecord is the condition that row s of :stream has the key in the arguments.
+// isRecord is the condition that row s of :stream matches the key in the arguments.
 const isRecord = `s.handler = $1 and s.consumer_group = $2 and s.partition = $3 and s.generation = $4`
 
 // run is the right to write a record. It ends when another run begins, in any process.
@@ -27,27 +27,27 @@ type run struct {
 	id       int64  // of the row in :stream
 	number   int64
 
-	rows      []*row // the first one has all that earlier runs have recorded
-	free      []*row // no transaction uses these
-	full      []*row // nor these, which had too many ranges
-	abandoned int    // rows
+	rows      []*row // the first one holds everything that earlier runs recorded
+	free      []*row // not used by any transaction
+	full      []*row // also unused, but with too many ranges
+	abandoned int    // rows lost with their connections
 
 	update, fill string // the statements that record events, see [run.write]
 }
 
-// row is a row of the record, as the run has last read or written it. One transaction at a time writes it, so
-// transactions need not wait for each other.
+// row is a row of the record, as the run last read or wrote it. Each concurrent transaction writes a different row, so
+// they do not wait for each other.
 type row struct {
 	id, version int64
-	covers      []seqset.Run // the events that the row has
+	covers      []seqset.Run // the events in the row
 }
 
 const (
-	// maxRanges is how many more ranges than its next batch a row may have, because large rows take long to update.
-	// Events that are skipped or keep failing leave holes. A full row is used again when these are filled.
+	// maxRanges limits the ranges in a row to this many plus the size of its next batch, because large rows are slow to
+	// update. Skipped and failing events leave holes. A full row is reused once those are filled.
 	maxRanges = 32
 
-	// minSaving is how many ranges a row must lose to be worth the check that filling its holes needs.
+	// minSaving is how many ranges filling a row's holes must save to justify the extra check.
 	minSaving = 8
 )
 
@@ -67,10 +67,12 @@ func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (identity
 	return identity, has, byFunction, nil
 }
 
-// storage is an expression for the condition that a row of :events is still in the same file of the same server.
+// storage is an SQL expression that builds the condition that a row of :events is still in the same file on the same
+// server.
 //
-// A restore leaves a row as it was if no call has used it since the backup. The condition ends the run all the same.
-// Otherwise a call could use that row to apply an event before an earlier one of its key, which the restore has lost.
+// A restore does not change a row that no call has used since the backup, but this condition still ends the run.
+// Otherwise a call could use that row to apply an event ahead of an earlier event of the same key that the restore has
+// lost.
 const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(pg_relation_filepath(tableoid)) = %L',
 	to_char(pg_postmaster_start_time() at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00'),
 	concat(pg_relation_filepath(tableoid)))`
@@ -124,15 +126,16 @@ func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, caus
 // durable is a condition that makes the COMMIT of its transaction durable.
 const durable = ` and set_config('synchronous_commit', 'on', true) <> ''`
 
-// hasVersions returns the condition that rows of run $1 exist, in at least some versions. Its parameters get the
-// results of [run.versions]. A row only gains events, so it then has all that the run knows of it.
+// hasVersions returns the condition that the given rows of run $1 exist with at least the given versions. Its
+// parameters take the results of [run.versions]. Rows only gain events, so such a row contains everything that the run
+// knows of it.
 func (db *Database[Tx]) hasVersions(ids, versions string) string {
 	return db.sql(`not exists (
 		select from unnest(cast(` + ids + ` as text)::bigint[], cast(` + versions + ` as text)::bigint[]) known (id, version)
 		where not exists (select from :events e where e.run = $1 and e.id = known.id and e.version >= known.version))`)
 }
 
-// versions returns two arrays in SQL, for the rows that have a sequence number or later ones.
+// versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from.
 func (r *run) versions(from int64) (ids, versions string) {
 	var idList, versionList []string
 	for _, known := range r.rows {
@@ -144,7 +147,7 @@ func (r *run) versions(from int64) (ids, versions string) {
 	return "{" + strings.Join(idList, ",") + "}", "{" + strings.Join(versionList, ",") + "}"
 }
 
-// isIntact reports whether the record still has all that the run has read and written.
+// isIntact reports whether the record still contains everything that the run has read and written.
 func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ cause, _ error) {
 	ids, versions := of.versions(0)
 	query := statement{`select ` + db.hasVersions("$2", "$3"), []any{of.number, ids, versions}}
@@ -154,10 +157,10 @@ func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ cause
 	return is, byFunction, nil
 }
 
-// write returns the statement that adds spans to a row if that is unchanged, and what the row then has.
+// write returns the statement that adds spans to a row if the row is unchanged, and the row's resulting ranges.
 //
 // Concurrent calls leave holes in each other's rows. From time to time, the statement fills them with the applied
-// events. It then also requires the rows that have these, because nothing must be written from memory alone.
+// events. It then also checks the rows that contain those events, because nothing may be written from memory alone.
 func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.Run) {
 	covers := merge(slices.Clone(to.covers), spans...)
 	if len(covers) > minSaving {
@@ -169,7 +172,7 @@ func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.R
 	return statement{r.update, []any{r.number, to.id, to.version, multirange(covers)}}, covers
 }
 
-// takeRow returns a row that no transaction uses, for a batch of some events, or errReplaced.
+// takeRow returns an unused row with room for a batch of the given size, or errReplaced.
 func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Run, events int) (*row, cause, error) {
 	hasRoom := func(r *row) bool {
 		return len(r.covers) <= maxRanges+events || len(seqset.Fill(r.covers, applied)) <= maxRanges+events

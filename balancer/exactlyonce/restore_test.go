@@ -51,8 +51,8 @@ func (p *process) useTwoRows() {
 	require.NoError(p.world.t, first())
 }
 
-// besideACall calls f while the row that was used last is taken by a call, which is then rolled back.
-func (p *process) besideACall(f func()) {
+// duringACall calls f while the row that was used last is taken by a call, which is then rolled back.
+func (p *process) duringACall(f func()) {
 	inCall, proceed := make(chan struct{}), make(chan struct{})
 	p.before = func(_ context.Context, _ execute, events []event) error {
 		if events[0].Value != 999 {
@@ -101,7 +101,7 @@ func TestHolesAreFilledOnlyWithRecordedEvents(t *testing.T) {
 	a := w.start("a")
 	a.useTwoRows()
 	const last = 2 * (minSaving + 1)
-	a.besideACall(func() {
+	a.duringACall(func() {
 		for event := int64(3); event < last; event += 2 {
 			require.NoError(t, a.handle(event, event))
 		}

@@ -1,5 +1,5 @@
 -- The record of package exactlyonce: which events of a stream, and which parts of a job, this database has
--- applied. One statement, which changes nothing if the tables exist. It creates them in the first schema of the
+-- applied. This is a single idempotent statement. It creates the tables in the first schema of the
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
 do $tenure$ begin
 	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
@@ -11,7 +11,7 @@ do $tenure$ begin
 	end if;
 	perform pg_advisory_xact_lock(7305804402566229605); -- Two services may start at the same time.
 
-	-- One row, which tells a restored record from one that was created anew.
+	-- One row, which distinguishes a restored record from a recreated one.
 	create table if not exists tenure_identity (
 		single boolean primary key default true check (single),
 		id uuid not null default gen_random_uuid());
@@ -21,19 +21,19 @@ do $tenure$ begin
 	-- they are applied again.
 	create table if not exists tenure_stream (
 		id bigint generated always as identity primary key,
-		handler text not null,        -- the name that the service has given it
+		handler text not null,        -- the name passed to exactlyonce.Events
 		consumer_group text not null, -- such as ns.servicebus.windows.net/orders/billing
 		partition text not null,
-		generation text not null,     -- tells a recreated stream from an earlier one of the same name
-		run bigint not null,          -- who may record events: a random number, replaced by each new owner
+		generation text not null,     -- distinguishes a recreated stream from an earlier one of the same name
+		run bigint not null,          -- the run that may record events: a random number, replaced by each new owner
 		unique (handler, consumer_group, partition, generation));
 
-	-- The sequence numbers of a stream's applied events are those of all its rows together. Concurrent calls
+	-- The sequence numbers of a stream's applied events are the union of all its rows. Concurrent calls
 	-- write different rows.
 	create table if not exists tenure_events (
 		id bigint generated always as identity primary key,
 		stream_id bigint not null references tenure_stream on delete cascade,
-		run bigint not null,          -- who may write this row
+		run bigint not null,          -- the run that may write this row
 		version bigint not null default 0, -- how often the run has written it
 		events int8multirange not null) with (fillfactor = 10);
 	create index if not exists tenure_events_stream on tenure_events (stream_id);
@@ -45,7 +45,7 @@ do $tenure$ begin
 		consumer_group text not null, -- the job's group
 		part text not null,
 		run bigint not null,
-		steps bigint not null default 0, -- how many are committed
+		steps bigint not null default 0, -- number of committed steps
 		position json,                -- the cursor, null before the first step
 		done boolean not null default false,
 		unique (handler, consumer_group, part));

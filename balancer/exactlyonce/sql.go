@@ -10,14 +10,14 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// SQL returns the database of a database/sql pool, with a driver such as pgx or lib/pq. It creates the tables of the
-// record if there are none, see [Schema].
+// SQL returns a [Database] for a database/sql pool, with a driver such as pgx or lib/pq. It creates the record's tables
+// if they do not exist, see [Schema].
 //
-// Set the pool's size before: [sql.DB.SetMaxOpenConns] with 2 or more, and [sql.DB.SetMaxIdleConns] with the same
-// number, or the pool opens a connection for most transactions. As with [Pgx], transactions leave one connection free,
-// however often SQL is called with the same pool.
+// Size the pool first: call [sql.DB.SetMaxOpenConns] with 2 or more, and [sql.DB.SetMaxIdleConns] with the same number,
+// or most transactions open a new connection. As with [Pgx], transactions leave one connection free, even if SQL is
+// called several times with the same pool.
 //
-// Its errors are those of [Pgx], which is faster, because it sends the first statements of a transaction together.
+// SQL returns the same errors as [Pgx]. Pgx is faster, because it pipelines the first statements of a transaction.
 func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
 	return open(ctx, sqlDriver{pool})
 }
@@ -91,8 +91,8 @@ func (t *sqlTx) commit(ctx context.Context) error {
 	case err == nil, codeOf(err) != "", errors.Is(err, sql.ErrTxDone):
 		return err
 	}
-	// Other drivers, such as lib/pq, report an aborted transaction with an error of their own. A working connection tells
-	// it from a lost answer.
+	// Other drivers, such as lib/pq, report an aborted transaction with their own error. If the connection still works,
+	// this was not a lost response.
 	if _, lost := t.conn.ExecContext(ctx, `select 1`); lost == nil {
 		return fmt.Errorf("%w: %w", errCommitRefused, err)
 	}

@@ -15,25 +15,27 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// Steps returns a handler for [job.New] that does a part in many transactions, each exactly once. It is [job.Steps]
-// with the cursor in the database: step does the next piece of work in tx, advances the cursor, and reports whether the
-// part is done. If it returns no error, its effects, the cursor and done are committed together, and the next call gets
-// that cursor, in this process or another. The first call gets the zero value. After an error everything is rolled
-// back, including changes to the cursor.
+// Steps returns a handler for [job.New] that processes a part in many transactions, each exactly once. It is like
+// [job.Steps], but keeps the cursor in the database: step does the next piece of work in tx, advances the cursor, and
+// reports whether the part is done. If it returns no error, its effects, the cursor and done are committed together,
+// and the next call receives that cursor, in this process or another. The first call receives the zero value. After an
+// error everything is rolled back, including changes to the cursor.
 //
-// The cursor is stored as JSON, with the limits of [job.Steps]: [job.New] rejects a type C that JSON would not restore,
-// such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named field.
+// The cursor is stored as JSON, with the same limits as for [job.Steps]: [job.New] rejects a type C that would not
+// survive a JSON round trip, such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named
+// field.
 //
 // A part that was given up is retried from its committed cursor whenever a process of the job starts or restarts.
 //
-// name identifies the record in the database, together with the job's group and the part. Keep it across deployments:
-// under another name every part starts over, even if it was done. A part counts as done only if the database says so:
-// after a restore from a backup it continues from the restored cursor, and after "tenure group delete" it stays done.
+// name, together with the job's group and the part, identifies the record in the database. Keep it stable across
+// deployments: under a new name every part starts over, even if it was done. Only the database decides whether a part
+// is done: after a restore from a backup the part continues from the restored cursor, and after "tenure group delete"
+// it stays done.
 //
 // A shutdown waits for the current step, so keep steps shorter than the drain timeout. Postgres aborts a step that
 // executes no statement for 10 minutes, or for the database's own idle_in_transaction_session_timeout.
 //
-// The package documentation has the rules for the transaction, and for errors.
+// See the package documentation for the rules on transactions and errors.
 func Steps[Tx, C any](
 	db *Database[Tx], name string, step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error),
 ) job.Handler {
@@ -64,18 +66,18 @@ type partRun struct {
 	number int64
 	lock   string // the statement that begins each step
 
-	// The row, as the run has last read or written it.
+	// The row, as the run last read or wrote it.
 	steps  int64
 	cursor string // in JSON, empty before the first step
 	isDone bool
 }
 
-// isPart is the condition that a row of :part has the key in the arguments.
+// isPart is the condition that a row of :part matches the key in the arguments.
 const isPart = `handler = $1 and consumer_group = $2 and part = $3`
 
 func (l *partLedger[Tx, C]) key() []any { return []any{l.name, l.part.Group.String(), l.part.ID} }
 
-// Step commits the next step, unless the record has the part as done.
+// Step commits the next step, unless the part is recorded as done.
 func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress string, err error) {
 	err = l.db.retry(ctx, func() (by cause, err error) {
 		if l.run == nil {
@@ -99,10 +101,10 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 	return l.run.isDone, fmt.Sprintf(stepFormat, l.run.steps) + " " + l.run.cursor, nil
 }
 
-// stepFormat begins the progress in a checkpoint.
+// stepFormat is the prefix of the progress text in a checkpoint.
 const stepFormat = "step %d:"
 
-// explain logs if the run that has begun does not continue at the checkpoint. Nothing else depends on the checkpoint.
+// explain logs a warning if the new run does not continue at the checkpoint. Nothing else depends on the checkpoint.
 func (l *partLedger[Tx, C]) explain(ctx context.Context) {
 	owner, call := memberctx.RunOf(ctx), memberctx.CallOf(ctx)
 	if owner == nil || call == nil {
@@ -122,13 +124,13 @@ func (l *partLedger[Tx, C]) explain(ctx context.Context) {
 		" and consumer_group = "+quoted(l.part.Group.String())))
 	switch {
 	case l.run.isDone:
-		log.Warn("part is already done in the database, it is not repeated")
+		log.Warn("part is already done in the database, not repeating it")
 	case l.run.steps > 0:
 		log.Warn("part already has steps in the database, continuing from its cursor")
 	}
 }
 
-// Done reads the record, and does not take it over.
+// Done reads the record without taking it over.
 func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
 	err = l.db.retry(ctx, func() (cause, error) {
@@ -162,9 +164,9 @@ func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, cause, erro
 	return begun, byFunction, nil
 }
 
-// idleLimit is a condition that aborts its transaction after 10 idle minutes, unless there is a limit already.
-// Otherwise a process that is cut off could lock rows for hours: its part may be taken over only when another part is
-// done, which may be waiting for these rows.
+// idleLimit is a condition that aborts its transaction after 10 idle minutes, unless a limit is already set. Otherwise
+// a disconnected process could lock rows for hours: its part may not be taken over until another part is done, and that
+// part may be waiting for these rows.
 const idleLimit = `set_config('idle_in_transaction_session_timeout',
 	coalesce(nullif(current_setting('idle_in_transaction_session_timeout'), '0'), '10min'), true) <> ''`
 

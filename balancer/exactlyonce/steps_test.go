@@ -187,7 +187,7 @@ func TestUnusableCursorsArePermanentErrors(t *testing.T) {
 	w.requireRows(10)
 }
 
-// The answer to the COMMIT of a step is lost.
+// The response to the COMMIT of a step is lost.
 func TestALostCommitRepeatsNoStep(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)

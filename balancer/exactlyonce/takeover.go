@@ -5,9 +5,10 @@ import (
 	"fmt"
 )
 
-// takeOver begins a run, in a transaction in which f replaces the rows of the previous run. locks selects the xmax of
-// the rows that transactions of that run may have locked. If they keep it waiting, it terminates those whose process is
-// paused or cut off. Nothing else terminates transactions, so a function may take its time between two statements.
+// takeOver starts a run with a transaction in which f replaces the rows of the previous run. locks selects the xmax of
+// the rows that the previous run's transactions may have locked. If they block the takeover, it terminates the ones
+// whose process is paused or disconnected. Nothing else terminates transactions, so a function may otherwise pause
+// between statements.
 func (db *Database[Tx]) takeOver(
 	ctx context.Context, locks string, args []any, f func(tx transaction[Tx]) error,
 ) (cause, error) {
@@ -36,8 +37,8 @@ const (
 	maxWaits         = 10 // of a second each
 )
 
-// terminateIdle terminates the transactions that lock rows and have been idle for 5 s. It finds them by the rows' xmax.
-// That needs the same Postgres user, or the role pg_signal_backend.
+// terminateIdle terminates transactions that lock the rows and have been idle for 5 s, found by the rows' xmax. It
+// requires the same Postgres user, or the role pg_signal_backend.
 const terminateIdle = `select count(pg_terminate_backend(a.pid))
 	from pg_locks l join pg_stat_activity a on a.pid = l.pid
 	where l.locktype = 'transactionid' and l.mode = 'ExclusiveLock' and l.granted

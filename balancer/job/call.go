@@ -14,7 +14,7 @@ import (
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
 
-// call calls the handler once. A call whose context was canceled returns the cause, whatever the handler has returned.
+// call calls the handler once. If the call's context was canceled, it returns the cause, whatever the handler returned.
 func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
 	owned := r.run.Owned()
 	if owned.Err() != nil { // Err also checks the clock.
@@ -30,7 +30,7 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 	return to, done, err
 }
 
-// goCall calls a function of the program in a goroutine, and sends its error. Panics become errors too.
+// goCall runs user code in a goroutine, and sends its error on the returned channel. A panic is converted to an error.
 func goCall(f func() error) <-chan error {
 	result := make(chan error, 1)
 	go func() {
@@ -46,8 +46,8 @@ func goCall(f func() error) <-chan error {
 	return result
 }
 
-// watch waits for the result of a call. It has the member time the call, and ends the run at the stall limit. Both
-// start over when the call stores a checkpoint.
+// watch waits for the result of a call. The member times the call, and the run is aborted at the stall limit. Both
+// timers restart whenever the call stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
 	end, stall := r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
 	for {
@@ -72,7 +72,7 @@ func (r *partRun) stallTimer() <-chan time.Time {
 	return time.After(r.job.options.StallLimit)
 }
 
-// report replaces what the member knows about the part's failures.
+// report updates the member's view of the part's failures.
 func (r *partRun) report(trouble memberctx.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

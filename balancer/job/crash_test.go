@@ -22,7 +22,7 @@ func (f *fleet) crashes(part string) int64 {
 	return found.Kvs[0].Version
 }
 
-// etcd is away for longer than the TTL during one call after another. The process survives.
+// etcd is unavailable for longer than the TTL during several calls in a row. The process survives.
 func TestOutagesAreNotCrashes(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		const outages = 2 * isolateAfter
@@ -42,7 +42,7 @@ func TestOutagesAreNotCrashes(t *testing.T) {
 	})
 }
 
-// The drain timeout cancels a call while etcd is briefly away. The process still records that it has survived.
+// The drain timeout cancels a call during a brief etcd outage. The process still records that it has survived.
 func TestADrainTimeoutIsNotACrash(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		client, link := f.sim.Client()
@@ -51,7 +51,7 @@ func TestADrainTimeoutIsNotACrash(t *testing.T) {
 			close(begun)
 			<-ctx.Done()
 			link.Refuse()
-			time.AfterFunc(4*endGrace, link.Heal)
+			time.AfterFunc(4*endTimeout, link.Heal)
 			return ctx.Err()
 		}))
 		<-begun
@@ -61,8 +61,8 @@ func TestADrainTimeoutIsNotACrash(t *testing.T) {
 	})
 }
 
-// Parts have only run beside the one that crashes processes. However low MaxAttempts is, they run in isolation before
-// they are given up.
+// Some parts merely ran alongside the one that crashes processes. However low MaxAttempts is, they run in isolation
+// before they are given up.
 func TestNoPartIsGivenUpForTheCrashesOfAnother(t *testing.T) {
 	t.Parallel()
 	for attempts := 1; attempts <= isolateAfter+1; attempts++ {
@@ -75,7 +75,7 @@ func TestNoPartIsGivenUpForTheCrashesOfAnother(t *testing.T) {
 				}
 				var count tally
 				p := f.start("a", count.handler(), maxAttempts(attempts))
-				require.Equal(t, map[string]string{"2": errDeadly.Error() + ": 3 times"}, p.failed())
+				require.Equal(t, map[string]string{"2": errCrashLoop.Error() + ": 3 times"}, p.failed())
 				require.Equal(t, once("0", "1"), count.all())
 				require.Equal(t, 1, p.logged("runs in isolation"))
 			})

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// endings are the requests that record that an attempt has not crashed its process. They outlast their ownerships,
-// because an outage that ends an ownership also holds up the request.
+// endings tracks the pending requests that record that an attempt ended without a crash. They outlive their ownerships,
+// because an outage that ends an ownership also delays the request.
 type endings struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -26,7 +26,7 @@ func newEndings() *endings {
 	return e
 }
 
-// start sends the request for a part, unless the job is closed. The part must have no other pending one.
+// start sends the request for a part, unless the job is closed. The part must have no other pending request.
 func (e *endings) start(part string, request func(context.Context)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -76,10 +76,11 @@ func (e *endings) close() {
 	e.awaitAll(context.Background())
 }
 
-// endGrace is how long endAttempt waits once the ownership has ended. The member expects the handler to return then.
-const endGrace = 50 * time.Millisecond
+// endTimeout is how long endAttempt waits after ownership has ended, when the member expects the handler to return.
+const endTimeout = 50 * time.Millisecond
 
-// endAttempt records that the attempt has not crashed the process. After endGrace, that continues in the background.
+// endAttempt records that the attempt did not crash the process. After endTimeout, the request continues in the
+// background.
 func (r *partRun) endAttempt() {
 	r.job.endings.start(r.part.ID, func(ctx context.Context) {
 		if err := r.run.Records().EndRun(ctx, r.run.Ownership()); err != nil {
@@ -87,7 +88,7 @@ func (r *partRun) endAttempt() {
 		}
 	})
 	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endGrace)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endTimeout)
 		defer cancel()
 		r.job.endings.await(ctx, r.part.ID)
 	}

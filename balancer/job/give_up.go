@@ -16,26 +16,26 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// hopeless is an owned part that this process does not try again.
-type hopeless struct {
+// exhaustedPart is an owned part that this process has stopped retrying.
+type exhaustedPart struct {
 	run       memberctx.Run
 	lastError string
-	permanent bool // the handler has said that no other machine would succeed
-	recorded  bool // etcd has the part as given up, or is about to
+	permanent bool // the handler marked the error as permanent, so no other machine would succeed
+	recorded  bool // the part is recorded as given up in etcd, or is about to be
 }
 
 // maxErrorText is the maximum length in bytes of an error in a record, because every member reads the records.
 const maxErrorText = 500
 
-// giveUp stops working on a part, and returns when ctx is canceled. The part drains when it is given up for the whole
-// group, and when it moves to a member that has not tried it.
+// giveUp stops working on a part, and blocks until ctx is canceled. The part drains when it is given up for the whole
+// group, or when it moves to a member that has not tried it.
 func (r *partRun) giveUp(ctx context.Context, err error) {
 	class, _ := retry.ClassOf(err)
-	h := hopeless{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
+	h := exhaustedPart{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
 	trouble := memberctx.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
 	r.run.Report(trouble)
 	r.job.mu.Lock()
-	r.job.hopeless[r.part.ID] = h
+	r.job.exhaustedParts[r.part.ID] = h
 	r.job.mu.Unlock()
 	select {
 	case r.job.wake <- struct{}{}:
@@ -46,7 +46,7 @@ func (r *partRun) giveUp(ctx context.Context, err error) {
 	}
 }
 
-// giveUpParts records hopeless parts as given up, until ctx is canceled. Each round handles all of them, so the number
+// giveUpParts records exhausted parts as given up, until ctx is canceled. Each round handles all of them, so the number
 // of requests does not depend on how many parts fail.
 func (j *Job) giveUpParts(ctx context.Context) {
 	const shortest, longest = 100 * time.Millisecond, 5 * time.Second
@@ -64,7 +64,7 @@ func (j *Job) giveUpParts(ctx context.Context) {
 			}
 		}
 		j.mu.Lock()
-		parts := slices.Collect(maps.Values(j.hopeless))
+		parts := slices.Collect(maps.Values(j.exhaustedParts))
 		j.mu.Unlock()
 		if again = nil; len(parts) == 0 {
 			continue
@@ -76,8 +76,8 @@ func (j *Job) giveUpParts(ctx context.Context) {
 	}
 }
 
-// recordFailed gives up those parts for the whole group whose failure cannot be the fault of this machine.
-func (j *Job) recordFailed(ctx context.Context, parts []hopeless) error {
+// recordFailed gives up a part for the whole group if its failure cannot be this machine's fault.
+func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	records := parts[0].run.Records()
 	group := records.NewReader(j.group)
 	if _, err := group.Read(ctx); err != nil {
@@ -88,7 +88,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []hopeless) error {
 		o := h.run.Ownership()
 		_, finished := group.Controls.Finished[o.PartitionID]
 		if !finished && (h.permanent || isPermanent(group.Snapshot, o)) {
-			o.Reason = "" // It was the reason of the claim.
+			o.Reason = "" // Clear the reason of the claim.
 			failed = append(failed, groups.FailedOwnership{Ownership: o, Error: h.lastError})
 			j.setRecorded(o.PartitionID) // The part may drain before the response arrives.
 		}
@@ -103,15 +103,15 @@ func (j *Job) recordFailed(ctx context.Context, parts []hopeless) error {
 func (j *Job) setRecorded(id string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if h, owned := j.hopeless[id]; owned {
+	if h, owned := j.exhaustedParts[id]; owned {
 		h.recorded = true
-		j.hopeless[id] = h
+		j.exhaustedParts[id] = h
 	}
 }
 
-// isPermanent reports whether a part that failed on its owner has failed permanently for the group. While the owner's
-// machine may be the reason, it has not: another member must have failed the part too, or there must be no other member
-// whose handlers work. The exclusions tell which members have failed which parts.
+// isPermanent reports whether a part that failed on its owner has failed permanently for the group. That requires
+// ruling out the owner's machine: either the part has also failed on another member, or no other member has working
+// handlers. The exclusions record which parts have failed on which members.
 func isPermanent(group *groups.Snapshot, part tenure.Ownership) bool {
 	controls := &group.Controls
 	if len(controls.Excluded[part.PartitionID]) > 1 {

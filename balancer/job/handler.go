@@ -27,11 +27,11 @@ type Handler struct {
 	cursorProblems []string
 }
 
-// stepFunc is one call of a handler. to is the checkpoint to store, or zero to keep the one that the part has.
+// stepFunc is one call of a handler. to is the checkpoint to store, or zero to keep the current one.
 type stepFunc func(ctx context.Context, part Part, from tenure.Position) (to tenure.Position, done bool, err error)
 
-// Whole returns a handler that does a part in one call. The part is done when do returns nil. If a part can take longer
-// than the drain timeout, use [Steps].
+// Whole returns a handler that processes a part in one call. The part is done when do returns nil. If a part can take
+// longer than the drain timeout, use [Steps].
 func Whole(do func(ctx context.Context, part Part) error) Handler {
 	if do == nil {
 		return Handler{}
@@ -41,17 +41,17 @@ func Whole(do func(ctx context.Context, part Part) error) Handler {
 	}}
 }
 
-// Steps returns a handler that does a part in many short calls. step does the next piece of work, advances the cursor,
-// and reports whether the part is done. After each call that returns false and no error, the cursor is stored as JSON.
-// The next call gets it back, in this process or another. The first call gets the zero value, and changes made by a
-// failed call are discarded.
+// Steps returns a handler that processes a part in many short calls. step does the next piece of work, advances the
+// cursor, and reports whether the part is done. After each call that returns false and no error, the cursor is stored
+// as JSON and passed to the next call, in this process or another. The first call receives the zero value, and changes
+// made by a failed call are discarded.
 //
-// [New] rejects a type C that JSON would not restore, such as a struct with unexported fields. Types with their own
-// JSON encoding are allowed, as C or as a named field. One is [time.Time], which keeps its nanoseconds and its UTC
-// offset but not the name of its location, so compare it with Equal.
+// [New] rejects a type C that would not survive a JSON round trip, such as a struct with unexported fields. Types with
+// a custom JSON encoding are allowed, as C or as a named field. That includes [time.Time], which keeps its nanoseconds
+// and UTC offset but not the name of its location, so compare it with Equal.
 //
-// The part is given up if its cursor cannot be stored (more than 64 KiB, or a string that is not UTF-8), or if the
-// stored one does not fit C.
+// The part is given up if its cursor cannot be stored (it exceeds 64 KiB, or contains invalid UTF-8), or if the stored
+// cursor cannot be decoded into C.
 func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done bool, err error)) Handler {
 	if step == nil {
 		return Handler{}
@@ -63,7 +63,8 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 			if err != nil {
 				return to, false, tenure.Permanent(err)
 			}
-			// The last cursor is not stored. If the part's end were lost, the next step would begin beyond it.
+			// The final cursor is not stored. If the part's completion were lost, the next step would start past the
+			// end.
 			if done, err = step(ctx, part, c); done || err != nil {
 				return to, done, err
 			}

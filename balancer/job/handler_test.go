@@ -58,7 +58,7 @@ func TestLastCursorIsNotStored(t *testing.T) {
 	})
 }
 
-// An operator resets parts to a number, to the beginning, and to something that is no cursor.
+// An operator resets parts to a number, to the beginning, and to an invalid cursor.
 func TestCursorsAfterAReset(t *testing.T) {
 	run(t, 3, func(t *testing.T, f *fleet) {
 		f.reset("0", `{"sequence_number":7}`)

@@ -36,7 +36,7 @@ type fleet struct {
 	t        *testing.T
 	sim      *etcdsim.Etcd // nil if etcd is real
 	connect  func() *clientv3.Client
-	patience time.Duration // only ends a test that hangs
+	timeout  time.Duration // only ends a test that hangs
 	clock    clock.Clock   // by which processes judge trust
 	group    tenure.Group
 	ids      []string
@@ -52,7 +52,7 @@ func run(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		etcd, began := etcdsim.New(t, rand.Uint64()), time.Now()
-		f := &fleet{sim: etcd, patience: time.Hour, clock: func() time.Duration { return time.Since(began) }}
+		f := &fleet{sim: etcd, timeout: time.Hour, clock: func() time.Duration { return time.Since(began) }}
 		f.connect = func() *clientv3.Client {
 			client, _ := etcd.Client()
 			return client
@@ -65,7 +65,7 @@ func run(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 func runReal(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 	t.Helper()
 	t.Parallel()
-	f := &fleet{patience: time.Minute, clock: clock.Boot()}
+	f := &fleet{timeout: time.Minute, clock: clock.Boot()}
 	f.connect = func() *clientv3.Client { return etcdtest.NewClient(t, etcdtest.Shared()) }
 	test(t, f.init(t, parts))
 }
@@ -133,8 +133,8 @@ func (p *process) result() error {
 	p.fleet.t.Helper()
 	select {
 	case <-p.done:
-	case <-time.After(p.fleet.patience):
-		p.fleet.t.Fatalf("Run has not returned after %v", p.fleet.patience)
+	case <-time.After(p.fleet.timeout):
+		p.fleet.t.Fatalf("Run has not returned after %v", p.fleet.timeout)
 	}
 	return p.err
 }
@@ -152,7 +152,7 @@ func (p *process) logged(message string) int { return p.logs.FilterMessageSnippe
 // await waits until the group's snapshot meets a condition, and returns the snapshot.
 func (f *fleet) await(what string, is func(*groups.Snapshot) bool) *groups.Snapshot {
 	f.t.Helper()
-	for limit := time.After(f.patience); ; {
+	for limit := time.After(f.timeout); ; {
 		s := f.mirror.Snapshot()
 		if is(s) {
 			return s
@@ -160,7 +160,7 @@ func (f *fleet) await(what string, is func(*groups.Snapshot) bool) *groups.Snaps
 		select {
 		case <-s.Changed():
 		case <-limit:
-			f.t.Fatalf("timed out after %v: %s", f.patience, what)
+			f.t.Fatalf("timed out after %v: %s", f.timeout, what)
 		}
 	}
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const doneBefore = "all parts were done before"
+const doneBefore = "all parts were already done"
 
-// Each part is done once, and all processes return when the job is done. A process that joins later has nothing to do,
-// and says so, until a checkpoint is reset.
+// Each part is done once, and all processes return when the job is done. A process that joins later logs that it has
+// nothing to do, until a checkpoint is reset.
 func TestJobCompletes(t *testing.T) {
 	t.Parallel()
 	test := func(t *testing.T, f *fleet) {
@@ -58,7 +58,7 @@ func TestJobCompletes(t *testing.T) {
 	t.Run("real", func(t *testing.T) { runReal(t, 6, test) })
 }
 
-// The log says why the group has a new plan.
+// The log gives the reason for a new plan.
 func TestPlansOfAJobHaveReasons(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {

@@ -14,29 +14,30 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// Ledger is a destination that records the progress of one part atomically with its effects. It is the authority on
-// that progress, not etcd. Package exactlyonce has one for Postgres. Its methods are never called concurrently.
+// Ledger is a destination that records the progress of one part atomically with its effects. The ledger, not etcd, is
+// the source of truth for that progress. Package exactlyonce implements it for Postgres. Its methods are never called
+// concurrently.
 type Ledger interface {
-	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first 200
-	// bytes of progress are stored in etcd, for screens only.
+	// Step does the next piece of work from the ledger's own cursor, and reports whether the part is done. The first
+	// 200 bytes of progress are stored in etcd, for display only.
 	Step(ctx context.Context) (done bool, progress string, err error)
 
-	// Done reports whether the ledger has the part as done. It must not change anything.
+	// Done reports whether the ledger records the part as done. It must not change anything.
 	Done(ctx context.Context) (bool, error)
 
 	// Close releases the ledger's resources. Its error is only logged.
 	Close() error
 }
 
-// WithLedger returns a handler that does a part in steps, like [Steps], but leaves the cursor to a [Ledger].
+// WithLedger returns a handler that processes a part in steps, like [Steps], but leaves the cursor to a [Ledger].
 //
-// open is called before the first step, and its error counts like that of a step. The ledger is closed when the part is
-// done or moves, and after a failed step: the retry opens another one.
+// open is called before the first step, and its error is treated like a step's. The ledger is closed when the part is
+// done or moves, and after a failed step: the retry opens a new one.
 //
-// Before [Job.Run] returns, it opens a ledger for each part that etcd has as done, and calls only Done. The process
-// does not own these parts, so Part.FencingToken is 0. Parts that the ledger does not have as done, as after a restore
-// from a backup, are worked on again. Errors of this check are retried like those of a step, and Run returns the last
-// one.
+// Before [Job.Run] returns, it opens a ledger for each part that is done according to etcd, and calls only Done. The
+// process does not own these parts, so Part.FencingToken is 0. Parts that are not done according to their ledger, for
+// example after a restore from a backup, are processed again. A failed check is retried like a step, and Run returns
+// the last error.
 func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handler {
 	return Handler{openLedger: open}
 }
@@ -44,7 +45,7 @@ func WithLedger(open func(ctx context.Context, part Part) (Ledger, error)) Handl
 // maxProgress is how many bytes of a ledger's progress are stored.
 const maxProgress = 200
 
-// lazyLedger opens a ledger in the first call that needs it, so that the rules of that call apply.
+// lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
 type lazyLedger struct {
 	open   func(ctx context.Context, part Part) (Ledger, error)
 	opened Ledger
@@ -74,7 +75,7 @@ func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (te
 	if len(progress) > maxProgress {
 		progress = progress[:maxProgress] + "…"
 	}
-	// Each step writes a checkpoint, even without a text: crashes are counted from the latest one.
+	// Each step writes a checkpoint, even if progress is empty, because crashes are counted from the latest checkpoint.
 	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err
 }
 
@@ -83,7 +84,7 @@ func (l *lazyLedger) close(log *zap.Logger) {
 		return
 	}
 	if err := <-goCall(l.opened.Close); err != nil {
-		log.Warn("ledger not closed", zap.Error(err))
+		log.Warn("closing the ledger failed", zap.Error(err))
 	}
 }
 
@@ -134,7 +135,7 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 	return done, err
 }
 
-// ledgerError means that it is unknown whether a ledger has a part as done.
+// ledgerError means that a ledger could not report whether a part is done.
 type ledgerError struct {
 	part string
 	err  error
@@ -146,7 +147,7 @@ func (e *ledgerError) Error() string {
 
 func (e *ledgerError) Unwrap() error { return e.err }
 
-// isLastCheck counts a failed check of the ledgers, and reports whether there must be no other one. j.mu is held.
+// isLastCheck counts a failed check of the ledgers, and reports whether to stop retrying. The caller holds j.mu.
 func (j *Job) isLastCheck(err *ledgerError) bool {
 	class, _ := retry.ClassOf(err)
 	if class == retry.Counted {

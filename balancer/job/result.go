@@ -32,7 +32,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%d of %d parts have failed: %s", len(parts), e.Parts, someOf(parts))
 }
 
-// stoppedError means that the context of Run was canceled before the job had ended.
+// stoppedError means that Run's context was canceled before the job ended.
 type stoppedError struct {
 	cause error
 	parts int
@@ -52,7 +52,7 @@ func (e *stoppedError) Error() string {
 
 func (e *stoppedError) Unwrap() error { return e.cause }
 
-// someOf joins texts, and only counts those after the tenth.
+// someOf joins the first ten texts, and appends a count of the rest.
 func someOf(texts []string) string {
 	const most = 10
 	if more := len(texts) - most; more > 0 {
@@ -61,7 +61,7 @@ func someOf(texts []string) string {
 	return strings.Join(texts, "; ")
 }
 
-// status is the state in etcd of the job's parts.
+// status is the state of the job's parts in etcd.
 type status struct {
 	group      *groups.Snapshot
 	parts      []string
@@ -70,7 +70,7 @@ type status struct {
 }
 
 // read returns the job's status, and adopts the parts in the group's list. A source may omit a part because another
-// process has begun it, and nothing else in etcd is sure to show that.
+// process has started it, and only that list reliably shows such parts.
 func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	group := records.NewReader(j.group)
 	if _, err := group.Read(ctx); err != nil {
@@ -91,8 +91,8 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	return s, nil
 }
 
-// exhausted reports whether the job has ended. Only the group's records tell whether parts were given up, and whether a
-// process that has joined since retries them.
+// exhausted reports whether the job has ended. Only the group's records show whether parts were given up, and whether a
+// process that joined later is retrying them.
 func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error) {
 	found, err := j.read(ctx, records)
 	if err != nil {
@@ -126,7 +126,7 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 		return true, nil
 	}
 	if j.wasDone {
-		j.log.Warn("all parts were done before, use another group to do them again", zap.Int("parts", len(found.parts)))
+		j.log.Warn("all parts were already done, use a new group to run them again", zap.Int("parts", len(found.parts)))
 	}
 	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
 	return true, nil
@@ -138,11 +138,11 @@ func (j *Job) outcome() (ended bool, result error) {
 	return j.ended, j.result
 }
 
-// lastLookTimeout is how long a process that has been stopped tries to find out which parts are left.
-const lastLookTimeout = 2 * time.Second
+// statusTimeout is how long a stopped process tries to determine which parts are left.
+const statusTimeout = 2 * time.Second
 
-// afterStop returns the result of a process that has left before it knew of the job's end. The calls that it has waited
-// for may have been the job's last ones.
+// afterStop returns the result for a process that left before it saw the job end. The calls that it waited for may have
+// completed the job.
 func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	stopped := &stoppedError{cause: context.Cause(ctx)}
 	j.mu.Lock()
@@ -156,10 +156,10 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 		return errors.Join(stopped, err)
 	}
 	defer records.Close()
-	// Operators allow a shutdown the drain timeout and the TTL, which the member may have used up while etcd was away.
+	// Operators allow the drain timeout plus the TTL for a shutdown. The member may have used that up during an outage.
 	allowed := cmp.Or(j.options.DrainTimeout, memberctx.DefaultDrainTimeout) +
 		cmp.Or(j.options.LeaseTTL, leasettl.MinDefault)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(lastLookTimeout, allowed-time.Since(stoppedAt)))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(statusTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
 	defer j.endings.awaitAll(ctx)
 	found, err := j.read(ctx, records)
@@ -174,7 +174,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 		return result
 	}
 	if err != nil {
-		j.log.Warn("unfinished parts unknown", zap.Error(err))
+		j.log.Warn("listing the unfinished parts failed", zap.Error(err))
 	}
 	stopped.parts, stopped.left = len(found.parts), found.open
 	for _, id := range slices.Sorted(maps.Keys(found.failed)) {
@@ -183,7 +183,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	return stopped
 }
 
-// concludeAfterStop does what the member does before a job ends.
+// concludeAfterStop repeats the checks that the member makes before a job ends.
 func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
 	ids, err := j.list(memberctx.WithRecords(ctx, records))
 	if err != nil || slices.Contains(ids, "") {

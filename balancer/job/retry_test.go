@@ -101,7 +101,7 @@ func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {
 	})
 }
 
-// A part waits for its next try. Meanwhile its process works on others, but never on more at a time than it may.
+// While a part waits for its retry, its process works on others, but never exceeds Parallelism.
 func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally
@@ -123,7 +123,7 @@ func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
 	})
 }
 
-// A part is not given up because a database is away for longer than its attempts last.
+// A part is not given up just because a database outage outlasts its attempts.
 func TestTransientFailuresAreNotPermanent(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls []time.Time
@@ -275,8 +275,8 @@ func TestAPartThatHangsIsPublished(t *testing.T) {
 	})
 }
 
-// Processes have died while they worked on some parts. A part with which two have died runs in isolation, so that its
-// next process dies without other parts. After too many, it is given up, and the others are done.
+// Processes have died while working on some parts. A part that has crashed two runs in isolation, so that the next
+// crash implicates no other part. After too many crashes it is given up, and the others are done.
 func TestPartsThatEndTheirProcess(t *testing.T) {
 	run(t, 6, func(t *testing.T, f *fleet) {
 		for part, died := range map[string]int{"1": 1, "2": 2, "3": 10, "4": 10} {

@@ -42,7 +42,7 @@ func TestPartFinishesWhileMemberLeaves(t *testing.T) {
 	})
 }
 
-// A job is stopped again and again. Only the step that says so ends the part, and no step is repeated or omitted.
+// A job is stopped repeatedly. Only a step that reports done ends the part, and no step is repeated or omitted.
 func TestStepsContinueAfterEachShutdown(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var rows []int
@@ -128,7 +128,7 @@ func TestPartFinishesDuringOutage(t *testing.T) {
 	})
 }
 
-// A call of the command hears of the drain and stops midway. That is neither the end of its part nor a failure.
+// A call made by the command sees the drain and stops midway. That neither completes its part nor counts as a failure.
 func TestCallStopsMidway(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		begun := make(chan struct{})

@@ -1,5 +1,5 @@
-// Package hubclient has the connection to Azure Event Hubs that package eventhubs and the command share: credentials
-// that can be replaced, events that can always be read, and cached properties.
+// Package hubclient provides the Azure Event Hubs client that package eventhubs and the command share. It adds
+// credential rotation, conversion of events that the SDK cannot read, and cached properties.
 package hubclient
 
 import (
@@ -31,8 +31,8 @@ type Client struct {
 	transport *transport
 	cache     cache
 
-	// login describes the credentials, for errors. file is the file that holds the connection string, if any.
-	login, file string
+	// credentials describes the credentials in errors. file is the file that holds the connection string, if any.
+	credentials, file string
 
 	renewing sync.Mutex
 	current  atomic.Pointer[azeventhubs.ConsumerClient]
@@ -67,7 +67,7 @@ func NewClientFromConnectionString(
 	parsed, err := azeventhubs.ParseConnectionString(connectionString)
 	switch {
 	case trim.HasQuotes(connectionString):
-		return nil, errors.New("the connection string is in quotation marks: leave them out")
+		return nil, errors.New("the connection string is in quotation marks: remove them")
 	case err != nil: // The SDK's error may contain the key.
 		return nil, errors.New("the connection string is not valid: it must have the parts Endpoint=sb://..., " +
 			"SharedAccessKeyName=... and SharedAccessKey=..., with semicolons between them")
@@ -82,7 +82,7 @@ func NewClientFromConnectionString(
 		eventHub = *parsed.EntityPath
 	}
 	c := newClient(client, to, eventHub, consumerGroup)
-	c.secret, c.login = connectionString, "the connection string"
+	c.secret, c.credentials = connectionString, "the connection string"
 	return c, nil
 }
 
@@ -100,7 +100,7 @@ func NewClientFromFile(
 	if err != nil {
 		return nil, err
 	}
-	c.file, c.login = name, "the connection string in "+name
+	c.file, c.credentials = name, "the connection string in "+name
 	return c, nil
 }
 
@@ -118,8 +118,8 @@ func readSecret(name string) (string, error) {
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
 	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
-		group: hubrules.Fold(group), transport: to, cache: cache{asking: semaphore.NewWeighted(1)},
-		login: "the Azure identity",
+		group: hubrules.Fold(group), transport: to, cache: cache{querying: semaphore.NewWeighted(1)},
+		credentials: "the Azure identity",
 	}
 	c.current.Store(client)
 	return c
@@ -143,16 +143,16 @@ func (c *Client) InstanceID() string { return c.SDK().InstanceID() }
 func (c *Client) NewPartitionClient(
 	partition string, options *azeventhubs.PartitionClientOptions,
 ) (*azeventhubs.PartitionClient, error) {
-	return c.SDK().NewPartitionClient(partition, options) //nolint:wrapcheck // It is the SDK's.
+	return c.SDK().NewPartitionClient(partition, options) //nolint:wrapcheck // Same errors as the SDK.
 }
 
 // GetEventHubProperties is [azeventhubs.ConsumerClient.GetEventHubProperties].
 func (c *Client) GetEventHubProperties(
 	ctx context.Context, options *azeventhubs.GetEventHubPropertiesOptions,
 ) (properties azeventhubs.EventHubProperties, _ error) {
-	err := c.ask(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
+	err := c.query(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
 		properties, err = client.GetEventHubProperties(ctx, options)
-		return err //nolint:wrapcheck // It is the SDK's.
+		return err //nolint:wrapcheck // Same errors as the SDK.
 	})
 	if err == nil {
 		c.cache.generation.Store(GenerationOf(properties))
@@ -164,9 +164,9 @@ func (c *Client) GetEventHubProperties(
 func (c *Client) GetPartitionProperties(
 	ctx context.Context, partition string, options *azeventhubs.GetPartitionPropertiesOptions,
 ) (properties azeventhubs.PartitionProperties, _ error) {
-	err := c.ask(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
+	err := c.query(ctx, func(client *azeventhubs.ConsumerClient) (err error) {
 		properties, err = client.GetPartitionProperties(ctx, partition, options)
-		return err //nolint:wrapcheck // It is the SDK's.
+		return err //nolint:wrapcheck // Same errors as the SDK.
 	})
 	return properties, err
 }
@@ -175,5 +175,5 @@ func (c *Client) GetPartitionProperties(
 func (c *Client) Close(ctx context.Context) error {
 	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
-	return c.SDK().Close(ctx) //nolint:wrapcheck // It is the SDK's.
+	return c.SDK().Close(ctx) //nolint:wrapcheck // Same errors as the SDK.
 }

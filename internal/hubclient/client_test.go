@@ -22,7 +22,7 @@ func TestUntidyNames(t *testing.T) {
 	require.ErrorContains(t, err, "quotation marks")
 }
 
-// Errors do not have the key of a connection string that is broken, or is given in the place of its file.
+// Errors never contain the key of a connection string that is malformed, or is passed instead of its file name.
 func TestKeysAreNotInErrors(t *testing.T) {
 	t.Parallel()
 	const key = "b3Blbi1zZXNhbWU="

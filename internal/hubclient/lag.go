@@ -10,8 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// lagHubAge is how old the hub's properties may be for Lag. A hub that was deleted and recreated can go unnoticed for
-// that long.
+// lagHubAge is the maximum age of the hub's cached properties in Lag. A recreated hub can go unnoticed for that long.
 const lagHubAge = time.Minute
 
 // Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any
@@ -34,9 +33,9 @@ func (c *Client) Lag(
 	return LagAfter(properties, generation, after, processed), nil
 }
 
-// LagAfter returns the number of a partition's events after a position, without those that are processed already or
-// have expired. generation is the hub's current one. All events count if the position has no sequence number, or
-// belongs to an earlier hub of the same name.
+// LagAfter returns the number of a partition's events after a position, excluding processed and expired ones.
+// generation is the hub's current generation. All events count if the position has no sequence number, or belongs to an
+// earlier hub of the same name.
 //
 // Query Event Hubs after reading the position, see [IsOfEarlierHub].
 func LagAfter(
@@ -53,8 +52,8 @@ func LagAfter(
 	return max(0, last-before-seqset.Count(processed, before, last))
 }
 
-// IsOfEarlierHub reports whether a position is known to belong to an earlier hub of the same name. One without a
-// generation does if it is past the partition's end.
+// IsOfEarlierHub reports whether a position is known to belong to an earlier hub of the same name. For a position
+// without a generation, that is the case if it is past the partition's end.
 func IsOfEarlierHub(partition azeventhubs.PartitionProperties, generation string, at tenure.Position) bool {
 	if at.Generation() != "" {
 		return at.Generation() != generation

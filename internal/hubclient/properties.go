@@ -11,54 +11,54 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// cache has the properties of the client's hub. One query serves all partitions.
+// cache holds the properties of the client's hub. One query serves all partitions.
 type cache struct {
-	asking     *semaphore.Weighted // guards asked and properties
-	asked      time.Time
+	querying   *semaphore.Weighted // guards queried and properties
+	queried    time.Time
 	properties azeventhubs.EventHubProperties
 
 	generation atomic.Value // of the latest properties, a string
 	partitions sync.Map     // cachedPartition, by partition id
 }
 
-// HubProperties returns the hub's properties. They may be cached if they were queried after the given time.
+// HubProperties returns the hub's properties, from the cache if they were queried after since.
 func (c *Client) HubProperties(ctx context.Context, since time.Time) (azeventhubs.EventHubProperties, error) {
-	if c.cache.asking.Acquire(ctx, 1) != nil {
+	if c.cache.querying.Acquire(ctx, 1) != nil {
 		return azeventhubs.EventHubProperties{}, context.Cause(ctx)
 	}
-	defer c.cache.asking.Release(1)
-	if c.cache.asked.After(since) {
+	defer c.cache.querying.Release(1)
+	if c.cache.queried.After(since) {
 		return c.cache.properties, nil
 	}
-	asked := time.Now()
+	queried := time.Now()
 	properties, err := c.GetEventHubProperties(ctx, nil)
 	if err != nil {
 		return properties, fmt.Errorf("get the properties of event hub %s: %w", c.group.Stream, err)
 	}
-	c.cache.asked, c.cache.properties = asked, properties
+	c.cache.queried, c.cache.properties = queried, properties
 	return properties, nil
 }
 
-// cachedPartition is the cached properties of a partition.
+// cachedPartition holds the cached properties of a partition.
 type cachedPartition struct {
-	asked      time.Time
+	queried    time.Time
 	properties azeventhubs.PartitionProperties
 }
 
-// PartitionProperties returns a partition's properties. They may be cached if they were queried after the given time.
+// PartitionProperties returns a partition's properties, from the cache if they were queried after since.
 func (c *Client) PartitionProperties(
 	ctx context.Context, id string, since time.Time,
 ) (azeventhubs.PartitionProperties, error) {
 	known, _ := c.cache.partitions.Load(id)
-	if last, found := known.(cachedPartition); found && last.asked.After(since) {
+	if last, found := known.(cachedPartition); found && last.queried.After(since) {
 		return last.properties, nil
 	}
-	asked := time.Now()
+	queried := time.Now()
 	properties, err := c.GetPartitionProperties(ctx, id, nil)
 	if err != nil {
 		return properties, fmt.Errorf("get the properties of partition %s: %w", id, err)
 	}
-	c.cache.partitions.Store(id, cachedPartition{asked, properties})
+	c.cache.partitions.Store(id, cachedPartition{queried, properties})
 	return properties, nil
 }
 

@@ -13,31 +13,32 @@ import (
 	"github.com/tenure-go/tenure/internal/authfail"
 )
 
-// LinkOpens is how long a link must be open without an event to count as accepted: Event Hubs rejects a link at once.
-const LinkOpens = 10 * time.Second
+// LinkAcceptedAfter is how long a link must stay open without an event to count as accepted. Event Hubs rejects a link
+// immediately.
+const LinkAcceptedAfter = 10 * time.Second
 
-// ErrUnauthorized means that Event Hubs rejects the client's key, SAS token or identity, or that the client lacks the
+// ErrUnauthorized means that Event Hubs rejected the client's key, SAS token or identity, or that the client has no
 // permission to read.
 var ErrUnauthorized = errors.New("event hubs rejects the client")
 
 // ErrRenewed means that a call has failed with a client that was replaced in the meantime. The call must be retried.
 var ErrRenewed = errors.New("the connection string has been replaced")
 
-// isRefused reports whether Event Hubs rejects the client's key, token or identity, or whether that lacks a permission.
-// For queries, the SDK does not export the type of the error.
-func isRefused(err error) bool {
+// isUnauthorized reports whether err is an authentication or authorization failure. For queries, the SDK does not
+// export the type of the error.
+func isUnauthorized(err error) bool {
 	var answer interface{ RPCCode() int }
 	hub, known := errors.AsType[*azeventhubs.Error](err)
 	return known && hub.Code == azeventhubs.ErrorCodeUnauthorizedAccess ||
 		errors.As(err, &answer) && answer.RPCCode() == http.StatusUnauthorized
 }
 
-// ask queries the hub with the SDK's client, and retries if the connection string was replaced.
-func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerClient) error) error {
-	what := "asking about event hub " + c.group.Namespace + "/" + c.group.Stream
+// query sends a request to the hub with the SDK's client, and retries if the connection string was replaced.
+func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerClient) error) error {
+	what := "querying event hub " + c.group.Namespace + "/" + c.group.Stream
 	for {
 		used := c.SDK()
-		err := question(used)
+		err := request(used)
 		if err == nil {
 			authfail.Of(ctx).Accepted(what)
 			return nil
@@ -48,18 +49,18 @@ func (c *Client) ask(ctx context.Context, question func(*azeventhubs.ConsumerCli
 	}
 }
 
-// Renew handles the failure of a call with the client used. If Event Hubs has rejected the connection string and its
-// file has changed, it creates a new client. It returns ErrRenewed if the current client is not the one used. Otherwise
-// it returns the error, with a remedy if the client was rejected.
+// Renew handles err from a call that was made with the SDK client used. If Event Hubs rejected the connection string
+// and its file has changed, Renew creates a new client. It returns ErrRenewed if used is no longer the current client.
+// Otherwise it returns err, with a remedy if the credentials were rejected.
 func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
 	if c.SDK() == used {
-		if !isRefused(err) {
+		if !isUnauthorized(err) {
 			return err
 		}
 		if fileErr := c.reloadClient(); fileErr != nil {
-			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.login, fileErr)
+			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
 			authfail.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
 			return fmt.Errorf("%w: %w", remedy, err)
 		}
@@ -69,8 +70,8 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, wh
 	return ErrRenewed
 }
 
-// reloadClient creates a new client if the file with the connection string has changed. Otherwise it returns an error
-// that says what to do. The caller holds c.renewing.
+// reloadClient creates a new client if the file with the connection string has changed. Otherwise it returns the remedy
+// as an error. The caller holds c.renewing.
 func (c *Client) reloadClient() error {
 	if c.file == "" {
 		return errors.New("it needs the Listen right, or, for an identity, the role Azure Event Hubs Data Receiver")

@@ -55,9 +55,9 @@ func dialWebSocket(
 	}
 	switch {
 	case err != nil && response != nil:
-		return nil, fmt.Errorf("open a web socket to %s: %s: %w", address, response.Status, err)
+		return nil, fmt.Errorf("open a WebSocket to %s: %s: %w", address, response.Status, err)
 	case err != nil:
-		return nil, fmt.Errorf("open a web socket to %s: %w", address, err)
+		return nil, fmt.Errorf("open a WebSocket to %s: %w", address, err)
 	}
 	return &webSocket{conn, websocket.JoinMessages(conn, "")}, nil
 }

@@ -1,5 +1,5 @@
-// Package hubrules has the conventions that the checkpoint stores of all Event Hubs clients share: how names are
-// folded, and which values are placeholders. It does not import the SDK.
+// Package hubrules implements the conventions that the checkpoint stores of all Event Hubs clients share: how names are
+// case-folded, and which values are placeholders. It does not import the SDK.
 package hubrules
 
 import (
@@ -28,7 +28,7 @@ func isNumber(s string) bool {
 
 func foldASCII(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
-		return s // as most names, and it needs no copy
+		return s // the common case, which needs no copy
 	}
 	folded := []byte(s)
 	for i, c := range folded {
@@ -60,7 +60,7 @@ func Clean(at tenure.Position) tenure.Position {
 }
 
 // CleanCheckpoint applies [Clean], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
-// namespace of [tenure.NewGroup] are not those of an event hub, and are returned unchanged.
+// namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
 	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
 		c.Position, c.EmptyOffset = Clean(c.Position), false

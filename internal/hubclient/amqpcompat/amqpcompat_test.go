@@ -297,8 +297,8 @@ func FuzzMessage(f *testing.F) {
 		if isPlain(message) {
 			require.NoError(t, try(message))
 		}
-		if instead, changed := normalize(message); changed {
-			require.NoError(t, try(instead))
+		if replacement, changed := normalize(message); changed {
+			require.NoError(t, try(replacement))
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// bufferSize has room for two frames of the maximum size that the SDK allows. If a larger size is received, the data
-	// are not frames.
+	// bufferSize fits two frames of the maximum size that the SDK allows. A larger size means that the data is not
+	// AMQP.
 	bufferSize = 128 << 10
 
 	headerSize = 8 // of a frame, and also of a protocol header
@@ -22,9 +22,9 @@ type Conn struct {
 
 	buffer *bufio.Reader
 	ready  bytes.Buffer // bytes to return from Read
-	opaque bool         // the data are not frames and are passed through
+	opaque bool         // the data is not AMQP, and is passed through
 
-	// partial holds the messages that were received in part, by channel and link.
+	// partial holds partially received messages, by channel and link.
 	partial map[uint64]*message
 }
 
@@ -36,13 +36,13 @@ func Wrap(inner net.Conn) *Conn {
 func (c *Conn) Read(to []byte) (int, error) {
 	for c.ready.Len() == 0 {
 		if c.opaque {
-			return c.buffer.Read(to) //nolint:wrapcheck // A connection's own.
+			return c.buffer.Read(to) //nolint:wrapcheck // Returned as a net.Conn would.
 		}
 		if err := c.fill(); err != nil {
 			return 0, err
 		}
 	}
-	return c.ready.Read(to) //nolint:wrapcheck // It has none.
+	return c.ready.Read(to) //nolint:wrapcheck // A non-empty buffer cannot fail.
 }
 
 // fill reads until there are bytes to return, and processes all complete frames.
@@ -50,7 +50,7 @@ func (c *Conn) fill() error {
 	for size := headerSize; c.ready.Len() == 0 || size <= c.buffer.Buffered(); {
 		frame, err := c.buffer.Peek(size)
 		if err != nil {
-			return err //nolint:wrapcheck // A connection's own.
+			return err //nolint:wrapcheck // Returned as a net.Conn would.
 		}
 		whole := headerSize
 		if string(frame[:4]) != "AMQP" {
@@ -71,7 +71,7 @@ func (c *Conn) fill() error {
 	return nil
 }
 
-// examine returns the bytes that replace a frame. They are empty while further frames of its message are missing.
+// examine returns the bytes that replace a frame, or none while its message is incomplete.
 func (c *Conn) examine(frame []byte) []byte {
 	t, ok := parseTransfer(frame)
 	if !ok {
@@ -92,7 +92,7 @@ func (c *Conn) examine(frame []byte) []byte {
 	}
 	delete(c.partial, t.link)
 	if !t.aborted {
-		m.mend()
+		m.convert()
 	}
 	return m.frames()
 }
@@ -100,19 +100,19 @@ func (c *Conn) examine(frame []byte) []byte {
 // message is a message received so far, in one or more frames.
 type message struct{ heads, parts [][]byte }
 
-// mend replaces the message if the SDK would reject it. The new message is put into the first frame, because links
+// convert replaces the message if the SDK would reject it. The new message is put into the first frame, because links
 // count frames and the SDK accepts frames of any size.
-func (m *message) mend() {
-	if mended, changed := normalize(bytes.Join(m.parts, nil)); changed {
+func (m *message) convert() {
+	if converted, changed := normalize(bytes.Join(m.parts, nil)); changed {
 		clear(m.parts)
-		m.parts[0] = mended
+		m.parts[0] = converted
 	}
 }
 
 func (m *message) frames() []byte {
 	var frames []byte
 	for i, head := range m.heads {
-		binary.BigEndian.PutUint32(head, uint32(len(head)+len(m.parts[i]))) //nolint:gosec // A message has some megabytes.
+		binary.BigEndian.PutUint32(head, uint32(len(head)+len(m.parts[i]))) //nolint:gosec // At most a few megabytes.
 		frames = append(append(frames, head...), m.parts[i]...)
 	}
 	return frames

@@ -35,8 +35,8 @@ func section(message []byte) (kind uint64, descriptor, value, rest []byte) {
 	return unsigned(message[2:begin]), message[:begin], message[begin:n], message[n:]
 }
 
-// isPlain reports whether a message has only what most events have, which the SDK is certain to decode. Since isPlain
-// runs for each event, it does not copy any bytes.
+// isPlain reports whether a message contains only common types, which the SDK is certain to decode. It runs for every
+// event, so it copies nothing.
 func isPlain(message []byte) bool {
 	for len(message) > 0 {
 		kind, _, value, rest := section(message)
@@ -62,22 +62,22 @@ func isPlain(message []byte) bool {
 	return true
 }
 
-// normalize returns a replacement for a message that the SDK rejects. changed is false if the SDK accepts the message, or
-// if the event cannot be identified.
-func normalize(message []byte) (instead []byte, changed bool) {
+// normalize returns a replacement for a message that the SDK rejects. changed is false if the SDK accepts the message,
+// or if the event cannot be identified.
+func normalize(message []byte) (replacement []byte, changed bool) {
 	if isPlain(message) {
 		return nil, false
 	}
-	refusal := try(message)
-	if refusal == nil {
+	rejection := try(message)
+	if rejection == nil {
 		return nil, false
 	}
-	if !errors.Is(refusal, errSizes) {
-		if instead = mend(message); try(instead) == nil {
-			return instead, true
+	if !errors.Is(rejection, errSizes) {
+		if replacement = convert(message); try(replacement) == nil {
+			return replacement, true
 		}
 	}
-	return undecoded(message, refusal)
+	return undecoded(message, rejection)
 }
 
 var errSizes = errors.New("invalid sizes: a value declares more elements than it has bytes, or does not end " +
@@ -92,14 +92,14 @@ func try(message []byte) error {
 	for _, name := range []string{partitionKey, offset} {
 		if value, found := decoded.Annotations[name]; found {
 			if _, isText := value.(string); !isText {
-				return fmt.Errorf("%s is a %T and no string", name, value)
+				return fmt.Errorf("%s is a %T, not a string", name, value)
 			}
 		}
 	}
 	return nil
 }
 
-func decode(message []byte) (decoded amqp.Message, refusal error) {
+func decode(message []byte) (decoded amqp.Message, rejection error) {
 	for left := message; len(left) > 0; {
 		_, _, value, rest := section(left)
 		if !isComplete(value, 0) {
@@ -109,10 +109,10 @@ func decode(message []byte) (decoded amqp.Message, refusal error) {
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			refusal = fmt.Errorf("the SDK's decoder panics: %v", r)
+			rejection = fmt.Errorf("the SDK's decoder panics: %v", r)
 		}
 	}()
-	return decoded, decoded.UnmarshalBinary(message) //nolint:wrapcheck // The caller says what of.
+	return decoded, decoded.UnmarshalBinary(message) //nolint:wrapcheck // The caller adds the context.
 }
 
 // decodeValue returns a single value as the SDK decodes it.
@@ -121,12 +121,12 @@ func decodeValue(value []byte) (any, error) {
 	return decoded.Value, err
 }
 
-// Annotation is the name of the annotation with the reason why the SDK could not decode an event.
+// Annotation is the name of the annotation that holds the reason why the SDK could not decode an event.
 const Annotation = "x-opt-tenure-undecoded"
 
-// undecoded returns a message that identifies the event it replaces, with the reason, and the original message as its
-// body. It returns nothing if the message is not an event.
-func undecoded(message []byte, reason error) (instead []byte, ok bool) {
+// undecoded returns a placeholder that identifies the event, carries the reason, and has the original message as its
+// body. ok is false if the message is not an event.
+func undecoded(message []byte, reason error) (replacement []byte, ok bool) {
 	event := amqp.Message{Annotations: amqp.Annotations{Annotation: reason.Error()}, Data: [][]byte{message}}
 	for left := message; len(left) > 0; {
 		kind, _, annotations, rest := section(left)
@@ -141,8 +141,8 @@ func undecoded(message []byte, reason error) (instead []byte, ok bool) {
 			}
 		}
 	}
-	instead, err := event.MarshalBinary()
-	return instead, err == nil && event.Annotations[sequenceNumber] != nil && try(instead) == nil
+	replacement, err := event.MarshalBinary()
+	return replacement, err == nil && event.Annotations[sequenceNumber] != nil && try(replacement) == nil
 }
 
 // Undecodable returns the reason why the SDK could not decode an event, given its system properties, or "" if it could.

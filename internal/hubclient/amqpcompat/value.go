@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Codes of those AMQP types that are handled individually. Compound types, from codeList8 on, have a size and a count.
-// These take a byte each if the upper half of the code is even, and otherwise four.
+// Codes of the AMQP types that are handled individually. Compound types, from codeList8 on, have a size and a count.
+// These take one byte each if the code's high nibble is even, and otherwise four.
 const (
 	codeDescribed  = 0x00
 	codeTrue       = 0x41
@@ -21,8 +21,8 @@ const (
 	codeMap32      = 0xd1
 	codeArray32    = 0xf0
 
-	// texts are the codes of strings and symbols, binaries those of bytes, and simple those of all other types without
-	// parts that the SDK supports.
+	// texts lists the codes of strings and symbols, binaries the codes of byte strings, and simple the codes of all
+	// other scalar types that the SDK supports.
 	texts    = "\xa1\xa3\xb1\xb3"
 	binaries = "\xa0\xb0"
 	simple   = "\x40\x41\x42\x43\x44\x50\x51\x52\x53\x54\x55\x56\x60\x61\x70\x71\x72\x80\x81\x82\x83\x98"
@@ -51,8 +51,8 @@ func unsigned(b []byte) (n uint64) {
 	return n
 }
 
-// length returns how many bytes follow the code of a value, or -1 if b is too short. It depends on the upper half of
-// the code.
+// length returns how many bytes follow the code of a value, as determined by the code's high nibble, or -1 if b is too
+// short.
 func length(code byte, b []byte) int {
 	n := -1
 	switch kind := code >> 4; {
@@ -157,13 +157,13 @@ func entries(value []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// deepest is the maximum nesting of values.
-const deepest = 32
+// maxDepth is the maximum nesting of values.
+const maxDepth = 32
 
 // isComplete reports whether a value and its parts have the sizes that they declare. Decoding such a value takes memory
 // proportional to its length.
 func isComplete(value []byte, depth int) bool {
-	if value == nil || depth > deepest {
+	if value == nil || depth > maxDepth {
 		return false
 	}
 	for part := range parts(value) {
