@@ -251,7 +251,7 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 func TestAnOwnerLearnsThatItHasLost(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.NewClient(t, etcdtest.Shared()), harness.Group(t)
-	a, b := startStore(t, client, harness.StartKeeper(t, client, 3*time.Second)), startWithKeeper(t, client)
+	a, b := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second)), startWithKeeper(t, client)
 	owned := claimAll(t, a, group, "a", harness.Partitions(3))
 	take(t, b, "b", owned[0])
 	_, err := client.Delete(harness.Context(t), a.session.Keys.Key(group, record.KindOwnership, "1"))

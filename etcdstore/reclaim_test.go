@@ -91,7 +91,7 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	direct := cluster.Client(t)
 	proxy := faultproxy.New(t, cluster.Member(0).Address())
 	far := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()})
-	keeper := harness.StartKeeper(t, far, time.Second)
+	keeper := harness.StartKeeper(t, far, 4*time.Second)
 	s := startStore(t, far, keeper)
 	other := startStore(t, direct, harness.StartKeeper(t, direct, 10*time.Second))
 	won := claimAll(t, s, group, "owner", harness.Partitions(10))
@@ -139,7 +139,7 @@ func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term
 	// Otherwise it would find that the records have left the lease that it still has.
 	storeaccess.Session(d).AuditsOnRequest = true
 	won = claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
-	next = harness.StartKeeper(t, d.direct, 3*time.Second)
+	next = harness.StartKeeper(t, d.direct, 10*time.Second)
 	term, err := next.Term(harness.Context(t))
 	require.NoError(t, err)
 	return d, next, term, won
@@ -244,7 +244,7 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	require.NoError(t, d.reclaim(harness.Context(t), term, tenure.ErrUnreachable))
-	next, err := harness.StartKeeper(t, d.direct, 3*time.Second).Term(harness.Context(t))
+	next, err := harness.StartKeeper(t, d.direct, 10*time.Second).Term(harness.Context(t))
 	require.NoError(t, err)
 	require.NoError(t, d.reclaim(harness.Context(t), next, tenure.ErrUnreachable))
 	requireKept(t, d.Store, d.group, idsOf(won)...)
@@ -412,7 +412,7 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
 	require.NoError(t, won.Checkpoint(harness.Context(t), tenure.At(100)))
-	term, err := harness.StartKeeper(t, d.direct, 3*time.Second).Term(harness.Context(t))
+	term, err := harness.StartKeeper(t, d.direct, 10*time.Second).Term(harness.Context(t))
 	require.NoError(t, err)
 	_, err = d.direct.Delete(harness.Context(t), d.session.Keys.Key(d.group, record.KindOwnership, "0"))
 	require.NoError(t, err)

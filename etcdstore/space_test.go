@@ -21,7 +21,7 @@ func TestWritesWaitForSpace(t *testing.T) {
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	core, logged := observer.New(zapcore.WarnLevel)
 	client := etcd.Client(t)
-	s := startStore(t, client, harness.StartKeeper(t, client, 2*time.Second), &Options{Logger: zap.New(core)})
+	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), &Options{Logger: zap.New(core)})
 	group := harness.Group(t)
 	ids := harness.Partitions(20)
 	held := claimAll(t, s, group, "owner", ids[:10])

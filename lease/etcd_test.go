@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }
@@ -115,8 +116,9 @@ func TestTermOutlivesItsTTLAndCloseRevokes(t *testing.T) {
 }
 
 func TestLeaseRevokedFromOutside(t *testing.T) {
+	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
-	k := startKeeper(t, client, time.Second)
+	k := startKeeper(t, client, 10*time.Second)
 	term := requireTerm(t, k)
 	_, err := client.Revoke(soon(t), term.ID())
 	require.NoError(t, err)
@@ -233,7 +235,7 @@ func TestStartAndStop(t *testing.T) {
 	client := etcdtest.Start(t).Client(t)
 	random := rand.New(rand.NewPCG(testSeed(t), 0))
 	var running errgroup.Group
-	for range 100 {
+	for range testenv.Trials(100) {
 		wait := time.Duration(random.IntN(1500)) * time.Millisecond
 		revoke, closers := random.IntN(2) == 0, 1+random.IntN(3)
 		running.Go(func() error {

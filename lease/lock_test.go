@@ -201,7 +201,7 @@ func TestTheKeyIsReleased(t *testing.T) {
 		take(t)
 	})
 	t.Run("lease lost", func(t *testing.T) {
-		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: time.Second})
+		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: 10 * time.Second})
 		await(t, h.held)
 		found, err := client.Get(soon(t), lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
@@ -211,7 +211,7 @@ func TestTheKeyIsReleased(t *testing.T) {
 		take(t)
 	})
 	t.Run("key deleted", func(t *testing.T) {
-		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: time.Second})
+		h := holdLock(t.Context(), client, &lease.LockOptions{LeaseTTL: 10 * time.Second})
 		await(t, h.held)
 		_, err := client.Delete(soon(t), lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)

@@ -4,8 +4,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // Completion offers the names that exist in etcd, and nothing if etcd does not answer.
@@ -24,7 +27,7 @@ func TestCompletion(t *testing.T) {
 	} {
 		words := append(strings.Fields(strings.TrimSuffix(args, "|")), "")
 		words = slices.Insert(words, 1, "--endpoints", s.endpoints)
-		r := command(t, nil, append([]string{"__complete"}, words...)...)
+		r := completeInTime(t, words)
 		r.require(t, exitOK)
 		lines := strings.Split(strings.TrimSpace(r.stdout), "\n")
 		require.Equal(t, want, strings.Join(lines[:len(lines)-1], " "), args)
@@ -32,4 +35,18 @@ func TestCompletion(t *testing.T) {
 	r := command(t, nil, "__complete", "top", "--endpoints", "localhost:1", "--dial-timeout", "100ms", "")
 	r.require(t, exitOK)
 	require.Equal(t, ":36\n", r.stdout, "only the directive for the shell")
+}
+
+// completeInTime requests completions. Completion gives up silently if etcd is slow, so a request that took that long
+// on a busy machine says nothing, and is repeated.
+func completeInTime(t *testing.T, words []string) result {
+	t.Helper()
+	for ctx := harness.Context(t); ; {
+		began := time.Now()
+		r := command(t, nil, append([]string{"__complete"}, words...)...)
+		if time.Since(began) < completeLimit {
+			return r
+		}
+		require.NoError(t, ctx.Err(), "completion always times out")
+	}
 }

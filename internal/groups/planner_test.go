@@ -21,8 +21,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
+// becomePlanner elects a planner. Tests that write as the planner run in virtual time: on a busy machine, its lease of
+// two seconds could expire, or a slow write could be retried, which both result in ErrNotPlanner.
 func becomePlanner(t *testing.T, s *stores, group tenure.Group, who string) *Planner {
 	t.Helper()
 	p, err := s.BecomePlanner(harness.Context(t), group, who, "")
@@ -40,31 +43,33 @@ func assignTo(ids ...string) *Assignment { return &Assignment{Partitions: ids} }
 // one noticing.
 func TestOnlyThePlannerAssigns(t *testing.T) {
 	t.Parallel()
-	cluster, group := etcdtest.Start(t), harness.Group(t)
-	client := cluster.Client(t)
-	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second), nil)
-	first := becomePlanner(t, s, group, "a")
-	_, err := first.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	require.NoError(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})))
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := etcdsim.New(t, 1).Client()
+		group := harness.Group(t)
+		s := startStore(t, client, nil)
+		first := becomePlanner(t, s, group, "a")
+		_, err := first.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		require.NoError(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})))
 
-	_, err = client.Delete(harness.Context(t), first.key)
-	require.NoError(t, err)
-	second := becomePlanner(t, s, group, "b")
-	told, err := second.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	require.Equal(t, []string{"0", "1"}, told["a"].Partitions, "the plan before")
-	require.NoError(t, second.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
+		_, err = client.Delete(harness.Context(t), first.key)
+		require.NoError(t, err)
+		second := becomePlanner(t, s, group, "b")
+		told, err := second.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		require.Equal(t, []string{"0", "1"}, told["a"].Partitions, "the plan before")
+		require.NoError(t, second.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
 
-	require.ErrorIs(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})), ErrNotPlanner)
-	_, err = first.Assignments(harness.Context(t))
-	require.ErrorIs(t, err, ErrNotPlanner)
-	told, err = second.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	require.Equal(t, []string{"0"}, told["a"].Partitions)
-	require.Equal(t, []string{"1"}, told["b"].Partitions)
-	first.Resign(t.Context())
-	second.Resign(t.Context())
+		require.ErrorIs(t, first.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1")})), ErrNotPlanner)
+		_, err = first.Assignments(harness.Context(t))
+		require.ErrorIs(t, err, ErrNotPlanner)
+		told, err = second.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		require.Equal(t, []string{"0"}, told["a"].Partitions)
+		require.Equal(t, []string{"1"}, told["b"].Partitions)
+		first.Resign(t.Context())
+		second.Resign(t.Context())
+	})
 }
 
 // TestAPlannerThatHangsIsReplaced has a process renew its leases while its planner does nothing.
@@ -208,47 +213,53 @@ func TestPlansCostWaitingMembersNothing(t *testing.T) {
 // TestALateAssignmentIsRefused sends a copy of a planner's first write after its second one.
 func TestALateAssignmentIsRefused(t *testing.T) {
 	t.Parallel()
-	d := startDistant(t)
-	p := becomePlanner(t, d.stores, d.group, "a")
-	defer p.Resign(t.Context())
-	_, err := p.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	var first *pb.TxnRequest
-	d.sent.SetHooks(func(request *pb.TxnRequest) { first = proto.CloneOf(request) }, nil)
-	require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1"), "b": nil})))
-	d.sent.SetHooks(nil, nil)
-	require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
+	synctest.Test(t, func(t *testing.T) {
+		txns := network.NewTxnCounter()
+		client, _ := etcdsim.New(t, 1).Client(txns.OnClient)
+		p := becomePlanner(t, startStore(t, client, nil), harness.Group(t), "a")
+		defer p.Resign(t.Context())
+		_, err := p.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		var first *pb.TxnRequest
+		txns.SetHooks(func(request *pb.TxnRequest) { first = proto.CloneOf(request) }, nil)
+		require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0", "1"), "b": nil})))
+		txns.SetHooks(nil, nil)
+		require.NoError(t, p.Assign(harness.Context(t), planOf(byOwner{"a": assignTo("0"), "b": assignTo("1")})))
 
-	answer, err := pb.NewKVClient(d.direct.ActiveConnection()).Txn(harness.Context(t), first)
-	require.NoError(t, err)
-	require.False(t, answer.GetSucceeded())
-	told, err := p.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	require.Len(t, told, 2)
-	require.Equal(t, []string{"0"}, told["a"].Partitions)
+		answer, err := pb.NewKVClient(client.ActiveConnection()).Txn(harness.Context(t), first)
+		require.NoError(t, err)
+		require.False(t, answer.GetSucceeded())
+		told, err := p.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		require.Len(t, told, 2)
+		require.Equal(t, []string{"0"}, told["a"].Partitions)
+	})
 }
 
 // TestAssignmentsOfManyPartitionsAreSpread counts the transactions of a plan for so many partitions that etcd would be
 // busy for long if they were all claimed at once.
 func TestAssignmentsOfManyPartitionsAreSpread(t *testing.T) {
 	t.Parallel()
-	d := startDistant(t)
-	p := becomePlanner(t, d.stores, d.group, "a")
-	defer p.Resign(t.Context())
-	_, err := p.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	const members = 6
-	assignments := make(map[string]*Assignment)
-	for i := range members {
-		assignments[strconv.Itoa(i)] = assignTo(harness.Partitions(maxPartitionsPerWrite / 2)...)
-	}
-	var sent atomic.Int32
-	d.sent.SetHooks(func(*pb.TxnRequest) { sent.Add(1) }, nil)
-	require.NoError(t, p.Assign(harness.Context(t), planOf(assignments)))
-	require.EqualValues(t, members/2, sent.Load())
-	told, err := p.Assignments(harness.Context(t))
-	require.NoError(t, err)
-	require.Len(t, told, members)
+	synctest.Test(t, func(t *testing.T) {
+		txns := network.NewTxnCounter()
+		client, _ := etcdsim.New(t, 1).Client(txns.OnClient)
+		p := becomePlanner(t, startStore(t, client, nil), harness.Group(t), "a")
+		defer p.Resign(t.Context())
+		_, err := p.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		const members = 6
+		assignments := make(map[string]*Assignment)
+		for i := range members {
+			assignments[strconv.Itoa(i)] = assignTo(harness.Partitions(maxPartitionsPerWrite / 2)...)
+		}
+		var sent atomic.Int32
+		txns.SetHooks(func(*pb.TxnRequest) { sent.Add(1) }, nil)
+		require.NoError(t, p.Assign(harness.Context(t), planOf(assignments)))
+		require.EqualValues(t, members/2, sent.Load())
+		told, err := p.Assignments(harness.Context(t))
+		require.NoError(t, err)
+		require.Len(t, told, members)
+	})
 }
 
 // TestAReaderFollowsItsGroup compares a reader with a new one after each of many changes.
