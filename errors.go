@@ -12,24 +12,24 @@ var (
 	// stop handling the partition's events.
 	ErrOwnershipLost = errors.New("ownership lost")
 
-	// ErrCheckpointConflict means that another client has written the checkpoint without a fence. Nothing was written,
-	// unless the error is also an [ErrOutcomeUnknown]. The partition has no other owner. To continue, the caller must
+	// ErrCheckpointConflict means that another client wrote the checkpoint without a fence. Nothing was written, unless
+	// the error is also an [ErrOutcomeUnknown]. The partition has not changed owners. To continue, the caller must
 	// claim it again and resume from the new checkpoint.
 	ErrCheckpointConflict = errors.New("checkpoint changed by another writer")
 
-	// ErrCompareFailed means that a compare among the caller's own operations does not hold. Nothing was written, neither
-	// the checkpoint nor the operations, unless the error is also an [ErrOutcomeUnknown]. The error contains a
-	// [CompareError] for each such compare. The caller can read the records again, and retry.
+	// ErrCompareFailed means that a compare in the caller's operations failed. Neither the checkpoint nor the
+	// operations were written, unless the error is also an [ErrOutcomeUnknown]. The error wraps a [CompareError] for
+	// each failed compare. The caller can reread its keys and retry.
 	ErrCompareFailed = errors.New("compare failed")
 
-	// ErrOutcomeUnknown means that the caller's context ended, or the store was closed, before the outcome of a request
-	// was known. etcd may have applied it, or may still apply it.
+	// ErrOutcomeUnknown means that the caller's context was canceled, or the store was closed, before the outcome of a
+	// request was known. etcd may have applied the request, or may still apply it.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 
-	// ErrCorruptRecord means that a stored record cannot be decoded. The error contains a [RecordError].
+	// ErrCorruptRecord means that a stored record cannot be decoded. The error wraps a [RecordError].
 	ErrCorruptRecord = errors.New("corrupt record")
 
-	// ErrInvalidArgument means that a call failed validation and sent no request. The error contains one or more
+	// ErrInvalidArgument means that a call failed validation and sent no request. The error wraps one or more
 	// [ArgumentError]s.
 	ErrInvalidArgument = errors.New("invalid argument")
 
@@ -37,9 +37,9 @@ var (
 	ErrClosed = errors.New("store is closed")
 )
 
-// Reasons why etcd does not serve a request or renew a lease.
+// Reasons for which a request or a lease renewal can fail.
 var (
-	// ErrNoLeader means that etcd members responded, but the cluster had no leader with a quorum.
+	// ErrNoLeader means that etcd nodes responded, but the cluster had no leader with a quorum.
 	ErrNoLeader = errors.New("etcd has no leader with a quorum")
 
 	// ErrUnreachable means that no response from etcd arrived in time: etcd was unreachable, its responses were lost or
@@ -69,11 +69,11 @@ type RecordError struct {
 	// ETag is the record's ModRevision in decimal. Use it to replace or delete the record conditionally.
 	ETag string
 
-	// Field is the invalid field, and Value its stored text. If the record as a whole cannot be decoded, Field is empty
-	// and Value is the whole record.
+	// Field is the invalid field, and Value is its stored text. If the record as a whole cannot be decoded, Field is
+	// empty and Value is the whole record.
 	Field, Value string
 
-	// Err is the reason.
+	// Err is the underlying error.
 	Err error
 }
 
@@ -115,7 +115,7 @@ func (e *ArgumentError) Error() string {
 // Is reports whether target is [ErrInvalidArgument].
 func (e *ArgumentError) Is(target error) bool { return target == ErrInvalidArgument }
 
-// CompareError describes a compare that does not hold. It matches [ErrCompareFailed].
+// CompareError describes a failed compare. It matches [ErrCompareFailed].
 type CompareError struct {
 	// Key is the compared key in etcd.
 	Key string
@@ -123,7 +123,7 @@ type CompareError struct {
 	// Target is the compared attribute of the key: the "mod revision", "create revision", "version", "lease" or "value".
 	Target string
 
-	// Want is what the compare asks for, such as "not 0", and Found what etcd has. A missing key has 0 and "".
+	// Want is the expected value, such as "not 0", and Found is the value in etcd. For a missing key, that is 0 or "".
 	Want, Found string
 }
 
@@ -134,7 +134,7 @@ func (e *CompareError) Error() string {
 // Is reports whether target is [ErrCompareFailed].
 func (e *CompareError) Is(target error) bool { return target == ErrCompareFailed }
 
-// quoted returns a value quoted, on one line. It shortens long values, but never within a character.
+// quoted quotes s so that it fits on one line. It truncates long values at a character boundary.
 func quoted(s string) string {
 	const most = 128
 	if len(s) <= most {

@@ -39,7 +39,7 @@ func (o fullClaim) WrittenSince(earlier storeaccess.FullClaim) storeaccess.Write
 	switch {
 	case o.startIsOwn || o.Expected() == earlier.Expected():
 		return storeaccess.WrittenByReader
-	case o.replaced == revision: // so the partition had no owner in between
+	case o.replaced == revision: // so no other owner came in between
 		return storeaccess.WrittenByTool
 	default:
 		return storeaccess.WrittenByOwner

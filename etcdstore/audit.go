@@ -13,24 +13,24 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// The ownerships that the store knows of and those on its lease can differ:
+// The claims that the store tracks can diverge from the ownership records on its lease:
 //
-//   - Somebody has deleted an ownership, or taken the partition by force. Its owner would only notice with its next
-//     checkpoint, and quiet partitions write none.
-//   - etcd has applied a claim or release whose response was lost, perhaps much later. The store then renews the lease
-//     of an ownership that it does not know of: an orphaned claim.
+//   - Another client deleted a record or stole the partition. The owner would only notice at its next checkpoint, and
+//     idle partitions write none.
+//   - etcd applied a claim or release whose response was lost, possibly much later. The store's lease then keeps a
+//     record alive that the store does not track: an orphaned claim.
 //
-// An audit lists the keys on the lease. It ends ownerships without a record, and deletes orphaned claims if they have
-// not changed. A deposed etcd leader may answer once more with an old list, so the audit reads each differing record.
+// An audit lists the keys on the lease. It ends claims whose record is gone, and deletes orphaned claims if they are
+// unchanged. A deposed etcd leader may return a stale list, so the audit rereads each record that differs.
 
 // auditsPerTTL is how often a store audits its lease per TTL.
 const auditsPerTTL = 3
 
-// Audit compares the ownerships that the store knows of with the keys on its lease. It ends those whose record is gone
-// or replaced, and deletes orphaned claims.
+// Audit reconciles the store's claims with the keys on its lease. It ends claims whose record was deleted or replaced,
+// and deletes orphaned claims.
 //
-// Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
-// [tenure.ErrLeaseGone], after which a reclaim decides which partitions the store keeps.
+// Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrLeaseGone], after
+// which a reclaim decides which partitions the store keeps.
 func (s *Store) Audit(ctx context.Context) error {
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {
@@ -60,10 +60,10 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	if len(all) == 0 {
 		return nil
 	}
-	// The list may be an old one, from a leader that does not know its successor yet. Reads are linearizable.
+	// The list may be stale if it came from a deposed leader. These reads are linearizable.
 	reads := make([]txn.Cond, len(all))
 	for i, d := range all {
-		// etcd 3.7 omits the lease from keys-only responses. The checkpoint tells who has taken the partition.
+		// etcd 3.7 omits the lease from keys-only responses. The checkpoint shows who took the partition.
 		reads[i].Then = []clientv3.Op{clientv3.OpGet(d.key), clientv3.OpGet(d.checkpoint)}
 	}
 	found, err := s.session.CommitEach(ctx, "reads", reads)
@@ -82,10 +82,10 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	s.mu.Lock()
 	for i, d := range all {
 		if s.known[d.key].revisionOnLease() != d.revision {
-			continue // A claim or release was answered since. Its answer is more recent than the record.
+			continue // A claim or release has completed since, and its result is more recent than the read.
 		}
 		if kv := found[i].Record(0); s.isOrphan(d.key, found[i], term) {
-			orphans = append(orphans, txn.DeleteIf(d.key, kv.ModRevision)) // It fails if somebody has claimed the partition.
+			orphans = append(orphans, txn.DeleteIf(d.key, kv.ModRevision)) // Fails if the partition was claimed since.
 		}
 	}
 	s.mu.Unlock()
@@ -93,15 +93,15 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	return err
 }
 
-// isOrphan reports whether a record that an audit has read is an orphaned claim. If it is not that of the store's
-// ownership, the ownership ends. The caller must hold Store.mu.
+// isOrphan reports whether a record that an audit has read is an orphaned claim. If the record does not belong to the
+// store's current claim, isOrphan ends that claim. The caller must hold Store.mu.
 func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 	k, kv := s.known[key], read.Record(0)
 	if k != nil && k.requests > 0 {
-		return false // The answer to a claim or release will tell.
+		return false // The response to the pending claim or release decides.
 	}
 	s.observe(key, kv, read.Record(1), read.Revision)
-	isOwned, exists := k != nil && k.owner != nil, kv != nil && isOn(term, kv) // Otherwise another process may have it.
+	isOwned, exists := k != nil && k.owner != nil, kv != nil && isOn(term, kv) // Otherwise another process may own it.
 	switch {
 	case isOwned && !k.owner.givenUp:
 		return false
@@ -110,7 +110,7 @@ func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 		s.forget(key)
 	}
 	if exists {
-		s.session.Go(func() { // A blocked log must not hold up the store.
+		s.session.Go(func() { // A blocked logger must not block the store.
 			s.session.Log.Warn("deleting an orphaned claim", zap.String("key", key), zap.Int64("revision", kv.ModRevision))
 		})
 	}
@@ -132,14 +132,14 @@ func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, e
 	return answer.Keys, nil
 }
 
-// difference is an ownership that an audit has to read.
+// difference is an ownership record that an audit must reread.
 type difference struct {
 	key, checkpoint string
-	revision        int64 // as the store knows it
+	revision        int64 // as cached by the store
 }
 
-// differences returns the ownerships that are either on the lease or known to the store, but not both, and those that a
-// claim without a response may have changed.
+// differences returns the ownership records that are either on the lease or tracked by the store, but not both, and any
+// that an unanswered claim may have changed.
 func (s *Store) differences(term *lease.Term, attached [][]byte) (all []difference) {
 	onLease := make(map[string]bool, len(attached))
 	for _, key := range attached {
@@ -153,13 +153,13 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 		if k.owner == nil || k.term != term {
 			continue
 		}
-		// A late copy of a claim replaces a record without changing the list of keys, so look at the record itself.
+		// A delayed copy of a claim replaces a record without changing the list of keys, so read the record itself.
 		if !onLease[key] || k.late == term || k.owner.givenUp {
 			all = append(all, difference{key, k.owner.checkpoint, k.revision})
 		}
 		delete(onLease, key)
 	}
-	for key := range onLease { // If the store has a record there under another term, a reclaim decides.
+	for key := range onLease { // If the store tracks this key under another term, a reclaim decides.
 		group, _, id, _ := s.session.Keys.Parse(key)
 		_, checkpoint := s.session.Keys.Partition(group, id)
 		all = append(all, difference{key, checkpoint, 0})
@@ -167,11 +167,11 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 	return all
 }
 
-// auditOn audits a term's lease at intervals until the term ends. After that, etcd rejects all copies of its claims.
+// auditOn audits a term's lease periodically until the term ends. After that, etcd rejects all copies of its claims.
 // The caller must hold Store.mu.
 func (s *Store) auditOn(term *lease.Term) {
 	if s.audited == term || term.Err() != nil {
-		return // It is audited already, or the keeper revokes the lease.
+		return // Already being audited, or the keeper will revoke the lease.
 	}
 	s.audited = term
 	s.session.Go(func() {

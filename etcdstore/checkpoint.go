@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// write is one checkpoint of an owner.
+// write is a pending checkpoint of a claim.
 type write struct {
 	userOps
 
@@ -23,46 +23,46 @@ type write struct {
 	at      tenure.Checkpoint
 	release bool // release the partition in the same transaction
 
-	// Set when it is sent, because most of those that wait long are superseded:
+	// Set only when the write is sent, because most writes that queue for long are superseded:
 	id       string // the record's WriteID
 	expected int64  // ModRevision of the checkpoint that it replaces
 	repeated bool   // an earlier copy got no response, and may have been applied or may still be
 
 	// For the pipeline:
 	queue      *queue
-	superseded []*write // that waited before it, and are not sent
+	superseded []*write // earlier queued writes, which are never sent
 	done       chan error
 }
 
-// isPlain reports whether a write has no operations of the caller.
+// isPlain reports whether the write carries no user operations.
 func (w *write) isPlain() bool { return len(w.ops)+len(w.compares) == 0 }
 
-// supersedes reports whether the write makes an earlier one of the same ownership unnecessary.
+// supersedes reports whether the write makes an earlier one of the same claim redundant.
 func (w *write) supersedes(earlier *write) bool {
 	return w.isPlain() && earlier.isPlain() && !earlier.release && !earlier.repeated
 }
 
-// Checkpoint records how far the partition is handled. It returns when the checkpoint is durable. The last call wins,
-// even if its position is lower. The position must not be zero.
+// Checkpoint records the position up to which the partition has been handled. It returns when the checkpoint is
+// durable. The last call wins, even if its position is lower. The position must not be zero.
 //
-// Concurrent calls share requests. If several checkpoints of a partition wait, the store sends only the newest, which
-// supersedes the others. One with ops is never superseded, and is applied at most once.
+// Concurrent calls are batched. If several checkpoints of a partition are queued, the store sends only the newest,
+// which supersedes the others. A checkpoint with ops is never superseded, and is applied at most once.
 //
-// ops are etcd operations that are applied in the same transaction, or not at all. They must not access the group's own
-// keys. For compares of your own, pass [clientv3.OpTxn] without an Else: if one of them fails, nothing is written.
+// ops are etcd operations that are applied atomically with the checkpoint. They must not access the group's keys. To
+// add compares, pass a [clientv3.OpTxn] without an Else: if one of its compares fails, nothing is written.
 //
-// Transient failures are retried until ctx ends. Errors:
+// Transient failures are retried until ctx is canceled. Errors:
 //   - [tenure.ErrOwnershipLost]: nothing was written. Stop handling the partition.
-//   - [tenure.ErrCheckpointConflict]: nothing was written, because another client has written the checkpoint without
-//     owning the partition, such as an operator's tool. The ownership has ended. Claim the partition again, and resume
-//     from its new start.
-//   - [tenure.ErrCompareFailed]: nothing was written, because a compare in ops does not hold.
+//   - [tenure.ErrCheckpointConflict]: nothing was written, because a client that does not own the partition, such as an
+//     operator's tool, wrote the checkpoint. The claim has ended. Claim the partition again and resume from the new
+//     [Claim.Start].
+//   - [tenure.ErrCompareFailed]: nothing was written, because a compare in ops failed.
 //   - ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written, or may still be.
 //   - [tenure.ErrInvalidArgument], [tenure.ErrPermissionDenied], [tenure.ErrClosed], and etcd's own errors for invalid
 //     ops.
 //
-// With [tenure.ErrOutcomeUnknown] in addition, the first three mean that an earlier copy of the request may have been
-// applied, and that another writer has replaced its checkpoint.
+// If one of the first three also matches [tenure.ErrOutcomeUnknown], an earlier copy of the request may have been
+// applied before another writer replaced its checkpoint.
 func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clientv3.Op) error {
 	return o.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
 }
@@ -92,8 +92,8 @@ func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 	return err
 }
 
-// keep sets the checkpoint to write. It copies what the caller may change after a timeout, while the write is still
-// being sent.
+// keep sets the checkpoint to write. It makes a deep copy, because after a timeout the caller may modify its data while
+// the write is still being sent.
 func (w *write) keep(at tenure.Checkpoint) {
 	if at.Arrivals != nil {
 		at.Arrivals = new(*at.Arrivals)
@@ -101,15 +101,15 @@ func (w *write) keep(at tenure.Checkpoint) {
 	w.at = at
 }
 
-// SetCheckpoint writes a checkpoint without owning the partition, for tools. The checkpoint needs a group, a partition
-// and a position. The last write wins. The owner notices only with its next checkpoint, see [Claim.Checkpoint]. To
-// write the checkpoint only if the partition has no owner, claim the partition instead, and pass the checkpoint to
-// [Claim.Release].
+// SetCheckpoint writes a checkpoint without owning the partition. It is meant for tools. The checkpoint needs a group,
+// a partition and a position. The last write wins. The owner only notices at its next checkpoint; see
+// [Claim.Checkpoint]. To write the checkpoint only if the partition is unowned, claim the partition instead and pass
+// the checkpoint to [Claim.Release].
 //
-// ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision
-// of the checkpoint that it replaces. If a response is lost and another client writes meanwhile, the error is
-// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare cannot detect one case: a partition's
-// first checkpoint is deleted while a copy of its request is still in flight.
+// ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision of
+// the checkpoint that it replaces. If a response is lost and another client writes in the meantime, the error is
+// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare misses one case: a partition's first
+// checkpoint is deleted while a copy of its request is still in flight.
 func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
 	var added userOps
 	if err := added.add(ops); err != nil {
@@ -124,7 +124,7 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight, and allows no others.
+	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight and admits no new ones.
 		return tenure.ErrClosed
 	}
 	defer s.writing.Release(1)
@@ -135,7 +135,7 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	return err
 }
 
-// replaceCheckpoint replaces whichever checkpoint a partition has.
+// replaceCheckpoint overwrites a partition's checkpoint, whatever its current value.
 func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, added *userOps) error {
 	key, id := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID), s.session.NewID()
 	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
@@ -163,7 +163,7 @@ func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, add
 	}
 }
 
-// finish adds what tells the planner that a partition is finished.
+// finish adds the operations that mark a finished partition for the planner.
 func (u *userOps) finish(s *Store, at tenure.Checkpoint) {
 	if !at.Finished {
 		return
@@ -184,15 +184,15 @@ func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
 	return p.Err()
 }
 
-// await passes a write to the pipeline and waits for its outcome. If ctx or the store ends first, it withdraws the
-// write, unless that has been sent.
+// await submits a write to the pipeline and waits for its outcome. If ctx is canceled or the store is closed first, it
+// withdraws the write, unless it has already been sent.
 func (s *Store) await(ctx context.Context, w *write) error {
 	call, err := s.session.Begin(ctx)
 	if err != nil {
 		return err
 	}
 	defer call.Done()
-	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight, and allows no others.
+	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight and admits no new ones.
 		return tenure.ErrClosed
 	}
 	if w.release {
@@ -209,19 +209,19 @@ func (s *Store) await(ctx context.Context, w *write) error {
 		return err
 	case <-ctx.Done():
 	case <-closed.Done():
-		ctx = closed // so that its cause says that the store was closed
+		ctx = closed // so that the cause is ErrClosed
 	}
 	if s.pipeline.withdraw(w) {
 		s.endWrite(w, context.Cause(ctx))
 		return context.Cause(ctx) // Nothing was sent, so nothing will be written.
 	}
 	select {
-	case err := <-w.done: // The answer came at the same time.
+	case err := <-w.done: // The response arrived at the same time.
 		s.endWrite(w, err)
 		return err
 	default:
 	}
-	// The pipeline still waits for the answer, and until then sends no other write of this ownership.
+	// The pipeline keeps waiting for the response, and sends no other write of this claim until then.
 	answered := func() {
 		select {
 		case err := <-w.done:
@@ -237,7 +237,7 @@ func (s *Store) await(ctx context.Context, w *write) error {
 	return fmt.Errorf("%w: checkpoint of %v: %w", tenure.ErrOutcomeUnknown, w.owner.record, context.Cause(ctx))
 }
 
-// endWrite is called once for each write that await has accepted, when the store no longer waits for it.
+// endWrite is called exactly once for each write that await accepted, when the store stops waiting for it.
 func (s *Store) endWrite(w *write, outcome error) {
 	if w.release {
 		s.endLastWrite(w.owner, outcome != nil)
@@ -245,10 +245,10 @@ func (s *Store) endWrite(w *write, outcome error) {
 	s.writing.Release(1)
 }
 
-// send sends a write, or passes it to the pipeline. If it returns false, the outcome arrives on the channel done.
+// send sends a write directly or queues it in the pipeline. If known is false, the outcome arrives on w.done.
 func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) {
 	switch {
-	case s.session.Context().Err() != nil: // Close has waited.
+	case s.session.Context().Err() != nil: // Close is no longer waiting for writes.
 		return true, tenure.ErrClosed
 	case s.pipeline.begin(w):
 		known, outcome = s.try(ctx, w)
@@ -260,7 +260,7 @@ func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) 
 	return false, nil
 }
 
-// try sends a write once. It returns false if that has failed for any reason. The pipeline then finds out why.
+// try sends a write once. If that fails for any reason, known is false, and the pipeline determines the outcome.
 func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 	if err := w.prepare(); err != nil {
 		return true, err
@@ -276,7 +276,7 @@ func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 	return true, w.complete(result)
 }
 
-// commitWrites returns the function with which a pipeline sends writes.
+// commitWrites returns the commit function for a pipeline.
 func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 	return func(ctx context.Context, batch []*write) []error {
 		outcomes := make([]error, len(batch))
@@ -348,10 +348,10 @@ func (w *write) cond(limits *txn.Limits) txn.Cond {
 	}
 }
 
-// errSendAgain is the outcome of a write that has found the checkpoint of an earlier write of its ownership.
+// errSendAgain is the outcome of a write that found the checkpoint of an earlier write of the same claim.
 var errSendAgain = errors.New("an earlier checkpoint with an unknown outcome was applied")
 
-// complete returns the outcome of a write, and updates its ownership.
+// complete returns the outcome of a write and updates its claim.
 func (w *write) complete(result txn.Result) error {
 	s := w.owner.store
 	s.mu.Lock()
@@ -384,11 +384,11 @@ func (w *write) outcomeOf(result txn.Result) error {
 	}
 	isOwned, isExpected := owner.GetModRevision() == o.revision, found.GetModRevision() == w.expected
 	if isOwned && isExpected {
-		// The store's own compares hold. A late copy of the request may still find that those of the caller do too.
+		// The store's compares succeeded and the caller's did not. A delayed copy of the request may still pass both.
 		return txn.UnknownIf(result.Repeated, w.failedCompares(result.Outcome, 2))
 	}
 	if isOwned && slices.Contains(o.unsettled, record.WriteID(found)) {
-		// No copy of this write can be applied as it is: it compares the revision that the other one has replaced.
+		// The earlier write replaced the revision that this one compares, so no copy of this one can be applied as is.
 		o.expected, w.expected, o.unsettled = found.ModRevision, found.ModRevision, nil
 		return errSendAgain
 	}

@@ -18,57 +18,58 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// ErrAlreadyClaimed means that the store already has a valid [Claim] of the partition for this owner.
+// ErrAlreadyClaimed means that the store already holds a valid [Claim] on the partition for this owner.
 var ErrAlreadyClaimed = errors.New("already claimed")
 
 // ClaimOptions configures [Store.Claim].
 type ClaimOptions struct {
-	// Take has ownerships as [Store.ListOwnership] has returned them. The claim takes these partitions from their owners,
-	// unless their records have changed since. An ownership without an ETag stands for no record. Ownerships of partitions
-	// that are not claimed are ignored. Defaults to none: partitions that have other owners are not claimed.
+	// Take lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag means
+	// that no record may exist. Entries for partitions that are not being claimed are ignored. Defaults to none, so
+	// partitions with other owners are not claimed.
 	Take []tenure.Ownership
 
-	// Keep also returns the claims that the owner already has, as the same pointers. Use it in a loop that claims all
-	// partitions that the process should have. Defaults to false: they are an [ErrAlreadyClaimed].
+	// Keep also returns the claims that the owner already holds, as the same pointers. Use it in a loop that claims all
+	// partitions that the process should own. Defaults to false, which reports them as [ErrAlreadyClaimed].
 	Keep bool
 
-	// Restart ends the ownerships that the owner already has, and starts new ones. Use it when a handler starts again:
-	// what its last run has left behind then writes no checkpoint any more. Defaults to false.
+	// Restart replaces the claims that the owner already holds with new ones. Use it when restarting a handler, to
+	// fence off checkpoints from anything that the previous run left behind. Defaults to false.
 	Restart bool
 
-	// Explain returns why a partition moves, and who had it before, or "" if the caller does not know. Both are stored for
-	// people. Defaults to what the store knows.
+	// Explain returns the reason a partition moves and its previous owner, or "" for either if it is unknown. Both are
+	// stored in the record and are informational. Defaults to what the store can infer.
 	Explain func(partition string) (reason, previousOwner string)
 
-	// Processor sets the field of the same name in the records: members that use package balancer take their share of the
-	// partitions from this owner. Defaults to false: they leave its partitions alone.
+	// Processor sets [tenure.Ownership].Processor in the records, which allows members of package balancer to steal
+	// their share of the partitions from this owner. Defaults to false, so they leave its partitions alone.
 	Processor bool
 
-	// Address is stored in the records, so that a balancer.Directory finds the owner. It has the same form as
+	// Address is stored in the records, so that a balancer.Directory can find the owner. It has the same form as
 	// balancer.Options.Address. Defaults to none.
 	Address string
 
-	// Host is the machine or pod of the owner. The command and the monitor show it for an owner ID that is a UUID.
+	// Host is the owner's machine or pod. The tenure command and the monitor show it if the owner ID is a UUID.
 	// Defaults to none.
 	Host string
 }
 
-// Claim claims partitions for an owner, many in one transaction. It returns those that it has won, in the order of the
-// arguments. A partition that has another owner is omitted, which is no error: claim it again later, or see
-// [ClaimOptions].Take. If the owner has lost a partition, that Claim ends, and the partition is claimed like any other.
+// Claim claims partitions for an owner, batching many into one transaction. It returns the claims that it won, in
+// argument order. A partition with another owner is omitted without an error: claim it again later, or see
+// [ClaimOptions].Take. If the owner has lost a partition, its old [Claim] ends, and the partition is claimed like any
+// other.
 //
-// Claiming a partition that the owner already has is an [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart says
-// what is meant. Of concurrent calls without them, only one returns the partition. For workers that each take the next
-// free partition, use [Store.ClaimNext].
+// Claiming a partition that the owner already holds returns [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart
+// is set. Without them, only one of several concurrent calls returns the partition. For goroutines that each take the
+// next free partition, use [Store.ClaimNext].
 //
-// An empty owner relinquishes partitions that are listed in Take: their records stay, and name nobody. Processors of
-// the Event Hubs SDKs do that. Others call [Claim.Release].
+// An empty owner relinquishes the partitions listed in Take: their records remain, without an owner ID. This is what
+// the Processors of the Event Hubs SDKs do. Other callers should use [Claim.Release].
 //
-// Claim waits until the store has a valid lease, and retries transient failures until ctx ends. Errors:
+// Claim waits until the store has a valid lease, and retries transient failures until ctx is canceled. Errors:
 // [tenure.ErrInvalidArgument] before any request is sent; [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error, with
 // [tenure.ErrOutcomeUnknown] if a claim may have succeeded or may still succeed (the store then releases the
-// partition); [tenure.ErrLeaseGone]; [tenure.ErrPermissionDenied]; [ErrAlreadyClaimed]. The other partitions are
-// returned even if there is an error.
+// partition); [tenure.ErrLeaseGone]; [tenure.ErrPermissionDenied]; [ErrAlreadyClaimed]. Successful claims are returned
+// even if there is an error.
 func (s *Store) Claim(
 	ctx context.Context, group tenure.Group, owner string, partitions []string, options *ClaimOptions,
 ) ([]*Claim, error) {
@@ -92,8 +93,8 @@ func (s *Store) Claim(
 	}
 }
 
-// claimUnderLease claims partitions under the current term of the lease. It returns [tenure.ErrLeaseGone] if that has
-// ended.
+// claimUnderLease claims partitions under the current term. It returns [tenure.ErrLeaseGone] if the term's lease is
+// gone.
 func (s *Store) claimUnderLease(
 	ctx context.Context, wanted []tenure.Ownership, options *ClaimOptions,
 ) ([]*Claim, error) {
@@ -127,7 +128,7 @@ func (s *Store) claimUnderLease(
 	return owned, errors.Join(err, refused)
 }
 
-// refuseKept removes the claims that other calls have won from the outcomes, and returns an error if there are any.
+// refuseKept drops the claims that other calls won from the results, and returns an error if there were any.
 func refuseKept(claims []*attempt) error {
 	var refused error
 	for _, c := range claims {
@@ -144,8 +145,8 @@ func refuseKept(claims []*attempt) error {
 	return refused
 }
 
-// deleteUnwanted deletes the records of claims that a release has overtaken. They would keep others from claiming the
-// partitions until the next audit.
+// deleteUnwanted deletes the records of claims that lost a race with a release. Otherwise they would block other owners
+// until the next audit.
 func (s *Store) deleteUnwanted(ctx context.Context, claims []*attempt) {
 	var conds []txn.Cond
 	for _, c := range claims {
@@ -156,7 +157,7 @@ func (s *Store) deleteUnwanted(ctx context.Context, claims []*attempt) {
 	s.session.Txn.CommitAll(ctx, conds) // If it fails, an audit deletes them.
 }
 
-// resultOf returns the ownerships and the errors of claims that are complete.
+// resultOf returns the won claims and the errors of completed attempts.
 func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
 	owned := make([]*Claim, 0, len(claims))
 	var failures []error
@@ -179,28 +180,28 @@ func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
 	return owned, nil
 }
 
-// attempt is the claim of one partition, from the call until its outcome is known.
+// attempt tracks the claim of one partition until its outcome is known.
 type attempt struct {
 	wanted     tenure.Ownership
-	key        string // of the ownership
+	key        string // the ownership record's key
 	checkpoint string // the checkpoint's key
 	id         string // the record's ClaimID, by which the store recognizes it
 
 	replaces int64 // the ModRevision that the record must have, 0 for no record
 	orNone   bool  // the claim also succeeds if there is no record
 
-	continues *Claim // what the owner has already, as far as the store knows
-	confirms  bool   // continues stays, and the claim only finds out whether it was lost
-	restart   bool   // the caller wants a new ownership in any case
-	exact     bool   // the caller has said which record to replace
+	continues *Claim // the owner's existing claim, as far as the store knows
+	confirms  bool   // keep continues, and only verify that it was not lost
+	restart   bool   // the caller wants a new claim in any case
+	exact     bool   // the caller specified which record to replace
 
 	// The outcome:
 	owned *Claim // nil if the claim is lost
 	err   error
-	isNew bool // this attempt has won owned
-	again bool // the partition has no owner, and the claim must be sent again with what it replaces now
+	isNew bool // owned was created by this attempt
+	again bool // the partition is unowned: resend with the updated replaces
 
-	unwanted int64 // the ModRevision of a record that the claim has put although the owner has released the partition
+	unwanted int64 // the ModRevision of a record that was put after the owner released the partition
 }
 
 // wanted returns the ownerships to claim, or all problems with the arguments.
@@ -234,7 +235,7 @@ func (s *Store) wanted(
 	return wanted, p.Err()
 }
 
-// newClaims returns the claims to send. It leaves out those that cannot succeed, because no record has such an etag.
+// newClaims returns the claims to send. It skips claims with a malformed ETag, which cannot match any record.
 func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*attempt {
 	take := make(map[string]*tenure.Ownership, len(options.Take))
 	for i := range options.Take {
@@ -261,20 +262,22 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*a
 	return claims
 }
 
-// replaceOwn lets the claim replace the store's own record, if there is one that the claim may replace. k may be nil.
+// replaceOwn makes the claim target the store's own record, if it is allowed to replace it. k may be nil.
 func (c *attempt) replaceOwn(k *known) {
 	switch {
-	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller has listed a record that is more recent.
+	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller listed a more recent record.
 	case k.owner.givenUp:
-		// No handler runs for this record, so the claim can replace it before it is deleted. But an etag stands for that
-		// record alone: the caller may have seen whose it was. And the next owner must start at the last checkpoint.
+		// No handler is running for this record, so the claim can replace it before it is deleted. There are two
+		// exceptions: an ETag refers to exactly one record, whose owner the caller may have seen; and a pending final
+		// checkpoint must be written before the next owner starts.
 		if c.replaces == 0 && k.owner.lastWrites == 0 {
 			c.replaces, c.orNone = k.revision, true
 		}
 	case k.owner.record.OwnerID == "" && c.wanted.OwnerID != "" && !c.exact: // It was relinquished.
 		c.replaces = k.revision
 	case k.owner.record.OwnerID == c.wanted.OwnerID:
-		// If there is no record, the lease has expired, and the put fails, or somebody has deleted the record.
+		// If the record is missing, either the lease expired, in which case the put fails, or another client deleted
+		// it.
 		c.replaces, c.orNone, c.continues = k.revision, true, k.owner
 		c.confirms = !c.restart && k.owner.rejected == nil && k.owner.Err() == nil
 	case c.wanted.OwnerID == "" && c.replaces == k.owner.revision:
@@ -285,8 +288,8 @@ func (c *attempt) replaceOwn(k *known) {
 // maxPreviousOwner limits the length of the previous owner's ID, because validation covers only the new owner's.
 const maxPreviousOwner = 4 << 10
 
-// explain fills in what the record tells people: since when the partition has its owner, who had it before, and why it
-// moved. from is the record that the caller wants to replace, or nil.
+// explain fills in the record's informational fields: Since, PreviousOwner and Reason. from is the record that the
+// caller wants to replace, or nil.
 func (c *attempt) explain(from *tenure.Ownership) {
 	w := &c.wanted
 	if c.continues != nil { // The partition does not move, so the record keeps the reason of its last move.
@@ -301,7 +304,7 @@ func (c *attempt) explain(from *tenure.Ownership) {
 	case from == nil || from.ETag == "":
 		reason = "it was unowned"
 	case from.LastModifiedTime.IsZero():
-		reason = "" // The caller knows only the etag, so any reason would be a guess.
+		reason = "" // The caller knows only the ETag, so any reason would be a guess.
 	case from.OwnerID == "":
 		reason = "relinquished by its owner"
 	case from.OwnerID == w.OwnerID:
@@ -323,7 +326,7 @@ func (c *attempt) cond(id clientv3.LeaseID) txn.Cond {
 	cond := txn.Cond{
 		If:   []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(c.key), "=", c.replaces)},
 		Then: []clientv3.Op{put, readCheckpoint},
-		// An earlier copy of this request may have won, and its response was lost. So read whose record it is.
+		// An earlier copy of this request may have won and lost its response, so read the record to see who wrote it.
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(c.key), readCheckpoint} },
 	}
 	if c.orNone {
@@ -350,24 +353,24 @@ func (s *Store) sendClaims(ctx context.Context, term *lease.Term, claims []*atte
 	return s.session.Txn.CommitAll(ctx, conds)
 }
 
-// answer is etcd's answer to a claim.
+// answer is etcd's response to a claim.
 type answer struct {
 	won        int64            // the ModRevision of the claim's record, or 0 if the claim is lost
-	replaced   int64            // that of the record that it has replaced; 0 if there was none, or it is unknown
-	checkpoint *mvccpb.KeyValue // as the claim has read it
-	found      *mvccpb.KeyValue // the record that a lost claim has found
-	at         int64            // the revision of etcd to which the answer belongs
+	replaced   int64            // the ModRevision of the replaced record; 0 if there was none or it is unknown
+	checkpoint *mvccpb.KeyValue // as read by the claim
+	found      *mvccpb.KeyValue // the record that a lost claim found
+	at         int64            // the etcd revision of the response
 }
 
 // answerOf interprets the result of a claim. The caller must hold Store.mu, and call [Store.endRequest] afterwards.
 func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answer, error) {
 	if errors.Is(result.Err, tenure.ErrLeaseGone) {
-		// etcd rejects every later copy too. If it has applied an earlier one, it has deleted that record with the lease.
+		// etcd rejects all later copies too. If it applied an earlier one, that record was deleted with the lease.
 		term.ReportGone()
 		return answer{}, result.Err
 	}
-	// The response may be the last of several copies of the request. The others compare a ModRevision, which never recurs,
-	// or that there is no record. Only that can become true again.
+	// The request may have been sent several times. The other copies compare either a ModRevision, which never recurs,
+	// or the absence of the record, which can become true again.
 	if result.Repeated && (result.Err != nil || c.replaces == 0 || c.orNone) {
 		s.known[c.key].late = term
 		s.auditOn(term)
@@ -381,7 +384,7 @@ func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answe
 	}
 	replaced := c.replaces
 	if !outcome.Succeeded && c.orNone {
-		outcome, _ = outcome.Nested(0) // It has claimed the partition if there was no record.
+		outcome, _ = outcome.Nested(0) // The nested transaction claims the partition if there was no record.
 		replaced = 0
 	}
 	if outcome.Succeeded {
@@ -389,21 +392,21 @@ func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answe
 	}
 	found := outcome.Record(0)
 	if found != nil && record.ClaimID(found) == c.id {
-		// An earlier copy has won, and its response was lost. The compare failed because of the claim's own record.
+		// An earlier copy won, and its response was lost. The compare failed because of the claim's own record.
 		return answer{won: found.ModRevision, checkpoint: outcome.Record(1), at: result.Revision}, nil
 	}
 	return answer{found: found, checkpoint: outcome.Record(1), at: result.Revision}, nil
 }
 
-// complete decides what has become of a claim:
+// complete determines the outcome of a claim:
 //
-//	etcd's answer                              the claim
-//	the record is still the owner's            returns the Ownership that the owner has
-//	won, but a later claim was answered first  is lost: the record is that claim's
-//	won, but the owner has released since      is lost: the call deletes the record
-//	won                                        returns a new Ownership, and the one that the store had ends
-//	lost, but the partition has no owner       is sent again, to replace exactly what it has found
-//	lost to another owner                      is lost, and so is the Ownership that the store had
+//	etcd's response                            outcome
+//	the record is still the owner's            the owner's existing Claim
+//	won, but a later claim completed first     lost: the record belongs to that claim
+//	won, but the owner has released since      lost: the call deletes the record
+//	won                                        a new Claim, and the store's previous one ends
+//	lost, but the partition is unowned         resent, to replace exactly the record that it found
+//	lost to another owner                      lost, and the store's previous Claim ends
 func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -431,9 +434,9 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 	}
 }
 
-// lose handles a claim that has found another record than it wanted to replace. The caller must hold Store.mu.
+// lose handles a claim that found a different record than it expected. The caller must hold Store.mu.
 func (s *Store) lose(c *attempt, k *known, a answer) {
-	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision { // Another call has claimed it meanwhile.
+	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision { // A concurrent call claimed it.
 		if k.owner.record.OwnerID == c.wanted.OwnerID && !k.owner.givenUp && !c.restart {
 			c.owned = k.owner
 		}
@@ -441,14 +444,14 @@ func (s *Store) lose(c *attempt, k *known, a answer) {
 	}
 	isOwn := s.isOwn(a.found)
 	if isOwn && k.requests > 1 {
-		return // It belongs to another call, which is about to get its answer.
+		return // It belongs to another call, whose response is still pending.
 	}
 	s.observe(c.key, a.found, a.checkpoint, a.at)
 	switch {
 	case a.found == nil:
 		c.again = true
 	case !c.exact:
-		// If the record is the store's own, the response to the claim that has put it was lost, and nobody handles it.
+		// If the store wrote the record, the response to that claim was lost, and no handler is running for it.
 		o, _ := record.ReadOwnership(c.wanted.Group, c.wanted.PartitionID, a.found) // Corrupt records are unowned.
 		c.again = isOwn || o.OwnerID == ""
 	}
@@ -457,7 +460,7 @@ func (s *Store) lose(c *attempt, k *known, a answer) {
 	}
 }
 
-// newOwnership returns what a claim has won. The caller must hold Store.mu.
+// newOwnership returns the Claim for a successful attempt. The caller must hold Store.mu.
 func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
 	c.wanted.ETag = record.FormatETag(a.won)
 	o := &Claim{
@@ -479,14 +482,13 @@ func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
 	return o
 }
 
-// period is the context of all ownerships that were claimed under one term of the lease. With one parent, they need no
-// goroutine each.
+// termScope holds the parent context of all claims made under one term. Sharing a parent saves a goroutine per claim.
 type period struct {
 	term *lease.Term
-	ctx  context.Context //nolint:containedctx // It ends with the term.
+	ctx  context.Context //nolint:containedctx // It is canceled when the term ends.
 }
 
-// during returns the context of all ownerships under a term. The caller must hold Store.mu.
+// termContext returns the parent context for claims under a term. The caller must hold Store.mu.
 func (s *Store) during(term *lease.Term) context.Context {
 	if s.period.term != term {
 		ctx, end := context.WithCancelCause(s.session.Context())

@@ -1,13 +1,13 @@
 // Package etcdstore claims the partitions of a consumer group in etcd, and stores their checkpoints. A partition has at
 // most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former owners.
 //
-// Package balancer decides which process gets which partitions, and runs handlers for them. Use package etcdstore if
-// your program decides that itself. Package etcdstore/checkpointstore adapts it to the Processor of the Event Hubs SDK.
+// Package balancer assigns partitions to processes and runs handlers for them. Use package etcdstore directly if your
+// program does its own assignment. Package etcdstore/checkpointstore adapts it to the Processor of the Event Hubs SDK.
 //
 // # Usage
 //
-// Each process has one store. It claims partitions, whose names are any strings, and gets a [Claim] for each one
-// that it wins:
+// Each process has one store. The store claims partitions, which are named by arbitrary strings, and returns a [Claim]
+// for each one that it wins:
 //
 //	store, err := etcdstore.New(ctx, client, nil)
 //	group := tenure.NewGroup("cameras", "watched")
@@ -18,53 +18,53 @@
 //	}
 //	err = store.Close(ctx) // releases everything
 //
-// # Share a list of work
+// # Sharing a list of work
 //
-// Each worker calls [Store.ClaimNext] in a loop, and [Claim.Finish] when its partition is done. The workers of a
-// process share one store and one owner. The example of ClaimNext is a whole program.
+// Each goroutine calls [Store.ClaimNext] in a loop, and [Claim.Finish] when its partition is done. The goroutines of a
+// process share one store and one owner. The example of ClaimNext is a complete program.
 //
-// # Write a balancer
+// # Writing a balancer
 //
-// Call [Store.Claim] with [ClaimOptions].Keep every second or so, with all partitions that the process should have. The
-// list may be empty, and the process keeps partitions that are not in it until it releases them. With Keep, Claim also
-// returns those that the process has already, as the same pointers, which costs one read for all. So start a handler
-// for each pointer that you have not seen before.
+// Call [Store.Claim] with [ClaimOptions].Keep about once a second, and pass all partitions that the process should own.
+// The list may be empty. The process keeps partitions that are not in the list until it releases them. With Keep, Claim
+// also returns the claims that the process already holds, as the same pointers, at the cost of one read for all of
+// them. Start a handler for each pointer that you have not seen before.
 //
-//   - A handler works while its [Claim] lasts: its context is [Claim.Context]. [Claim.Err] is safer before
-//     each step, because it checks the clock, and any error of it means stop. If the partition comes back, wait until
-//     the handler before has returned.
-//   - Do not stop a handler because a claim has failed. With an error, Claim leaves out partitions that etcd has not
-//     confirmed, although their ownerships may last.
-//   - To give a partition to others, first wait until its handler has returned, and then call [Claim.Release]. Pass
-//     the last checkpoint, so that the next owner repeats nothing. Its context may be canceled. Do not take partitions
-//     from processes that work ([ClaimOptions].Take): their handlers notice it later.
-//   - Before a failed handler starts again, claim its partition alone, with [ClaimOptions].Restart. What the failed run
-//     has left behind can then write nothing any more.
-//   - [Store.ListOwnership] shows who has what. A partition that is not listed is unowned.
-//   - To know which processes run, have each one own a partition with its own name, in another group. Each process
-//     needs an owner name of its own.
+//   - Run each handler with [Claim.Context]. Checking [Claim.Err] before each step is safer, because it reads the
+//     clock; stop on any error. If the process regains the partition, wait for the previous handler to return.
+//   - Do not stop a handler because a call to Claim failed. On an error, Claim omits the partitions that etcd did not
+//     confirm, although their claims may still be valid.
+//   - To hand a partition over, wait for its handler to return and then call [Claim.Release]. Pass the last checkpoint,
+//     so that the next owner repeats nothing. The context may already be canceled. Do not steal partitions from healthy
+//     processes ([ClaimOptions].Take): their handlers only notice after a delay.
+//   - Before restarting a failed handler, claim just its partition with [ClaimOptions].Restart. This fences off
+//     anything that the failed run left behind.
+//   - [Store.ListOwnership] returns the current owners. A partition that is not listed is unowned.
+//   - To track membership, have each process claim a partition named after itself in a separate group. Each process
+//     needs a unique owner name.
 //
-// The example "Balancer", in example_balancer_test.go, is a whole one.
+// The example "Balancer", in example_balancer_test.go, is a complete implementation.
 //
 // # Failures
 //
-//   - The process dies: etcd deletes its ownerships when the lease expires, after [Options].LeaseTTL. Until then, other
-//     processes cannot claim its partitions, even with the same owner name.
-//   - The process cannot reach etcd: its ownerships end before others can have the partitions. When etcd can be reached
-//     again, the store keeps the partitions that have no other owner, also if their records have expired. Claim them
-//     again, which reads the checkpoint again, or release them. The store releases them after a minute.
+//   - The process dies: etcd deletes its ownership records when the lease expires, after [Options].LeaseTTL. Until
+//     then, other processes cannot claim its partitions, even with the same owner name.
+//   - The process cannot reach etcd: its claims end before other processes can acquire the partitions. When etcd is
+//     reachable again, the store reserves the partitions that have no other owner, even if their records have expired.
+//     Claim them again, which rereads the checkpoint, or release them. Otherwise the store releases them after a
+//     minute.
 //   - [tenure.ErrOwnershipLost]: the partition has another owner, was released, or was claimed again. Stop its handler.
-//   - [tenure.ErrCheckpointConflict]: another client has written the checkpoint, such as an operator who wants events
-//     to be repeated. The ownership has ended, but the store keeps the partition. Claim it again, which starts from the
-//     new checkpoint, or release it.
-//   - [tenure.ErrOutcomeUnknown]: the context ended before etcd responded. The checkpoint may have been written. If a
-//     claim succeeds later, the store releases the partition.
-//   - etcd does not respond, has no leader or is out of space: calls retry until their context ends, and log the
-//     reason.
+//   - [tenure.ErrCheckpointConflict]: another client wrote the checkpoint, such as an operator who wants to replay
+//     events. The claim has ended, but the store keeps the partition. Claim it again to resume from the new checkpoint,
+//     or release it.
+//   - [tenure.ErrOutcomeUnknown]: the context was canceled before etcd responded. The checkpoint may have been written.
+//     If a claim succeeds later, the store releases the partition.
+//   - etcd does not respond, has no leader or is out of space: calls log the reason and retry until their context is
+//     canceled.
 //   - [tenure.ErrCorruptRecord]: a record cannot be decoded. The error names it. Valid records are still returned.
 //   - etcd is restored from a snapshot: use "etcdutl snapshot restore --bump-revision N --mark-compacted". Otherwise
 //     old fences can become valid again.
 //
-// In the repository, docs/design.md has the guarantees, docs/wire-format.md specifies the records, and INTERNALS.md
+// In the repository, docs/design.md states the guarantees, docs/wire-format.md specifies the records, and INTERNALS.md
 // describes the implementation.
 package etcdstore

@@ -13,30 +13,30 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// known is what the store knows about the ownership record of a partition that it has, had, or is claiming. Nothing
-// else in the store knows more, except for the [Claim] itself. Guarded by Store.mu.
+// entry is the store's view of the ownership record of a partition that it owns, has owned, or is claiming. All other
+// state of the partition is in its [Claim]. Guarded by Store.mu.
 //
-//	owner                    the record
-//	nil                      is not the store's
-//	an Ownership             is the store's, and stays until the owner gives it up. The Ownership may have ended, after a
-//	                         lost lease or a conflict: its owner can then claim the partition again
-//	 … that was given up     may still exist. A release or an audit deletes it
-//	 … without an owner id   names nobody, and stays until somebody claims the partition, or the lease ends
+//	owner               the record
+//	nil                 does not belong to the store
+//	a Claim             belongs to the store until the owner gives it up. The Claim may have ended after a lost
+//	                    lease or a conflict, in which case its owner can claim the partition again
+//	a given-up Claim    may still exist. A release or an audit deletes it
+//	an ownerless Claim  has no owner ID, and remains until the partition is claimed or the lease is gone
 type known struct {
-	owner *Claim // that the latest successful claim has returned
+	owner *Claim // returned by the latest successful claim
 
-	revision int64       // the record's ModRevision, or if there is no owner, when the store has last heard of the record
-	term     *lease.Term // whose lease it is on
+	revision int64       // the record's ModRevision or, without an owner, the revision at which it was last seen
+	term     *lease.Term // the term whose lease the record is attached to
 
-	requests int // in flight, that may change the record. Until then, an audit must not judge it
+	requests int // requests in flight that may change the record; audits skip it while there are any
 
-	// late is the term under which a copy of a claim may still be applied, after the caller has stopped waiting. Only the
-	// end of the lease proves that no copy is left, so the store remembers the partition until then.
+	// late is the term under which a delayed copy of a claim may still be applied after the caller has stopped waiting.
+	// That is only ruled out once the lease is gone, so the store keeps the entry until then.
 	late *lease.Term
 }
 
-// replace notes a record that a claim has put for an ownership. The ownership that the store had before ends, because
-// nothing would end it later. The caller must hold Store.mu.
+// replace stores the result of a successful claim. It ends the store's previous claim, because nothing else would. The
+// caller must hold Store.mu.
 func (k *known) replace(o *Claim, revision int64, term *lease.Term) {
 	if k.owner != nil {
 		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
@@ -69,27 +69,27 @@ func (s *Store) beginRequest(key string) {
 	k.requests++
 }
 
-// endRequest ends what beginRequest has begun. The caller must hold Store.mu.
+// endRequest undoes beginRequest. The caller must hold Store.mu.
 func (s *Store) endRequest(key string) {
 	s.known[key].requests--
 	s.forget(key)
 }
 
-// forget removes what the store no longer needs to know. Partitions may come and go for as long as the process lives,
-// as files do. The caller must hold Store.mu.
+// forget deletes an entry that is no longer needed. Partitions, such as files, may come and go for the lifetime of the
+// process. The caller must hold Store.mu.
 func (s *Store) forget(key string) {
 	if k := s.known[key]; k != nil && k.owner == nil && k.requests == 0 && k.late == nil {
 		delete(s.known, key)
 	}
 }
 
-// observe tells the store what the record at key was at a revision of etcd, and the partition's checkpoint. If the
-// record is no longer that of the store's ownership, the ownership ends. The caller must hold Store.mu.
+// observe updates the store with the ownership record and the checkpoint that were read at revision at. If the record
+// no longer belongs to the store's claim, the claim ends. The caller must hold Store.mu.
 func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64) {
 	k := s.known[key]
 	switch {
 	case k == nil || k.owner == nil || found.GetModRevision() == k.revision:
-	case k.revision > at: // The store has learned more since.
+	case k.revision > at: // The store has more recent information.
 	default:
 		o, why := k.owner, k.owner.whyLost(found, checkpoint)
 		if k.mustStay() && !s.session.AuditsOnRequest { // Package balancer logs it itself.
@@ -101,15 +101,15 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	}
 }
 
-// whyLost returns what has ended an ownership, given the partition's records after that. The caller must hold Store.mu.
+// whyLost returns the reason a claim was lost, given the partition's current records. The caller must hold Store.mu.
 func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	var next tenure.Ownership
 	if found != nil {
 		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found) // Corrupt records are unowned.
 	}
 	if o.term.Err() != nil && !o.store.isOwn(found) {
-		// The record may have expired, and any number of owners may have come and gone. So neither record proves that an
-		// operator has done anything.
+		// The record may have expired, and any number of owners may have come and gone, so neither record is evidence
+		// of an operator's action.
 		if next.OwnerID != "" {
 			return "the lease was lost, and the partition was taken by " + next.OwnerID
 		}
@@ -123,7 +123,7 @@ func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 		after, _ = record.ReadCheckpoint(o.record.Group, o.record.PartitionID, checkpoint)
 	}
 	if checkpoint.GetModRevision() == o.expected || after.OwnerID == next.OwnerID && next.OwnerID != "" {
-		before = after // Nobody has changed it, or only the next owner.
+		before = after // It is unchanged, or only the next owner changed it.
 	}
 	switch why := record.WhyTaken(o.record.OwnerID, before, after); {
 	case why != "" && o.term.Err() == nil:
@@ -141,12 +141,12 @@ func (s *Store) isOwn(kv *mvccpb.KeyValue) bool {
 	return kv != nil && s.session.IsOwn(record.ClaimID(kv))
 }
 
-// isOn reports whether a record is on a term's lease.
+// isOn reports whether a record is attached to a term's lease.
 func isOn(term *lease.Term, kv *mvccpb.KeyValue) bool {
 	return clientv3.LeaseID(kv.GetLease()) == term.ID()
 }
 
-// log logs a change of a partition, in the background, because the caller holds Store.mu.
+// log logs a partition's change of state. It does so asynchronously, because the caller holds Store.mu.
 func (s *Store) log(o *Claim, level zapcore.Level, message, reason string) {
 	if line := s.session.Log.Check(level, message); line != nil {
 		s.session.Go(func() {

@@ -10,20 +10,20 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// ListOwnership returns the group's ownership records, at most one for each partition, in the order of their keys. A
-// partition without a record is unowned. So is one whose record has no OwnerID, or no lease, as in a mirrored or
-// restored etcd, because it would never expire: it is listed without an OwnerID.
+// ListOwnership returns the group's ownership records in key order, at most one per partition. A partition is unowned
+// if it has no record, or if its record has no OwnerID. A record without a lease, as in a mirrored or restored etcd,
+// would never expire, so it also counts as unowned and is listed without an OwnerID.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied];
-// [tenure.ErrCorruptRecord], whose [tenure.RecordError]s contain the keys and etags. Valid records are returned even
-// with an [tenure.ErrCorruptRecord].
+// [tenure.ErrCorruptRecord], whose [tenure.RecordError]s contain the keys and ETags. Valid records are returned even if
+// others are corrupt.
 func (s *Store) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	return list(ctx, s, group, record.KindOwnership, record.ReadOwnership)
 }
 
 // ListCheckpoints returns the group's checkpoints.
 //
-// Errors: those of [Store.ListOwnership]. Valid records are returned even with an [tenure.ErrCorruptRecord].
+// Errors are as for [Store.ListOwnership]. Valid records are returned even if others are corrupt.
 func (s *Store) ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenure.Checkpoint, error) {
 	return list(ctx, s, group, record.KindCheckpoint, record.ReadCheckpoint)
 }

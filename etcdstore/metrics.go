@@ -24,7 +24,7 @@ type meters struct{ metrics.Store }
 
 func newMeters() *meters { return &meters{metrics.NewStore()} }
 
-// countBatch counts a request with so many checkpoints, which supersede others.
+// countBatch records the number of checkpoints in a request, and how many others they superseded.
 func (m *meters) countBatch(checkpoints, superseded int) {
 	m.Batch.Observe(float64(checkpoints))
 	m.Folded.Add(float64(superseded))

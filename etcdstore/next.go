@@ -14,18 +14,18 @@ import (
 // ErrFinished means that all partitions passed to [Store.ClaimNext] are finished.
 var ErrFinished = errors.New("all partitions are finished")
 
-// nextInterval is how often ClaimNext looks for a free partition.
+// nextInterval is how often ClaimNext polls for a free partition.
 const nextInterval = time.Second
 
-// ClaimNext claims the first of the partitions that is neither owned nor finished. Each claim goes to one caller, so
-// the workers of a process can share the store and the owner. End the claim with [Claim.Finish] when the work is done,
-// or with [Claim.Release] to offer it again. Work that is interrupted before Finish is done again.
+// ClaimNext claims the first of the partitions that is neither owned nor finished. Each claim goes to exactly one
+// caller, so the goroutines of a process can share the store and the owner. End the claim with [Claim.Finish] when the
+// work is done, or with [Claim.Release] to make it available again. Work that is interrupted before Finish is repeated.
 //
-// While all unfinished partitions have owners, ClaimNext waits, because an owner may die. It lists the group's records
-// once in each call, and then every second.
+// While all unfinished partitions are owned, ClaimNext waits, because an owner may die. It lists the group's records at
+// the start of each call, and then once a second.
 //
-// Errors: [ErrFinished] when nothing is left to do; [tenure.ErrCorruptRecord] if a checkpoint of the group cannot be
-// decoded; those of [Store.Claim], except [ErrAlreadyClaimed].
+// Errors: [ErrFinished] when no work is left; [tenure.ErrCorruptRecord] if one of the group's checkpoints cannot be
+// decoded; any error of [Store.Claim] except [ErrAlreadyClaimed].
 func (s *Store) ClaimNext(ctx context.Context, group tenure.Group, owner string, partitions []string) (*Claim, error) {
 	p := record.Validate(group)
 	p.At("owner").Name("", owner)
@@ -96,9 +96,9 @@ func (s *Store) listFree(ctx context.Context, group tenure.Group, partitions []s
 	return free, nil
 }
 
-// Finish records that the partition needs no more work, and releases it in the same transaction, together with ops.
-// [Store.ClaimNext] does not return the partition again until another checkpoint is written. The record replaces the
-// checkpoint, and has no position. Errors and ctx are as for [Claim.Release] with a checkpoint.
+// Finish marks the partition as finished and releases it, in one transaction with ops. [Store.ClaimNext] does not
+// return the partition again until another checkpoint is written. The mark replaces the checkpoint and has no position.
+// Errors and ctx are as for [Claim.Release] with a checkpoint.
 func (o *Claim) Finish(ctx context.Context, ops ...clientv3.Op) error {
 	return o.release(ctx, &tenure.Checkpoint{Finished: true, EmptyOffset: true}, ops)
 }

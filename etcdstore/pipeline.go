@@ -9,46 +9,46 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// writesInFlight is the maximum number of requests with checkpoints in flight. etcd applies them one after the other,
-// so more requests would only make the batches smaller.
+// writesInFlight is the maximum number of checkpoint requests in flight. etcd applies them sequentially, so more
+// requests would only make the batches smaller.
 const writesInFlight = 3
 
-// fewWrites is the number of writes that share a request even if another one could be sent. A request costs as much as
-// about 20 writes, and this many still fit in one transaction.
+// minBatchLimit is the number of writes that share a request even if another request could be sent. A request costs as
+// much as about 20 writes, and this many still fit in one transaction.
 const fewWrites = 60
 
-// pipeline is a group commit for checkpoints. A caller that writes alone sends the write itself, see begin. Otherwise a
-// goroutine sends it, immediately if fewer than writesInFlight requests are in flight. If there are more, the write
-// waits in the queue of its ownership, and shares the next request with the writes of other queues. Writes also share a
-// request if they arrive before the runtime has scheduled the goroutine that sends it.
+// pipeline is a group commit for checkpoints. An uncontended caller sends its write itself; see begin. Otherwise a
+// goroutine sends it, immediately if fewer than writesInFlight requests are in flight. At that limit, the write waits
+// in its claim's queue and is batched with the writes of other queues in the next request. Writes are also batched if
+// they arrive before the runtime schedules the sending goroutine.
 //
-// Each queue has at most one write in flight. So its writes keep their order, and the outcome of each is known before
-// the next is sent. A write supersedes those that wait before it, and they get its outcome.
+// Each queue has at most one write in flight, so its writes stay in order, and the outcome of each is known before the
+// next is sent. A write supersedes the writes queued before it, which share its outcome.
 type pipeline struct {
 	env pipelineEnv
 
-	lives   context.Context // ends the requests in flight
+	lives   context.Context // cancels the requests in flight
 	end     context.CancelCauseFunc
 	running sync.WaitGroup
 
 	mu       sync.Mutex
-	ready    []*queue // those with waiting writes and none in flight, in order of arrival
-	active   int      // the number of queues with a write that waits or is in flight
+	ready    []*queue // queues with waiting writes and none in flight, in order of arrival
+	active   int      // the number of queues with a write that is waiting or in flight
 	inFlight int      // requests, including the next one of each sendAll
-	taking   int      // of these, those that will take what waits when they are sent
-	together bool     // whether the latest request had several writes, or was not the only one
+	taking   int      // how many of those have yet to take their batch
+	together bool     // whether the latest request carried several writes or overlapped with another
 }
 
-// pipelineEnv is what the pipeline needs from outside. Tests replace it, and need no etcd.
+// pipelineEnv holds the pipeline's dependencies. Tests replace them to run without etcd.
 type pipelineEnv struct {
 	// commit sends writes of different queues in one request, if they fit, and returns the outcome of each.
 	commit func(ctx context.Context, batch []*write) []error
 
-	// sent counts the writes of a request, and the others that they supersede.
+	// sent reports the number of writes in a request, and how many others they superseded.
 	sent func(writes, superseded int)
 }
 
-// queue has the writes of one ownership, in the order of the calls.
+// queue holds the pending writes of one claim, in call order.
 type queue struct {
 	waiting []*write
 	busy    bool // whether a write is in flight
@@ -60,7 +60,7 @@ func newPipeline(env pipelineEnv) *pipeline {
 	return p
 }
 
-// enqueue queues a write, whose outcome arrives on its channel done. It returns false if the pipeline is closed.
+// enqueue queues a write, whose outcome arrives on w.done. It returns false if the pipeline is closed.
 func (p *pipeline) enqueue(w *write) bool {
 	w.done = make(chan error, 1)
 	p.mu.Lock()
@@ -78,8 +78,8 @@ func (p *pipeline) enqueue(w *write) bool {
 	return true
 }
 
-// begin reports whether the caller may send a write itself, because nothing else waits or is in flight, and the latest
-// write was alone, too. Then the caller must call finish. This saves the way to another goroutine and back.
+// begin reports whether the caller may send a write itself, which saves two goroutine switches. That is the case if no
+// other write is waiting or in flight, and the previous write was uncontended too. The caller must then call finish.
 func (p *pipeline) begin(w *write) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,8 +91,8 @@ func (p *pipeline) begin(w *write) bool {
 	return true
 }
 
-// finish ends what begin has begun. If the write has no outcome yet, the pipeline sends it before the others of its
-// queue, and the outcome arrives on its channel done.
+// finish completes a write that begin admitted. If the write has no outcome yet, it is requeued at the front of its
+// queue, and the outcome arrives on w.done.
 func (p *pipeline) finish(w *write, hasOutcome bool) {
 	defer p.running.Done() // after dispatch
 	p.mu.Lock()
@@ -125,8 +125,8 @@ func (p *pipeline) withdraw(w *write) bool {
 	return true
 }
 
-// dispatch sends waiting writes if another request is allowed, and none is about to take them. The caller must hold the
-// mutex.
+// dispatch starts a sender for the waiting writes if another request is allowed and no sender is about to take them.
+// The caller must hold the mutex.
 func (p *pipeline) dispatch() {
 	if p.taking == 0 && p.inFlight < writesInFlight && len(p.ready) > 0 {
 		p.inFlight++
@@ -135,11 +135,11 @@ func (p *pipeline) dispatch() {
 	}
 }
 
-// sendAll sends batches until no writes wait.
+// sendAll sends batches until no writes are waiting.
 func (p *pipeline) sendAll() {
 	for {
-		// Callers that have got their outcomes together often write again at once. Yielding twice lets them share the next
-		// request. Yielding once reaches fewer of them, and three times no more.
+		// Callers that are woken together often write again immediately. Yielding twice lets them share the next
+		// request. One yield catches fewer of them, and a third adds nothing.
 		runtime.Gosched()
 		runtime.Gosched()
 		batch := p.take()
@@ -165,11 +165,11 @@ func (p *pipeline) take() []*write {
 	p.taking--
 	var batch []*write
 	superseded := 0
-	evenPart := (p.active + writesInFlight - 1) / writesInFlight // No request takes much longer than the others.
+	evenPart := (p.active + writesInFlight - 1) / writesInFlight // Keeps the requests similar in size.
 	for len(p.ready) > 0 && len(batch) < max(fewWrites, evenPart) {
 		q := p.ready[0]
 		w := q.next()
-		alone := !w.isPlain() // etcd may reject the caller's operations, which must not fail the writes of others.
+		alone := !w.isPlain() // etcd may reject user operations, which must not fail other callers' writes.
 		if alone && len(batch) > 0 {
 			break
 		}
@@ -191,7 +191,7 @@ func (p *pipeline) take() []*write {
 	return batch
 }
 
-// next returns the write to send next, with those that it supersedes.
+// next returns the write to send next, and records which writes it supersedes.
 func (q *queue) next() *write {
 	n := 0
 	for n+1 < len(q.waiting) && q.waiting[n+1].supersedes(q.waiting[n]) {
@@ -202,11 +202,11 @@ func (q *queue) next() *write {
 	return w
 }
 
-// remove takes the write that next has returned out of the queue, with those that it supersedes.
+// remove dequeues the write that next returned, along with the writes that it supersedes.
 func (q *queue) remove(w *write) {
 	q.waiting, q.busy = q.waiting[len(w.superseded)+1:], true
 	if len(q.waiting) == 0 {
-		q.waiting = nil // Otherwise a quiet partition would keep its last writes in memory.
+		q.waiting = nil // Otherwise an idle partition would keep its last writes in memory.
 	}
 }
 
@@ -223,7 +223,7 @@ func (p *pipeline) unblock(batch []*write) {
 // release makes the next write of a queue ready. The caller must hold the mutex.
 func (p *pipeline) release(q *queue) {
 	q.busy = false
-	if len(q.waiting) > 0 { // At the end, so that a busy partition does not delay the others.
+	if len(q.waiting) > 0 { // Append, so that a busy partition does not delay the others.
 		p.ready = append(p.ready, q)
 	} else {
 		p.active--

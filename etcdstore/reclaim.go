@@ -14,16 +14,16 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// reclaimedFor is how long the store keeps a reclaimed partition for its owner. It outlasts a round of the Event Hubs
-// SDKs' processors, and the longest pause before package balancer starts a handler again.
+// reclaimedFor is how long the store reserves a reclaimed partition for its owner. It exceeds both a load-balancing
+// cycle of the SDKs' Processors and the longest backoff before package balancer restarts a handler.
 const reclaimedFor = time.Minute
 
-// reclaim moves the records of the store's owners to a new term's lease, after the previous term has ended for cause.
-// The keeper calls it before it returns the new term to callers, and before it revokes the old lease. The records may
-// still be on that lease: after an etcd outage, leases get their full time again.
+// reclaim moves the store's ownership records to a new term's lease. cause is the reason the previous term ended. The
+// keeper calls it before it publishes the new term and before it revokes the old lease. The records may still be
+// attached to the old lease, because etcd resets all leases to their full TTL after an outage.
 //
-// The ownerships have ended with their term, so nobody handles these partitions. Their owners can claim them again, and
-// then read the checkpoint again, because another owner may have had them in between. Or they release them.
+// The claims ended with their term, so no handler is running for these partitions. Their owners either release them or
+// claim them again. A new claim rereads the checkpoint, because another owner may have held the partition in between.
 func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) error {
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {
@@ -86,8 +86,8 @@ func (s *Store) newReclaims(term *lease.Term) []*attempt {
 	return claims
 }
 
-// reclaimed handles the result of a claim of reclaim. If it is won, the claim's owned is the ownership whose record the
-// store keeps.
+// reclaimed handles the result of one of reclaim's claims. On success, c.owned is the claim whose record the store
+// keeps.
 func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +101,7 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 		k.owner, k.revision, k.term, c.owned = o, a.won, term, o
 		o.reject(fmt.Errorf("%w: the lease was lost, and another owner may have had partition %.128q: claim it again",
 			tenure.ErrOwnershipLost, c.wanted.PartitionID))
-	case s.isOwn(a.found): // By an earlier attempt, whose response was lost. The next one replaces it.
+	case s.isOwn(a.found): // Written by an earlier attempt whose response was lost. The next attempt replaces it.
 		k.owner, k.revision = o, a.found.ModRevision
 	case term.Err() == nil: // Otherwise the next term reclaims it.
 		s.observe(c.key, a.found, a.checkpoint, a.at)
@@ -113,13 +113,13 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 	return nil
 }
 
-// forgetBefore forgets the records that were left on earlier leases, which are deleted with them.
+// forgetBefore forgets the records that remain on earlier leases. etcd deletes them with those leases.
 func (s *Store) forgetBefore(term *lease.Term) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, k := range s.known {
 		if k.late != term {
-			k.late = nil // etcd rejects the copies that are still on their way.
+			k.late = nil // etcd rejects any copies that are still in flight.
 		}
 		if k.owner != nil && k.term != term {
 			k.owner.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
@@ -129,8 +129,8 @@ func (s *Store) forgetBefore(term *lease.Term) {
 	}
 }
 
-// forgetAll ends all ownerships, because their records may belong to others, and their revisions cannot be compared
-// with the known ones.
+// forgetAll ends all claims after a cluster change. The records may belong to other owners, and their revisions are not
+// comparable with the cached ones.
 func (s *Store) forgetAll(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +145,7 @@ func (s *Store) forgetAll(why string) {
 }
 
 // releaseUnclaimed releases the partitions that their owners have not claimed again after a reclaim. A program that was
-// told that it has lost a partition may never ask for it again, and nobody else could claim it.
+// told that it lost a partition may never claim it again, which would block all other owners.
 func (s *Store) releaseUnclaimed(term *lease.Term) {
 	select {
 	case <-time.After(reclaimedFor):

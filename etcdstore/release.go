@@ -9,9 +9,9 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Release releases partitions like [Claim.Release], many in one request. It ignores those that have other
-// owners by now, or that the owner has claimed again. It does not wait for those whose release with a last
-// checkpoint is still in flight.
+// Release is like [Claim.Release], but releases many partitions in one request. It ignores partitions that now have
+// other owners or that the owner has claimed again. It does not wait for releases with a final checkpoint that are
+// still in flight.
 func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
@@ -40,15 +40,15 @@ func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	return err
 }
 
-// giveUp ends an ownership before the request that releases it, so that a reclaim does not restore it, even if the
-// request fails. The caller must hold Store.mu.
+// giveUp ends a claim before its release is sent, so that a reclaim does not restore it even if the request fails. The
+// caller must hold Store.mu.
 func (o *Claim) giveUp() {
 	o.givenUp = true
 	o.reject(fmt.Errorf("%w: partition %.128q was released by its owner", tenure.ErrOwnershipLost, o.record.PartitionID))
 }
 
-// beginLastWrite registers a release with a checkpoint. The ownership does not end yet, because earlier checkpoints may
-// still wait. The caller must call endLastWrite afterwards.
+// beginLastWrite registers a release with a checkpoint. The claim does not end yet, because earlier checkpoints may
+// still be queued. The caller must call endLastWrite afterwards.
 func (s *Store) beginLastWrite(o *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *Store) beginLastWrite(o *Claim) {
 func (s *Store) endLastWrite(o *Claim, failed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if o.lastWrites--; o.lastWrites == 0 { // Otherwise the store would reject the other one.
+	if o.lastWrites--; o.lastWrites == 0 { // Otherwise the store would reject the other pending release.
 		o.giveUp()
 	}
 	s.releaseCompleted(o, failed)
@@ -71,8 +71,8 @@ func (s *Store) endLastWrite(o *Claim, failed bool) {
 func (s *Store) releaseCompleted(o *Claim, failed bool) {
 	k := s.known[o.key]
 	switch {
-	case k.owner != o: // The owner has claimed the partition again, which has replaced the record.
-	case failed: // The record may still exist. Nobody else would delete it.
+	case k.owner != o: // The owner claimed the partition again, which replaced the record.
+	case failed: // The record may still exist, and nothing else would delete it.
 		s.auditOn(k.term)
 	default:
 		k.owner = nil

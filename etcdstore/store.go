@@ -22,8 +22,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// ErrNoKeeper means that a store was created without a keeper, see [NewWithKeeper]. It can read and write checkpoints,
-// but not claim partitions.
+// ErrNoKeeper means that the store was created without a keeper; see [NewWithKeeper]. Such a store can read and write
+// checkpoints, but cannot claim partitions.
 var ErrNoKeeper = session.ErrNoKeeper
 
 // Options configures [New]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], Prefix and
@@ -32,12 +32,12 @@ type Options struct {
 	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
 	Prefix string
 
-	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s,
-	// or longer if etcd has a long election timeout, see [lease.Options].TTL.
+	// LeaseTTL is how long partitions stay owned after the process dies. It must be a whole number of seconds. Defaults
+	// to 10 s, or longer if etcd has a long election timeout; see [lease.Options].TTL.
 	LeaseTTL time.Duration
 
-	// Logger logs what happens to the lease and to each partition, and why. Defaults to warnings and errors on
-	// standard error; [zap.NewNop] turns them off.
+	// Logger logs state changes of the lease and of each partition, with their reasons. Defaults to warnings and errors
+	// on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 }
 
@@ -47,12 +47,12 @@ type Store struct {
 
 	session  *session.Session
 	meters   *meters
-	pipeline *pipeline // of checkpoints
+	pipeline *pipeline // batches checkpoints
 
 	sharesPipeline bool // whether pipeline belongs to another store, see WithKeeper
 
-	// writing is shared by checkpoints until etcd responds, even if the caller has returned. Close acquires it
-	// exclusively.
+	// Each checkpoint holds writing in shared mode until etcd responds, even if the caller has returned. Close acquires
+	// it exclusively.
 	writing *semaphore.Weighted
 
 	mu      sync.Mutex
@@ -61,12 +61,12 @@ type Store struct {
 	audited *lease.Term // see auditOn
 }
 
-// New returns a store with a lease of its own, which is how etcd finds out that the process has died. New waits until
-// etcd grants the lease or ctx ends, which does not affect the store afterwards. Close the store before the client,
-// which stays yours. Package etcdenv creates the recommended client.
+// New returns a store with its own lease, through which etcd detects that the process has died. New waits until etcd
+// grants the lease or ctx is canceled; ctx does not affect the store afterwards. The store does not close the client.
+// Close the store first. Package etcdenv creates a client with the recommended settings.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrPermissionDenied]; [tenure.ErrUnsupported]; ctx's error, with the
-// reason why there is no lease.
+// reason no lease was granted.
 func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store, error) {
 	if options == nil {
 		options = &Options{}
@@ -90,8 +90,8 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 	return s, nil
 }
 
-// checkWritable returns an error if the client's user may not write a key. It sends a transaction that never writes:
-// etcd checks the permissions for both of its branches.
+// checkWritable returns an error if the client's user may not write a key. It sends a transaction whose compare always
+// fails, because etcd checks the permissions for both branches.
 func checkWritable(ctx context.Context, s *session.Session, key string) error {
 	_, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return s.Client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "<", 0)).
@@ -104,10 +104,11 @@ func checkWritable(ctx context.Context, s *session.Session, key string) error {
 	return err
 }
 
-// NewWithKeeper returns a store that claims partitions on the keeper's lease. The store owns the keeper, and closes it.
-// With a nil keeper, the store is one for tools: it can list, and set checkpoints, but claims return an error.
+// NewWithKeeper returns a store that claims partitions on the keeper's lease. The store takes ownership of the keeper
+// and closes it. A store with a nil keeper is meant for tools: it can list records and set checkpoints, but claims
+// return [ErrNoKeeper].
 //
-// Errors: [tenure.ErrInvalidArgument]; [lease.ErrInUse] if another store has the keeper.
+// Errors: [tenure.ErrInvalidArgument]; [lease.ErrInUse] if another store uses the keeper.
 func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Options) (*Store, error) {
 	if options == nil {
 		options = &Options{}
@@ -132,7 +133,7 @@ func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Optio
 // checkpoints into the same requests, and share the detected server limits and the counters in [Store.Metrics]. Close
 // the returned store before this one. Use it in processes that run many consumers, each with its own lease.
 //
-// It returns [lease.ErrInUse] if another store has the keeper.
+// It returns [lease.ErrInUse] if another store uses the keeper.
 func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 	other := &Store{session: s.session.WithKeeper(keeper), meters: s.meters, pipeline: s.pipeline, sharesPipeline: true}
 	return other, other.open()
@@ -166,9 +167,9 @@ func (s *Store) Close(ctx context.Context) error {
 	return nil
 }
 
-// stop waits for checkpoints in flight and stops the store's goroutines. It takes at most half of ctx's time, because
-// revoking the lease is more important. The remaining checkpoints fail with [tenure.ErrClosed], or with
-// [tenure.ErrOutcomeUnknown] if they had been sent.
+// stop waits for checkpoints in flight and stops the store's goroutines. It uses at most half of the time until ctx's
+// deadline, because revoking the lease is more important. The remaining checkpoints fail with [tenure.ErrClosed], or
+// with [tenure.ErrOutcomeUnknown] if they were already sent.
 func (s *Store) stop(ctx context.Context) {
 	s.session.Refuse()
 	answered := s.writing.TryAcquire(math.MaxInt64)
@@ -195,7 +196,7 @@ func (s *Store) stop(ctx context.Context) {
 	s.session.Wait()
 }
 
-// dependent is the store as its keeper sees it.
+// dependent adapts the store to [lease.Dependent].
 type dependent struct{ store *Store }
 
 var _ lease.Dependent = dependent{}
@@ -210,9 +211,9 @@ func (d dependent) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 
 func (d dependent) Close(ctx context.Context) { d.store.stop(ctx) }
 
-// Metrics returns the Prometheus metrics of the store and its lease; docs/operations.md describes them. They have the
-// same names for each store. If a process has several stores, distinguish them with prometheus.WrapRegistererWith. The
-// metrics of a balancer's member include those of its store.
+// Metrics returns the Prometheus metrics of the store and its lease; docs/operations.md describes them. All stores use
+// the same metric names, so distinguish several stores in one process with prometheus.WrapRegistererWith. A balancer
+// member's metrics include its store's.
 func (s *Store) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
 	all := append(s.meters.With(s.countOwned), s.session.Resyncs)
 	if s.session.Keeper != nil {

@@ -19,8 +19,8 @@ type userOps struct {
 	ops      []clientv3.Op
 }
 
-// add adds operations. They can include transactions. If one of them writes nothing when its compares fail, the whole
-// checkpoint depends on these compares. etcd would otherwise write the checkpoint without the rest.
+// add adds operations, which may be transactions. If a transaction writes nothing when its compares fail, its compares
+// are hoisted to guard the whole checkpoint. Otherwise etcd would write the checkpoint without the operations.
 func (u *userOps) add(ops []clientv3.Op) error {
 	for _, op := range ops {
 		compares, then, otherwise := op.Txn()
@@ -36,7 +36,7 @@ func (u *userOps) add(ops []clientv3.Op) error {
 			if err := inner.add(branch); err != nil {
 				return err
 			}
-			if len(inner.compares) > 0 { // etcd does not tell before the checkpoint is written.
+			if len(inner.compares) > 0 { // Their failure would only be known after the checkpoint is written.
 				return &tenure.ArgumentError{
 					Field: "ops", Value: "a nested transaction that writes nothing if its compares fail",
 					Want: "one that is not inside of a transaction with an Else",
@@ -53,7 +53,7 @@ func writes(op clientv3.Op) bool {
 	return op.IsPut() || op.IsDelete() || slices.ContainsFunc(slices.Concat(then, otherwise), writes)
 }
 
-// checks returns a transaction for each of the caller's compares, which finds out whether it holds.
+// checks returns one transaction for each of the caller's compares, to find out which of them fail.
 func (u *userOps) checks() []clientv3.Op {
 	checks := make([]clientv3.Op, len(u.compares))
 	for i, compare := range u.compares {
@@ -62,8 +62,8 @@ func (u *userOps) checks() []clientv3.Op {
 	return checks
 }
 
-// failedCompares returns an error for each of the caller's compares that does not hold. The outcomes of checks begin at
-// the given operation.
+// failedCompares returns an error for each of the caller's compares that failed. at is the index of the first response
+// to checks.
 func (u *userOps) failedCompares(answer txn.Outcome, at int) error {
 	var failed []error
 	for i, compare := range u.compares {
@@ -74,7 +74,7 @@ func (u *userOps) failedCompares(answer txn.Outcome, at int) error {
 	return errors.Join(failed...)
 }
 
-// describeCompare returns a compare that has failed as an error, with what it has found.
+// describeCompare returns an error that describes a failed compare and the value that it found.
 func describeCompare(compare clientv3.Cmp, found *mvccpb.KeyValue) error {
 	c := compare.GetCompare()
 	e := &tenure.CompareError{Key: string(c.Key)}
@@ -97,7 +97,7 @@ func describeCompare(compare clientv3.Cmp, found *mvccpb.KeyValue) error {
 	return e
 }
 
-// operator returns an operator of etcd in words.
+// operator returns a compare operator in words.
 func operator(of pb.Compare_CompareResult) string {
 	return [...]string{
 		pb.Compare_EQUAL: "", pb.Compare_GREATER: "more than ", pb.Compare_LESS: "less than ", pb.Compare_NOT_EQUAL: "not ",

@@ -15,13 +15,13 @@ type cluster struct {
 	revision int64  // highest received
 	raftTerm uint64 // from the latest linearizable response
 
-	// raftTerms maps etcd member IDs to the highest raft term received from each.
+	// raftTerms maps the IDs of etcd nodes to the highest Raft term received from each.
 	raftTerms map[uint64]uint64
 }
 
 // observe records the header of a response. minRevision is the highest revision received before the request was sent. A
 // linearizable response cannot have a lower one, unless the cluster was restored from an older state. observe returns
-// [ErrClusterChanged] then, and if the response comes from another cluster.
+// [ErrClusterChanged] in that case, or if the response comes from another cluster.
 func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevision int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,28 +42,28 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	return nil
 }
 
-// forget forgets the cluster, because the keeper has a lease on another one.
+// forget resets the state after the keeper was granted a lease by another cluster.
 func (c *cluster) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.id, c.revision, c.raftTerm, c.raftTerms = 0, 0, 0, nil
 }
 
-// forgetTerm forgets the raft term. That of an etcd that was restored can be lower, although it has the same id.
+// forgetRaftTerm resets the Raft term, because a restored cluster can have a lower one despite having the same ID.
 func (c *cluster) forgetTerm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.raftTerm = 0
 }
 
-// latest returns the highest revision received and the raft term of the latest linearizable response.
+// latest returns the highest revision received and the Raft term of the latest linearizable response.
 func (c *cluster) latest() (revision int64, raftTerm uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.revision, c.raftTerm
 }
 
-// memberTerms returns the highest raft term received from each etcd member, by member ID.
+// nodeRaftTerms returns the highest Raft term received from each etcd node, by ID.
 func (c *cluster) memberTerms() map[uint64]uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,12 +14,12 @@ lock's lease can expire:
 	}
 
 Every caller runs the function, one after another. A lock does not remember that work was done: if several processes
-send the same daily report, the function must check a mark of its own, and write it with [Lock.Fence].
+send the same daily report, the function must check a marker key, and write that key with [Lock.Fence].
 
 # Leaders
 
-[Lead] keeps one process of many in charge. It calls a function for each term as leader, and campaigns again after an
-outage or a lost lock:
+[Lead] elects one leader among many processes. It calls a function each time the process becomes the leader, and
+campaigns again after an outage or a lost lock:
 
 	err := lease.Lead(ctx, client, "/reports/leader", func(ctx context.Context, _ *lease.Lock) error {
 		return writeReports(ctx) // loops until ctx is canceled
@@ -41,27 +41,27 @@ call. To create your own, start with this configuration:
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{"https://etcd-0:2379", "https://etcd-1:2379", "https://etcd-2:2379"},
 
-		// The certificate is the user. With a password instead, all processes have to log in at each restart of etcd.
+		// Prefer certificates. With a password, every process must authenticate again whenever etcd restarts.
 		TLS: tlsConfig,
 
-		// Without a ping, a client uses a dead connection for many minutes. With a password, the timeout should be 40 s:
-		// an etcd that is busy with logins answers late, and a client that closes its connection has to log in again.
+		// Without pings, a client keeps using a dead connection for many minutes. With a password, use a timeout of 40 s:
+		// etcd responds slowly while it verifies passwords, and a client that reconnects must authenticate again.
 		DialKeepAliveTime:    10 * time.Second,
 		DialKeepAliveTimeout: 10 * time.Second,
 
-		// With a password, New waits until etcd has logged in all processes that have started together.
+		// With a password, New may have to wait while etcd authenticates all processes that started together.
 		DialTimeout: 2 * time.Minute,
 
-		// One login for everything that waits for it, no streams that delay a restart of etcd, and a new connection
-		// within a second when etcd is back.
+		// Share one authentication among concurrent requests, close gRPC streams that would delay a restart of etcd, and
+		// reconnect within a second.
 		DialOptions: lease.DialOptions(),
 
-		// By default, the client logs each attempt at each request.
+		// By default, the client logs every retry.
 		Logger: zap.NewNop(),
 	})
 
 Other clients work, too. Without [DialOptions], a client with a password authenticates two or three times instead of
-once, and a restart of an etcd with one member can take longer than a lease is trusted.
+once, and a restart of a single-node etcd can take longer than a lease is trusted.
 
 # Keepers
 
@@ -73,7 +73,7 @@ becomes valid again. Anything derived from it, such as a fence, must be checked 
 
 	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{ReadKey: "/rates/"})
 	...
-	defer keeper.Close(ctx) // deletes the keys, also after a signal has canceled ctx
+	defer keeper.Close(ctx) // deletes the keys, even if a signal has canceled ctx
 	term, err := keeper.Term(ctx) // waits for a trusted term
 	...
 	_, err = client.Put(ctx, "/rates/writer", name, clientv3.WithLease(term.ID()))
@@ -85,12 +85,12 @@ becomes valid again. Anything derived from it, such as a fence, must be checked 
 Each renewal reads [Options].ReadKey, so the client's user must be allowed to read it. It must also be allowed to write
 all keys on the lease.
 
-The keepers and locks of one client share its gRPC streams: at most four stay open for renewals, however many leases
-there are. Watches share one more, or a few if the client has a password.
+The keepers and locks of one client share its gRPC streams: at most four stay open for renewals, regardless of the
+number of leases. Watches share one more, or a few if the client has a password.
 
 A store that puts its keys on the keeper's lease attaches itself as the keeper's [Dependent]. A keeper has at most one
-dependent, because the lease identifies the owner. The read that confirms each renewal can also bring the dependent what
-it follows, so at rest a process costs etcd two requests every third of the TTL.
+dependent, because the lease identifies the owner. The read that confirms each renewal also polls the dependent's keys,
+so an idle process sends two requests to etcd every third of the TTL.
 
 # States
 
@@ -134,28 +134,28 @@ etcd cannot have renewed the lease before the renewal was sent, so the lease liv
 clock drift, which the margin covers. (The etcd client library counts from the arrival of the response. If the network
 drops packets silently, its concurrency.Session ends only after the key is gone.)
 
-Renewals are sent every third of the TTL, with a jitter of 10 %, at moments that processes share, because many together
-cost etcd half. If a renewal is not confirmed within a twelfth of the TTL, or within twice the duration of the last
-confirmed one if that is longer, the keeper sends another one concurrently. The client balances requests over its
-endpoints, so the second one is likely to avoid an unresponsive etcd member. If etcd has forgotten the client's token,
-one renewal logs in and the others wait. Failed renewals are retried with a jittered
-backoff. Their errors do not end the term early. If trust expires, the term reports the last of them as the reason.
+Renewals are sent every third of the TTL, with a jitter of 10 %. They are aligned across processes, which halves etcd's
+load. If a renewal is not confirmed within a twelfth of the TTL, or within twice the duration of the last confirmed one
+if that is longer, the keeper hedges it with a concurrent renewal. The client balances requests over its endpoints, so
+the second one is likely to avoid an unresponsive etcd node. If the client's token is no longer valid, one renewal
+authenticates and the others wait. Failed renewals are retried with a jittered backoff. Their errors do not end the term
+early. If trust expires, the term reports the last error as the reason.
 
 The response to a renewal does not extend trust on its own. A leader that was paused and resumed keeps answering
 renewals until it learns of its successor, which may already have expired those leases. Each renewal is therefore
-confirmed by a linearizable read that is sent after the renewal's response. Three raft terms have to be equal
-(docs/decisions/0005-three-raft-terms.md in the repository says why two are not enough):
+confirmed by a linearizable read that is sent after the renewal's response. Three Raft terms must be equal
+(docs/decisions/0005-three-raft-terms.md in the repository explains why two are not enough):
 
-	the raft term of the latest linearizable response received before the renewal was sent
-	the raft term in the renewal's response
-	the raft term in the read's response
+	the Raft term of the latest linearizable response received before the renewal was sent
+	the Raft term in the renewal's response
+	the Raft term in the read's response
 
 # Behind etcd's gRPC proxy
 
-The proxy may answer a renewal with etcd's response to an earlier one. The time at which the renewal was sent is
-therefore meaningless. So after each renewal, the keeper asks etcd for the remaining TTL, and trusts the lease for that
-long from the time it sent this request, less the margin. [NewKeeper] returns [tenure.ErrUnsupported] for a proxy
-through which leases cannot be kept alive.
+The proxy may answer a renewal with etcd's response to an earlier one, so the time at which the renewal was sent proves
+nothing. Instead, the keeper queries the remaining TTL after each renewal, and trusts the lease for that long, less the
+margin, from the time it sent the query. [NewKeeper] returns [tenure.ErrUnsupported] for a proxy through which leases
+cannot be kept alive.
 
 # Clocks
 
@@ -166,9 +166,9 @@ are never compared.
 
 # Reclaiming
 
-After a term is lost, its keys may still exist, because etcd extends leases when it was unavailable itself. The keeper
-first grants a new lease and calls the dependent to reclaim its keys. It then publishes the new term, and finally
-revokes the old lease. When [Keeper.Term] returns a term, reclaiming is complete.
+After a term is lost, its keys may still exist, because etcd extends leases after an outage. The keeper first grants a
+new lease and calls the dependent to reclaim its keys. It then publishes the new term, and finally revokes the old
+lease. When [Keeper.Term] returns a term, reclaiming is complete.
 
 # Why a term ends
 
@@ -184,15 +184,15 @@ revokes the old lease. When [Keeper.Term] returns a term, reclaiming is complete
 
 # Guarantees
 
-  - Trust expires before etcd can delete the lease's keys for lack of renewal, whatever the network and the etcd members
+  - Trust expires before etcd can delete the lease's keys for lack of renewal, whatever the network and the etcd nodes
     do: dropped packets, delays, late responses, leader changes, paused leaders that still respond. This requires that
     the clocks of this machine and of etcd's leader run at the same rate, within the margin.
   - After Close returns nil, the keys are gone. After it returns an error, they are deleted when the lease expires.
 
 Not guaranteed:
 
-  - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may end such a lease when
-    it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
+  - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may revoke such a lease
+    when it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
   - That your code notices in time. A process can be paused for any duration between checking Err and acting on it.
     Protect writes that must not happen after ownership is lost with a fence: a comparison in the same etcd transaction.
   - Anything about a lease that another client revokes, or a virtual machine that hides its pauses from every clock.

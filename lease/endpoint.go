@@ -67,11 +67,11 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 	}
 	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
 	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
-		r.viaProxy.Store(true) // It only responds to renewals on a stream.
+		r.viaProxy.Store(true) // The proxy only responds to renewals on an open keepalive stream.
 		return nil
 	}
 	return errProxyWithUsers
 }
 
-// isProxy reports whether an entry of the member list is a gRPC proxy, which lists itself instead of the etcd members.
+// isProxy reports whether an entry of etcd's member list is a gRPC proxy, which lists itself instead of the etcd nodes.
 func isProxy(m *pb.Member) bool { return m.GetID() == 0 }

@@ -39,7 +39,8 @@ type etcd interface {
 	close()
 }
 
-// A client with a password repeats a request that is not answered within minCopyDelay. The delay doubles each time.
+// A client with a password hedges a request that gets no response within minCopyDelay. The delay doubles with each
+// copy.
 const (
 	minCopyDelay = 250 * time.Millisecond
 	maxCopies    = 4
@@ -54,7 +55,7 @@ type requests struct {
 	leases pb.LeaseClient
 	keys   clientv3.KV
 
-	logsIn bool // for each stream
+	logsIn bool // the client has a password, and would authenticate for each gRPC stream
 }
 
 func newRequests(client *clientv3.Client) *requests {
@@ -117,13 +118,13 @@ func (r *requests) keepAlive(
 		var opening context.Context
 		if !reused {
 			s = &stream{}
-			// The stream is reused and must outlive this call.
+			// The keepalive stream is reused and must outlive this call.
 			opening, s.cancel = context.WithCancel(clientv3.WithRequireLeader(context.WithoutCancel(ctx)))
 		}
 		stop := context.AfterFunc(ctx, s.cancel)
 		answer, err := r.send(opening, s, id)
 		if kept := stop(); err == nil {
-			// While a stream is open, a proxy renews the lease on its own schedule and responds only then.
+			// While a keepalive stream is open, a proxy renews the lease on its own schedule and responds only then.
 			viaProxy := r.viaProxy.Load()
 			switch {
 			case viaProxy:
@@ -134,19 +135,19 @@ func (r *requests) keepAlive(
 			return answer, viaProxy, nil
 		}
 		s.cancel()
-		r.closeIdle() // The other idle streams probably use the same connection or etcd member.
+		r.closeIdle() // The other idle keepalive streams probably use the same connection or etcd node.
 		if !reused || ctx.Err() != nil {
 			return nil, false, r.failure(ctx, err)
 		}
-		// A reused stream may have ended while idle: the connection broke, the etcd member stopped or the token expired.
-		// Retry with another one.
+		// A reused keepalive stream may have failed while idle: the connection broke, the etcd node stopped or the
+		// token expired. Retry with another one.
 	}
 }
 
-// send sends one renewal on a stream. If opening is not nil, it opens the stream first.
+// send sends one renewal on a keepalive stream. If opening is not nil, it opens s with that context first.
 //
-// On a new stream it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of 0. The gRPC
-// proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
+// On a new keepalive stream, it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of
+// 0. The gRPC proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
 func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	ids := []clientv3.LeaseID{id}
 	if opening != nil {
@@ -168,8 +169,8 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 	for range ids {
 		answer, err := s.Recv() // If Send returned io.EOF, Recv returns the reason.
 		if renewed != nil && errors.Is(rpctypes.Error(err), rpctypes.ErrTimeoutWaitAppliedIndex) {
-			// An overloaded etcd ends the stream if it cannot determine yet whether the nonexistent lease exists. The renewal
-			// still counts. The error comes from etcd itself, because a proxy does not forward it.
+			// An overloaded etcd closes the gRPC stream if it cannot determine yet whether the probe's lease exists.
+			// The renewal still counts. The error comes from etcd itself, because a proxy does not forward it.
 			return renewed, nil
 		}
 		if err != nil {
@@ -184,9 +185,10 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 	return renewed, nil
 }
 
-// keepAliveWithoutStream renews the lease of a client with a password. The client would log in for each stream that it
-// opens, and a login costs etcd more than thousands of renewals. So each renewal is a request of its own. For etcd, it
-// is a stream that the client closes after one message. etcd's gRPC proxy ends such a stream without a response.
+// keepAliveWithoutStream renews the lease of a client with a password. The client would authenticate for each gRPC
+// stream that it opens, which costs etcd more than thousands of renewals, so each renewal is sent as a unary call. To
+// etcd, that looks like a keepalive stream that the client closes after one message. etcd's gRPC proxy closes it
+// without a response.
 func (r *requests) keepAliveWithoutStream(
 	ctx context.Context, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {
@@ -201,9 +203,9 @@ func (r *requests) keepAliveWithoutStream(
 	return answer, nil
 }
 
-// spread sends a request, and copies of it while there is no answer. It returns the first answer. The client uses its
-// connections in turn, so a copy avoids one that is silent. Without that, if one of two connections is silent, each
-// renewal on the other one would be followed by a read on the silent one.
+// hedge sends a request, followed by copies until a response arrives, and returns the first response. The client uses
+// its connections round-robin, so a copy avoids an unresponsive one. Without hedging, if one of two connections is
+// unresponsive, each renewal on the healthy one would be followed by a read on the other.
 func spread[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -43,9 +43,9 @@ func (k *Keeper) attached() Dependent { //nolint:ireturn // The dependent is the
 	return k.dependent
 }
 
-// handOver lets the dependent reclaim its keys, publishes the new term and revokes earlier leases. It reports whether
-// it published the term. ctx ends with the new term. cause is the reason the previous term ended, nil for the first
-// term.
+// handOver calls the dependent to reclaim its keys, publishes the new term and revokes earlier leases. It reports
+// whether it published the term. ctx is canceled when the new term ends. cause is the reason the previous term ended,
+// or nil for the first term.
 func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 	if cause != nil && !k.reclaim(ctx, t, cause) {
 		return false
@@ -77,7 +77,7 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 	return false
 }
 
-// revokeAll revokes every lease except keep, and retries until ctx ends. Leases that it could not revoke expire.
+// revokeAll revokes every lease except keep, and retries until ctx is canceled. Leases that it cannot revoke expire.
 func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 	k.mu.Lock()
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
@@ -91,7 +91,7 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 	return errors.Join(problems...)
 }
 
-// revoke revokes one lease. It retries transient failures until ctx ends.
+// revoke revokes one lease. It retries transient failures until ctx is canceled.
 func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	return retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
 		err := k.etcd.revoke(ctx, id)

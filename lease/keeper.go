@@ -25,8 +25,8 @@ const (
 	grantMaxBackoff = 2 * time.Second
 )
 
-// Timeouts of one attempt to grant or revoke. The timeout doubles with each attempt: the first ones leave an
-// unresponsive etcd member quickly, the later ones give a slow one time to respond.
+// Timeouts of one attempt to grant or revoke. The timeout doubles with each attempt: early attempts fail over quickly
+// from an unresponsive etcd node, and later ones give a slow node time to respond.
 const (
 	minAttemptTimeout = time.Second
 	maxAttemptTimeout = 8 * time.Second
@@ -44,7 +44,7 @@ type Keeper struct {
 	meters  meters
 
 	stop    context.CancelFunc
-	stopped chan struct{}       // closed when every goroutine has ended
+	stopped chan struct{}       // closed when all goroutines have returned
 	closes  *semaphore.Weighted // held by the running Close
 
 	mu        sync.Mutex
@@ -58,13 +58,13 @@ type Keeper struct {
 	changed   chan struct{}      // closed and replaced when current or closed changes
 }
 
-// NewKeeper grants the first lease and starts renewing it. It retries transient failures until ctx ends; ctx does not
-// affect the keeper afterwards. The error then wraps both ctx's error and the last failure: [tenure.ErrNoLeader],
-// [tenure.ErrUnreachable] or [tenure.ErrNoSpace]. [tenure.ErrPermissionDenied], [tenure.ErrUnsupported] and invalid
-// options are returned immediately, with all invalid options in one error. Permission is denied if the client has no
-// valid login, or if its user may not read [Options].ReadKey.
+// NewKeeper grants the first lease and starts renewing it. It retries transient failures until ctx is canceled; ctx
+// does not affect the keeper afterwards. The error then wraps both ctx's error and the last failure:
+// [tenure.ErrNoLeader], [tenure.ErrUnreachable] or [tenure.ErrNoSpace]. [tenure.ErrPermissionDenied],
+// [tenure.ErrUnsupported] and invalid options are returned immediately, with all invalid options in one error.
+// Permission is denied if the client's credentials are invalid, or if its user may not read [Options].ReadKey.
 //
-// The client must stay open until the keeper is closed. The package's documentation has a configuration for it.
+// The client must stay open until the keeper is closed. See the package documentation for a recommended configuration.
 func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (*Keeper, error) {
 	filled, err := options.withDefaults(client)
 	if err != nil {
@@ -115,13 +115,13 @@ func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Dur
 	return k, nil
 }
 
-// retriableAtStart reports whether to repeat a request of a process that starts. There, a rejected password is a
-// configuration error. Later it is probably being rotated.
+// retriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
+// configuration error. Later, it probably means that the password is being rotated.
 func retriableAtStart(err error) bool { return etcderr.Transient(err) && !etcderr.PasswordRefused(err) }
 
 // Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns
-// [ErrKeeperClosed] once the keeper is closed. If ctx ends first, the error wraps both ctx's error and the reason there
-// is no trusted term, as returned by [Term.Err].
+// [ErrKeeperClosed] once the keeper is closed. If ctx is canceled first, the error wraps both ctx's error and the
+// reason there is no trusted term, as returned by [Term.Err].
 func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 	for {
 		current, changed, err := k.trusted()
@@ -180,12 +180,12 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 }
 
 // Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the
-// lease. When it returns nil, the lease's keys are deleted. If ctx ends first, or the lease cannot be revoked within
-// its TTL, Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries, and
-// does nothing if the keeper is already closed.
+// lease. When it returns nil, the lease's keys are deleted. If it runs out of time, or the lease cannot be revoked
+// within its TTL, Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries,
+// and does nothing if the keeper is already closed.
 //
-// If ctx is canceled, before the call or during it, Close still tries for up to 2 s. So "defer keeper.Close(ctx)" also
-// deletes the keys after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
+// If ctx is canceled before or during the call, Close still tries for up to 2 s, so "defer keeper.Close(ctx)" deletes
+// the keys even after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
 // always honored.
 func (k *Keeper) Close(ctx context.Context) error {
 	late, cancel := cleanupctx.Context(ctx)
@@ -193,7 +193,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 	if ctx.Err() != nil {
 		ctx = late // Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
 	}
-	// Close stops everything that does not need etcd even if it has no time left.
+	// Even with no time left, Close stops everything that does not need etcd.
 	if !k.closes.TryAcquire(1) && k.closes.Acquire(late, 1) != nil {
 		return fmt.Errorf("lease: close: %w", context.Cause(late))
 	}
@@ -219,7 +219,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 	return k.revokeAll(bounded, clientv3.NoLease)
 }
 
-// run keeps a lease alive, and replaces it when it is lost, until ctx ends.
+// run keeps a lease alive, and replaces it when it is lost, until ctx is canceled.
 func (k *Keeper) run(ctx context.Context, granted *Term) {
 	var cause error
 	for granted != nil {
@@ -275,7 +275,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	return ended
 }
 
-// grantNext replaces a lost lease. It returns nil if ctx ends first.
+// grantNext replaces a lost lease. It returns nil if ctx is canceled first.
 func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
 	if ctx.Err() != nil {
 		return nil
@@ -291,7 +291,7 @@ func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
 	return next
 }
 
-// grant grants a lease. It retries errors that are retriable until ctx ends.
+// grant grants a lease. It retries retriable errors until ctx is canceled.
 func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, error) {
 	var t *Term
 	last := tenure.ErrUnreachable
@@ -311,8 +311,8 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 	return t, err
 }
 
-// retry calls attempt until it succeeds, fails with an error that is not retriable, or ctx ends. The timeout doubles
-// with each attempt.
+// retry calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The timeout
+// doubles with each attempt.
 func retry(
 	ctx context.Context, wait *backoff.Backoff, attempt func(context.Context) error, retriable func(error) bool,
 ) error {
@@ -358,7 +358,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.log.Info("a lease was granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now)
 	t.grantDuration = took
-	k.cluster.forgetTerm() // The lease was granted in the term of this response, and later ones count.
+	k.cluster.forgetTerm() // Only the Raft term of this response and later ones matter for the new lease.
 	if t.clusterErr = k.cluster.observe(granted.GetHeader(), true, before); t.clusterErr != nil {
 		k.cluster.forget()
 		return t, k.cluster.observe(granted.GetHeader(), true, 0)

@@ -16,11 +16,11 @@ import (
 // LockOptions configures [WithLock] and [Lead]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv],
 // Holder defaults to TENURE_OWNER_ID and LeaseTTL to TENURE_TTL, if those are set.
 type LockOptions struct {
-	// Holder names this process for [Holder] and in the errors of others.
+	// Holder identifies this process in the result of [Holder] and in other callers' errors.
 	//
 	// On Linux, a process that restarts on the same machine with the same Holder revokes the lease of its dead
-	// predecessor, so that the lock does not stay taken for LeaseTTL. An equal name alone never takes a lock from a live
-	// process.
+	// predecessor, so that the lock does not stay held for LeaseTTL. A matching name alone never takes a lock from a
+	// live process.
 	//
 	// Defaults to the host name and a random suffix.
 	Holder string
@@ -30,8 +30,8 @@ type LockOptions struct {
 	// Defaults to 10 s, or longer if etcd has a long election timeout.
 	LeaseTTL time.Duration
 
-	// MaxWait limits the wait for the lock, and not the time for which it is held. If it is negative, WithLock does not
-	// wait for other holders. However short it is, etcd has 5 s to respond. It must be zero for Lead.
+	// MaxWait limits how long to wait for the lock, not how long it is held. If it is negative, WithLock does not wait
+	// for other holders. Even with a shorter MaxWait, etcd gets 5 s to respond. It must be zero for Lead.
 	//
 	// Defaults to no limit.
 	MaxWait time.Duration
@@ -49,9 +49,9 @@ type Lock struct {
 	owned  context.Context
 }
 
-// Owned returns a context that lasts as long as the lock is held. Unlike fn's own, it is not canceled with the caller's
-// context, so use it for work that a shutdown must not interrupt. If the lock is lost, its cause wraps [ErrLockLost].
-// It is also canceled when fn has returned.
+// Owned returns a context that lasts as long as the lock is held. Unlike the context passed to fn, it is not canceled
+// with the caller's context, so use it for work that a shutdown must not interrupt. If the lock is lost, its cause
+// wraps [ErrLockLost]. It is also canceled when fn returns.
 func (l *Lock) Owned() context.Context { return l.owned }
 
 // FencingToken returns a number that increases with every acquisition of the lock in this etcd cluster. A system
@@ -59,15 +59,14 @@ func (l *Lock) Owned() context.Context { return l.owned }
 // ones. It accepts a former holder until it has seen the new token, so send that first.
 func (l *Lock) FencingToken() int64 { return l.record.modRevision }
 
-// Fence returns an etcd comparison that holds only while the lock is held. The transaction must have an operation too:
-// an etcd member answers comparisons alone from its own copy, which may be outdated.
+// Fence returns an etcd compare that succeeds only while the lock is held. The transaction must contain an operation:
+// an etcd node evaluates a compare-only transaction against its local state, which may be stale.
 func (l *Lock) Fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(l.record.key), "=", l.record.modRevision)
 }
 
-// WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire it in the
-// order in which they asked, and each of them calls fn. It is not reentrant: a nested call with the same key waits for
-// itself.
+// WithLock acquires the lock, calls fn, and releases the lock when fn returns or panics. Callers acquire the lock in
+// FIFO order, and each of them calls fn. The lock is not reentrant: a nested call with the same key deadlocks.
 //
 // ctx limits both the wait and fn. To limit only the wait, set [LockOptions].MaxWait, or work with [Lock.Owned]. fn's
 // context is also canceled, with the cause [ErrLockLost], before the lease can expire, and within a second if an
@@ -85,10 +84,10 @@ func (l *Lock) Fence() clientv3.Cmp {
 // If etcd does not respond, WithLock tries to release the lock for up to LeaseTTL, or for 2 s if ctx is canceled or fn
 // was not called. It then logs a warning, and the lock is released when its lease expires.
 //
-// Each caller has a record at key + "/" + its lease ID, as with "etcdctl lock" and etcd's package concurrency, which
-// can share the lock. The client's user needs the permission to read and write the prefix key + "/". All other keys
-// with that prefix are ignored and never changed, although WithLock may have to read them. Deleting the whole prefix
-// also deletes the records, and so takes the lock from its holder.
+// Each caller writes a record at key + "/" + its lease ID. This is the layout of "etcdctl lock" and etcd's concurrency
+// package, so they can share the lock. The client's user needs read and write permission for the prefix key + "/". All
+// other keys with that prefix are ignored and never changed, although WithLock may have to read them. Deleting the
+// whole prefix also deletes the records, and so takes the lock from its holder.
 func WithLock(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,
@@ -105,18 +104,18 @@ func WithLock(
 	return c.run(ctx, lock, fn).err()
 }
 
-// Lead campaigns for the lock until ctx is canceled, and calls fn for each term as leader. fn's context is canceled as
-// for [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It also
-// survives outages, and credentials that are rejected for a while.
+// Lead campaigns for the lock until ctx is canceled, and calls fn each time it becomes the leader. fn's context is
+// canceled as for [WithLock]. If the lock is lost, Lead waits for fn to return, logs its error, and campaigns again. It
+// also survives outages and temporarily rejected credentials.
 //
-// If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate calls its
-// own fn. So a leader that should stay one retries its own failures, and returns only when its context is canceled. An
-// error from fn ends Lead only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts
-// as lost.
+// If fn returns while it is still the leader, Lead resigns and returns fn's result, and the next candidate takes over.
+// To remain the leader, fn must retry its own failures and return only when its context is canceled. If fn returns an
+// error, Lead returns only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts as
+// lost.
 //
-// If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's. It fails
-// with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it has first
-// joined the queue, when these mean a wrong configuration.
+// If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's error. It
+// fails with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it first
+// joins the queue, when these indicate a configuration error.
 func Lead(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,

@@ -27,7 +27,8 @@ import (
 )
 
 const (
-	// minResponseTime is how long etcd has for an acquisition if MaxWait is shorter. It covers an election.
+	// minResponseTime is the request timeout of an acquisition if MaxWait is shorter. It covers an etcd leader
+	// election.
 	minResponseTime = 5 * time.Second
 
 	// holderWatchDelay is how long a lock is held before its record is watched. Short critical sections need no watch.
@@ -40,8 +41,8 @@ var (
 	errClientClosed = errors.New("the etcd client is closed")
 )
 
-// candidate is one call of [WithLock] or [Lead]. It has a keeper of its own, and one record on each of its leases. If
-// anything happens to that record, the candidate ends the term, so the next record is on a new lease.
+// candidate is the state of one call of [WithLock] or [Lead]. It has its own keeper, and one record on each of its
+// leases. If that record is changed or deleted, the candidate ends the term, so the next record is on a new lease.
 type candidate struct {
 	shared  *shared
 	keys    clientv3.KV
@@ -60,13 +61,13 @@ type candidate struct {
 	followed atomic.Pointer[followed]
 }
 
-// version is a record as a candidate has seen it.
+// version identifies one revision of a record.
 type version struct {
 	key         string
 	modRevision int64
 }
 
-// isIn reports whether a read of the key has found the record unchanged.
+// isIn reports whether a read of the key found the record unchanged.
 func (v version) isIn(found []*mvccpb.KeyValue) bool {
 	return len(found) > 0 && found[0].ModRevision == v.modRevision
 }
@@ -106,14 +107,14 @@ func (c *candidate) acquire(ctx context.Context) (*Lock, error) {
 		return lock, nil
 	case c.shared.client.Ctx().Err() != nil:
 		err = errClientClosed
-	case errors.Is(err, ErrLocked) && ctx.Err() != nil: // It was not MaxWait that ended the wait.
+	case errors.Is(err, ErrLocked) && ctx.Err() != nil: // The wait was cut short by ctx, not by MaxWait.
 		err = ctx.Err()
 	}
 	return nil, fmt.Errorf("lease: %s not acquired: %w", c.key, err)
 }
 
-// campaign queues on one lease after another, until it has the lock. It waits for other holders until waiting is
-// canceled.
+// campaign joins the queue, again under each new lease, until it holds the lock. It waits for other holders until
+// waiting is canceled.
 func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 	if c.keeper == nil {
 		if err := c.join(ctx, waiting); err != nil {
@@ -144,7 +145,7 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 	}
 }
 
-// join starts the keeper. A caller that would not wait for the present holder needs none.
+// join starts the keeper, unless the lock is held and the caller is not willing to wait.
 func (c *candidate) join(ctx, waiting context.Context) error {
 	queue, err := readQueue(ctx, c.keys, c.key, c.log)
 	if err != nil {
@@ -216,12 +217,12 @@ func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockR
 	return queue, revision, err
 }
 
-// isDeadPredecessor reports whether a record belongs to a process that had this one's name, and is provably dead.
+// isDeadPredecessor reports whether a record belongs to a provably dead process with the same Holder.
 func (c *candidate) isDeadPredecessor(r lockRecord) bool {
 	return r.Holder == c.options.Holder && liveness.IsDead(r.Lock)
 }
 
-// revokeDeadPredecessors reports whether it has revoked a lease. Those that it cannot revoke expire.
+// revokeDeadPredecessors revokes their leases, and reports whether it revoked any. Leases that it cannot revoke expire.
 func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockRecord) (revoked bool) {
 	for _, r := range ahead {
 		if c.isDeadPredecessor(r) && c.keeper.revoke(ctx, r.lease) == nil {
@@ -234,8 +235,7 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 }
 
 // awaitChange reports whether a record changed after revision since, before ctx was canceled. If since is 0, it starts
-// with a read. The renewals of the lease read the record too, because a watch can be silent, and some etcd releases
-// have lost events.
+// with a read. Lease renewals also read the record, because a watch can stall, and some etcd releases have lost events.
 func (c *candidate) awaitChange(ctx context.Context, v version, since int64) bool {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -282,7 +282,7 @@ func (c *candidate) check(ctx context.Context, v version) (revision int64, uncha
 type outcome struct {
 	returned    error
 	lost        error // why the term ended; nil if the lock was held until fn returned
-	isConfirmed bool  // etcd had the record after fn returned
+	isConfirmed bool  // etcd responded to the read of the record after fn returned
 }
 
 func (o outcome) err() error {
@@ -329,7 +329,7 @@ func (c *candidate) close(ctx context.Context) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if !c.hasRun { // The caller has given up waiting, so it gets the short attempt of a canceled context.
+	if !c.hasRun { // The caller gave up waiting, so allow only the short cleanup timeout of a canceled context.
 		cancel()
 	}
 	if err := c.keeper.Close(ctx); err != nil {
@@ -364,7 +364,7 @@ func (c *candidate) Reclaim(ctx context.Context, _ *Term, _ error) error {
 // Close implements [Dependent].
 func (c *candidate) Close(context.Context) {}
 
-// termContext is canceled when a term ends. Its Err notices that even if no timer has fired yet.
+// termContext is canceled when a term ends. Its Err detects this even if no timer has fired yet.
 type termContext struct {
 	context.Context
 

@@ -33,16 +33,16 @@ type lockValue struct {
 	Lock string `json:"lock,omitzero"`
 }
 
-// recordKey returns the key of a lease's record. It is the one that etcd's package concurrency uses.
+// recordKey returns the key of a lease's record, in the format of etcd's concurrency package.
 func recordKey(key string, id clientv3.LeaseID) string { return fmt.Sprintf("%s/%x", key, int64(id)) }
 
-// getRecords reads the keys below a lock that begin like a hexadecimal number.
+// getRecords reads the keys under a lock's prefix that may start with a hexadecimal number.
 func getRecords(key string) clientv3.Op {
 	return clientv3.OpGet(key+"/-", clientv3.WithRange(key+"/g"))
 }
 
 // queueOf returns the records of a lock, starting with the holder's. A key is a record only if it is named after its
-// own lease. That excludes other programs' keys, the records of locks further down, and copies that have lost their
+// own lease. That excludes other programs' keys, the records of locks with nested keys, and copies that have lost their
 // lease.
 func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	var queue []lockRecord
@@ -55,7 +55,7 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 			continue
 		}
 		if json.Unmarshal(kv.Value, &r.lockValue) != nil || r.Holder == "" {
-			// In etcd's package concurrency, the value is a candidate's name, or empty for a mutex.
+			// In etcd's concurrency package, the value is a candidate's name, or empty for a mutex.
 			r.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
 		}
 		queue = append(queue, r)
@@ -64,7 +64,7 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	return queue
 }
 
-// readQueue is the first request of a call. It logs why it has to wait.
+// readQueue reads a lock's queue. It is the first request of a call, so it logs the reason for each retry.
 func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logger) (queue []lockRecord, err error) {
 	err = retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
 		found, err := keys.Do(clientv3.WithRequireLeader(attempt), getRecords(key))
@@ -80,7 +80,7 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 	return queue, explainDenial(key, err)
 }
 
-// explainDenial adds the permission that a lock needs to an error about a missing one.
+// explainDenial annotates a permission error with the permission that the lock needs.
 func explainDenial(key string, err error) error {
 	if !errors.Is(err, tenure.ErrPermissionDenied) || etcderr.PasswordRefused(err) {
 		return err

@@ -9,20 +9,22 @@ import (
 	"github.com/tenure-go/tenure/internal/etcdauth"
 )
 
-// The delay between attempts to connect, and the shortest timeout of an attempt.
+// The reconnect backoff, and the minimum timeout of a connection attempt.
 const (
 	minConnectDelay, maxConnectDelay = 100 * time.Millisecond, time.Second
 	minConnectTimeout                = 5 * time.Second
 )
 
-// DialOptions returns options for the etcd client of a process that keeps leases. Call it for each client.
+// DialOptions returns the recommended gRPC options for an etcd client that keeps leases. Call it once for each client.
 //
-// With them, a client with a password logs in once for everything that waits for a login, and no timeout cancels a
-// login that etcd is working on. Without them, etcd's client logs in for each stream that it opens, and for each
-// request that was sent with an expired token. etcd spends about 70 ms of processor time on each login. docs/scaling.md
-// in the repository says how long all logins of a fleet take. Clients without a password never log in.
+// With these options, a client with a password shares one authentication among all requests that need a token, and no
+// timeout cancels an authentication that etcd is working on. Without them, etcd's client authenticates for each gRPC
+// stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd about
+// 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. Clients without a password
+// are not affected.
 //
-// All clients try to reconnect every second. gRPC's own delay grows to two minutes, and by then the lease has expired.
+// All clients try to reconnect every second. gRPC's default backoff grows to two minutes, by which time the lease has
+// expired.
 //
 // All clients close their watch and keepalive streams when their last endpoint starts to shut down, and resume them
 // afterwards. Otherwise etcd waits 7 s for them by default, during which no renewal can be confirmed.

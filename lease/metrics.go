@@ -34,7 +34,7 @@ func (m *meters) countLoss(err error) {
 
 // Metrics returns the keeper's Prometheus metrics for registration. docs/operations.md describes them. A store's
 // metrics include those of its keeper.
-func (k *Keeper) Metrics() prometheus.Collector { //nolint:ireturn // It is what registries take.
+func (k *Keeper) Metrics() prometheus.Collector { //nolint:ireturn // Registries take this interface.
 	return k.meters.With(func() float64 {
 		current, _, _ := k.trusted()
 		if current == nil {

@@ -19,8 +19,9 @@ const (
 	renewDivisor  = 3
 	jitterDivisor = 10
 
-	// Renewals are sent when the machine's clock shows a multiple of TTL/momentDivisor. So those of many processes come
-	// together, and etcd wakes up and asks its leader once for all of them. Nothing depends on the clock but this saving.
+	// Renewals are aligned to multiples of TTL/alignDivisor on the wall clock. Renewals of many processes then arrive
+	// together, and etcd wakes up and contacts its leader once for all of them. Only this optimization uses the wall
+	// clock.
 	momentDivisor = 100
 
 	// TTL/minRenewDivisor is the shortest interval between renewals on a slow link.
@@ -35,7 +36,7 @@ const (
 	// maxAttempts limits concurrent renewals. This many are needed if one takes nearly the whole TTL.
 	maxAttempts = 8
 
-	// maxTTLQueries limits how often a renewal through a proxy queries the remaining TTL: once for each etcd member that
+	// maxTTLQueries limits how often a renewal through a proxy queries the remaining TTL: once for each etcd node that
 	// may respond, and once more.
 	maxTTLQueries = 6
 )
@@ -59,27 +60,27 @@ type renewer struct {
 	// lastDuration is the duration of the latest confirmed renewal.
 	lastDuration time.Duration
 
-	attempts  int // under way
+	attempts  int // in flight
 	results   chan attempt
 	confirmed time.Duration // when the latest confirmed renewal was sent
 	failed    time.Duration // when the latest retry was scheduled
 	due       time.Duration // when the next renewal is due
 	next      time.Duration // when it is sent: at due, or earlier after a failure
-	raftTerm  uint64        // the raft term that was known when the latest renewal was sent
+	raftTerm  uint64        // the Raft term that was known when the latest renewal was sent
 	retry     *backoff.Backoff
 }
 
 // attempt is one attempt to renew the lease.
 type attempt struct {
 	sent     time.Duration
-	raftTerm uint64        // the raft term that was known when it was sent
+	raftTerm uint64        // the Raft term that was known when it was sent
 	renewed  time.Duration // earliest time at which a confirmed attempt can have renewed the lease
 	err      error
 }
 
-// renew renews the term's lease until the term ends. It ends the term when ctx ends. expectedDuration is the expected
-// duration of a renewal. onActivate is called when the term becomes active. That is immediately, unless the grant took
-// so long that trust could expire before the first renewal is confirmed.
+// renew renews the term's lease until the term ends. It ends the term when ctx is canceled. expectedDuration is the
+// expected duration of a renewal. onActivate is called when the term becomes active, which is immediately unless the
+// grant took so long that trust could expire before the first renewal is confirmed.
 func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Duration, onActivate func()) {
 	r := &renewer{
 		k: k, term: t, lastDuration: expectedDuration, onActivate: onActivate,
@@ -146,7 +147,7 @@ func (r *renewer) interval() time.Duration {
 }
 
 // hedgeDelay returns how long to wait for a renewal before sending another one concurrently. The client balances
-// requests over its endpoints, so the second one is likely to avoid an unresponsive etcd member.
+// requests over its endpoints, so the second one is likely to avoid an unresponsive etcd node.
 func (r *renewer) hedgeDelay() time.Duration {
 	return max(r.term.ttl/hedgeDivisor, 2*r.lastDuration)
 }
@@ -175,9 +176,9 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 }
 
 // renewOnce renews the lease once and confirms the renewal with a linearizable read, because a paused leader still
-// answers renewals after it has been replaced. sent is the time the renewal is sent, and raftTerm the raft term of the
-// latest linearizable response before. It must equal the raft terms of the renewal and of the read. renewOnce returns
-// the earliest time at which the lease can have been renewed.
+// answers renewals after it has been replaced. sent is the time the renewal is sent. raftTerm is the Raft term of the
+// latest linearizable response before that, and must equal the Raft terms of the renewal and of the read. renewOnce
+// returns the earliest time at which the lease can have been renewed.
 func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raftTerm uint64) (time.Duration, error) {
 	answer, viaProxy, err := k.etcd.keepAlive(ctx, t.id)
 	if err != nil {
@@ -216,11 +217,11 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	return renewed, nil
 }
 
-// lastRenewed derives from the lease's remaining TTL the earliest time at which it can have been renewed. It also
-// returns the raft term of the leader that reported the TTL.
+// lastRenewed uses the lease's remaining TTL to compute the earliest time at which it can have been renewed. It also
+// returns the Raft term of the leader that reported the TTL.
 //
-// The etcd member that forwards the request sets the raft term after the leader has responded. The response therefore
-// counts only if an earlier response from this member had the same raft term. Otherwise the request is repeated.
+// The etcd node that forwards the request sets the Raft term after the leader has responded. The response therefore
+// counts only if an earlier response from this node had the same Raft term. Otherwise the request is repeated.
 func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duration, raftTerm uint64, err error) {
 	for range maxTTLQueries {
 		knownTerms := k.cluster.memberTerms()
@@ -271,11 +272,11 @@ func (r *renewer) handleConfirmed(a attempt) {
 	r.retry.Reset()
 }
 
-// handleNewLeader repeats a renewal immediately that was discarded because it revealed a new raft term. That is not a
-// failure: etcd works again, and after an election or a restart little trust may be left.
+// handleNewLeader immediately repeats a renewal that was discarded because it revealed a new Raft term. That is not a
+// failure: etcd is available again, and after an election or a restart little trust may be left.
 func (r *renewer) handleNewLeader(raftTerm uint64) {
 	if r.raftTerm >= raftTerm {
-		return // A renewal has been sent in this raft term.
+		return // A renewal has been sent in this Raft term.
 	}
 	r.k.log.Info("etcd has elected a leader; renewing the lease again", leaseID(r.term.id),
 		zap.Duration("trusted_for", r.term.Remaining()))
@@ -283,8 +284,8 @@ func (r *renewer) handleNewLeader(raftTerm uint64) {
 	r.next = r.k.now()
 }
 
-// handleFailure records the failure and schedules a retry. Renewals often wait together, for example until etcd has a
-// leader or the client has logged in, and then fail together. They count as one failure, so that the retry comes soon.
+// handleFailure records the failure and schedules a retry. Renewals often block together, for example until etcd has a
+// leader or the client has authenticated, and then fail together. They count as one failure, to keep the backoff short.
 func (r *renewer) handleFailure(a attempt) {
 	r.k.meters.Failures.Inc()
 	if r.term.recordFailure(a.err) {

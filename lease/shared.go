@@ -14,11 +14,11 @@ import (
 	"github.com/tenure-go/tenure/internal/etcdauth"
 )
 
-// maxIdleStreams limits the keepalive streams that a client keeps open between renewals, however many leases it has.
-// etcd, or a proxy in front of it, may limit the streams of a connection, and every request needs one.
+// maxIdleStreams limits the keepalive streams that a client keeps open between renewals, regardless of the number of
+// leases. etcd, or a proxy in front of it, may limit the gRPC streams per connection, and every request needs one.
 const maxIdleStreams = 4
 
-// shared is what the keepers and locks of one etcd client have in common.
+// shared is the state that the keepers and locks of one etcd client share.
 type shared struct {
 	client *clientv3.Client
 	conn   grpc.ClientConnInterface
@@ -64,7 +64,7 @@ func share(client *clientv3.Client) *shared {
 	return s
 }
 
-// release closes the streams if the caller was the last user.
+// release closes the keepalive streams if the caller was the last user.
 func (s *shared) release() {
 	clients.Lock()
 	defer clients.Unlock()

@@ -12,13 +12,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// errNoEndpoint ends a stream. Its code makes etcd's client reopen the stream and resume its watches, as after a lost
-// connection.
+// errNoEndpoint closes a gRPC stream. Its code makes etcd's client open a new one and resume its watches, as after a
+// lost connection.
 var errNoEndpoint = status.Error(codes.Unavailable, "no endpoint of etcd accepts requests")
 
-// closeOnShutdown closes watch and keepalive streams when no endpoint accepts new requests. An etcd that is shutting
-// down rejects those, but waits several seconds for open streams, and leases cannot be confirmed in that time
-// (docs/decisions/0068-close-streams-when-etcd-shuts-down.md).
+// closeOnShutdown closes watch and keepalive streams when no endpoint accepts new requests. An etcd node that is
+// shutting down rejects new requests but waits several seconds for open gRPC streams, and leases cannot be confirmed in
+// that time (docs/decisions/0068-close-streams-when-etcd-shuts-down.md).
 //
 //nolint:ireturn // gRPC demands it.
 func closeOnShutdown(
@@ -26,7 +26,7 @@ func closeOnShutdown(
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
-		return open(ctx, desc, conn, method, options...) // It ends by itself, and cannot be resumed.
+		return open(ctx, desc, conn, method, options...) // Other gRPC streams are finite and cannot be resumed.
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	finished := grpc.OnFinish(func(error) { cancel(nil) })
@@ -35,7 +35,7 @@ func closeOnShutdown(
 		cancel(nil)
 		return nil, err
 	}
-	go func() { // It ends with the stream, like the goroutine that gRPC has for each.
+	go func() { // Exits when the gRPC stream closes, like gRPC's own per-stream goroutine.
 		if awaitReady(ctx, conn) && conn.WaitForStateChange(ctx, connectivity.Ready) {
 			cancel(errNoEndpoint)
 		}

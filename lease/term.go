@@ -28,7 +28,7 @@ type Term struct {
 
 	mu           sync.Mutex
 	active       bool          // whether the lease has been trusted at all; until then trust cannot expire
-	trustedUntil time.Duration // on the clock of now
+	trustedUntil time.Duration // in the time base of now
 	lastErr      error         // from the latest failed renewal; nil once a later one is confirmed
 	err          error         // why the term ended
 }
@@ -134,8 +134,8 @@ func (t *Term) end(err error) {
 	t.endLocked(err)
 }
 
-// ReportGone ends the term because etcd has answered a request that the lease does not exist. Otherwise the keeper
-// would only notice with its next renewal.
+// ReportGone ends the term. Call it when etcd responds to a request that the lease does not exist. Otherwise the keeper
+// would only notice at its next renewal.
 func (t *Term) ReportGone() { t.end(tenure.ErrLeaseGone) }
 
 // abandon ends a term that never became active.

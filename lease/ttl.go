@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/leasettl"
 )
 
-// chooseTTL sets the default TTL, unless the keeper has a TTL. So only the first grant changes it.
+// chooseTTL sets the default TTL if the keeper has none yet, so only the first grant changes it.
 func (k *Keeper) chooseTTL(ctx context.Context) error {
 	if k.ttl != 0 {
 		return nil
@@ -24,8 +24,8 @@ func (k *Keeper) chooseTTL(ctx context.Context) error {
 	return nil
 }
 
-// shortestTTL grants and revokes a lease to find out. That costs two Raft entries, so the result is cached until the
-// client is closed: each call of [WithLock] has a keeper of its own.
+// shortestTTL probes etcd's minimum TTL by granting and revoking a lease. That costs two Raft entries, and each call of
+// [WithLock] has its own keeper, so the result is cached until the client is closed.
 func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 	if err := r.probing.Acquire(ctx, 1); err != nil {
 		return 0, r.failure(ctx, err)

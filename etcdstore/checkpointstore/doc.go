@@ -4,7 +4,7 @@
 //	checkpoints, err := checkpointstore.New(ctx, etcd, nil)
 //	processor, err := azeventhubs.NewProcessor(consumerClient, checkpoints, nil)
 //
-// Each Processor needs a store of its own.
+// Each Processor needs its own store.
 //
 // # The states of a partition
 //
@@ -19,58 +19,60 @@
 //	           │  claim with etag           │
 //	           └────────────────────────────┘
 //
-// An unowned partition has no record. A relinquished one has a record with an empty owner id. The etag is the record's
+// An unowned partition has no record. A relinquished one has a record with an empty owner ID. The ETag is the record's
 // ModRevision in decimal.
 //
 // # How the Processor uses the store
 //
-// In each round, the Processor lists the ownerships and then claims in one call the partitions that it owns or wants.
+// In each round of load balancing, the Processor lists the ownerships and then claims the partitions that it owns or
+// wants, in one call.
 //
-//   - If a claim succeeds, the Processor opens the partition at the checkpoint of a listing, unless it is open
-//     already.
-//   - If a claim fails, the Processor does nothing. It does not close the reader of a lost partition. The reader ends
-//     when the new owner connects. The store rejects its late checkpoints.
-//   - An error of ListOwnership or ClaimOwnership ends the Processor's Run. So the store retries transient failures
-//     until the context ends, and corrupt records do not cause errors.
-//   - An error of ListCheckpoints leaves a partition owned but never delivered. So the same applies.
-//   - An error of SetCheckpoint is returned to the program. After [tenure.ErrOwnershipLost], close the partition's
-//     client. [tenure.ErrCheckpointConflict] is returned once if another client, such as an operator's tool, has
-//     written the checkpoint. The next write succeeds.
+//   - If a claim succeeds, the Processor lists the checkpoints and opens the partition at its checkpoint, unless it is
+//     already open.
+//   - If a claim fails, the Processor does nothing. It does not close the reader of a lost partition. Event Hubs
+//     disconnects that reader when the new owner connects, and the store rejects its late checkpoints.
+//   - An error from ListOwnership or ClaimOwnership stops the Processor's Run. The store therefore retries transient
+//     failures until the context is canceled, and does not return errors for corrupt records.
+//   - An error from ListCheckpoints leaves a partition owned but never delivered, so the store handles it the same way.
+//   - An error from SetCheckpoint is returned to the program. After [tenure.ErrOwnershipLost], close the partition's
+//     client. [tenure.ErrCheckpointConflict] is returned once if another client, such as an operator's tool, wrote the
+//     checkpoint. The next write succeeds.
 //
 // # Guarantees
 //
-// The store writes a checkpoint if the partition's record is the one that it last obtained, or if there is none, and if
-// the existing checkpoint is the one that the reader started from or the store last wrote. A store that never owned the
-// partition writes only if it is unowned, for example to set start positions. In other stores, the old and the new
-// owner overwrite each other's checkpoints. [Options.UnfencedCheckpoints] restores that behavior.
+// The store writes a checkpoint only if two conditions hold: the partition's ownership record is the one that the store
+// last obtained, or there is none; and the stored checkpoint is the one that the reader started from or that the store
+// last wrote. A store that never owned the partition writes only while it is unowned, for example to set start
+// positions. With other stores, the old and the new owner overwrite each other's checkpoints.
+// [Options.UnfencedCheckpoints] restores that behavior.
 //
-// After another owner's checkpoint, the store rejects lower sequence numbers. It rejects checkpoints with only an
-// offset until the Processor has claimed the partition again and listed its checkpoint.
+// After another owner has written a checkpoint, the store rejects lower sequence numbers. It also rejects checkpoints
+// with only an offset until the Processor has claimed the partition again and listed its checkpoint.
 //
-// The SDK has no way to stop the reader of a lost partition. So two readers may handle the same events until Event Hubs
-// closes the older connection. docs/design.md in the repository has all guarantees.
+// The SDK has no way to stop the reader of a lost partition, so two readers may handle the same events until Event Hubs
+// closes the older connection. docs/design.md in the repository lists all guarantees.
 //
 // # Names
 //
-// The store folds namespace, event hub and consumer group to lower case, so that consumers that spell them
-// differently share a group. It returns names as the caller has written them.
+// The store folds the namespace, event hub and consumer group to lower case, so that consumers that capitalize them
+// differently share a group. It returns names in the caller's spelling.
 //
 // # Differences from the SDK's BlobStore
 //
-//   - LastModifiedTime is the time of the listing and not of the last claim, because etcd deletes the records of dead
-//     consumers. PartitionExpirationDuration has no effect. The lease's TTL replaces it.
-//   - A claim also succeeds if the record of its etag was deleted with the owner's lease.
+//   - LastModifiedTime is the time of the listing, not of the last claim, because etcd deletes the records of dead
+//     consumers. PartitionExpirationDuration has no effect; the lease's TTL replaces it.
+//   - A claim also succeeds if the record that its ETag refers to was deleted with the owner's lease.
 //   - Checkpoints are fenced.
-//   - A checkpoint needs an offset or a sequence number, but not both. Nil and zero are different.
-//   - Claiming a partition twice in one call, and empty names, are errors before any request is sent.
+//   - A checkpoint needs an offset or a sequence number; either one is enough. Nil and zero are distinct.
+//   - Empty names, and claiming a partition twice in one call, fail before any request is sent.
 //
 // # Failures
 //
-// Calls wait while etcd is unreachable. Corrupt records are logged as errors. A corrupt ownership is listed as
+// Calls block while etcd is unreachable. Corrupt records are logged as errors. A corrupt ownership is listed as
 // relinquished, so that the next claim replaces it. A partition with a corrupt checkpoint cannot be claimed, because
 // the Processor would start at the end of the stream and lose events.
 //
 // A process can keep renewing its lease although its consumer has stopped or hangs. If the consumer does not use the
 // store for [Options.IdleLimit], or for three times its longest pause if that is longer, the store releases its
-// partitions and logs an error. Until the second listing the limit is ten minutes.
+// partitions and logs an error. Until the second listing, the limit is at least ten minutes.
 package checkpointstore

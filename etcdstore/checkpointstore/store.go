@@ -21,34 +21,34 @@ import (
 // Options configures [New]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], Prefix and
 // LeaseTTL default to their TENURE_* environment variables, if those are set.
 type Options struct {
-	// IdleLimit is how long a consumer may not use the store until the store releases its partitions, even if the process
-	// is alive. Set it to at least four times the Processor's update interval. If the consumer has made longer pauses, the
-	// limit is three times the longest one. Defaults to 60 s.
+	// IdleLimit is how long a consumer may go without using the store before the store releases its partitions, even if
+	// the process is alive. Set it to at least four times the Processor's update interval. The limit grows to three
+	// times the consumer's longest pause if that is longer. Defaults to 60 s.
 	IdleLimit time.Duration
 
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false: a
 	// consumer that has lost a partition cannot write its checkpoint.
 	UnfencedCheckpoints bool
 
-	// Stream identifies the event hub, to distinguish it from an earlier one of the same name. Use the method Stream of
-	// the client in [github.com/tenure-go/tenure/balancer/eventhubs], which returns the hub's creation time. The store
-	// writes it into checkpoints. It lists a checkpoint of an earlier hub as the position before the first event. Defaults
-	// to none: all checkpoints count as those of the current hub.
+	// Stream identifies the event hub, to distinguish it from a deleted one with the same name. Use the Stream method
+	// of the client in [github.com/tenure-go/tenure/balancer/eventhubs], which returns the hub's creation time. The
+	// store records the value in each checkpoint, and lists a checkpoint of an earlier hub as the position before the
+	// first event. Defaults to nil, which attributes all checkpoints to the current hub.
 	Stream func() string
 
 	// Prefix is the prefix of all keys. Defaults to "/tenure/v1".
 	Prefix string
 
-	// LeaseTTL is how long partitions stay owned after the process dies. It must be in whole seconds. Defaults to 10 s,
-	// or longer if etcd has a long election timeout, see [etcdstore.Options].LeaseTTL.
+	// LeaseTTL is how long partitions stay owned after the process dies. It must be a whole number of seconds. Defaults
+	// to 10 s, or longer if etcd has a long election timeout; see [etcdstore.Options].LeaseTTL.
 	LeaseTTL time.Duration
 
-	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and when a consumer has
-	// stopped using the store. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and idle consumers.
+	// Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 }
 
-// CheckpointStore is an [azeventhubs.CheckpointStore] in etcd. It is safe for concurrent use.
+// CheckpointStore is an [azeventhubs.CheckpointStore] backed by etcd. It is safe for concurrent use.
 type CheckpointStore struct {
 	store     *etcdstore.Store
 	processor *processorstore.Store
@@ -57,10 +57,10 @@ type CheckpointStore struct {
 
 var _ azeventhubs.CheckpointStore = (*CheckpointStore)(nil)
 
-// New returns a checkpoint store for one Processor. It has a lease of its own, and waits until etcd grants it or ctx
-// ends. Close the store, but not the client, when the Processor has stopped.
+// New returns a checkpoint store for one Processor. The store has its own lease, and New waits until etcd grants it or
+// ctx is canceled. Close the store when the Processor has stopped. That does not close the client.
 //
-// Errors: those of [etcdstore.New].
+// Errors are as for [etcdstore.New].
 func New(ctx context.Context, client *clientv3.Client, options *Options) (*CheckpointStore, error) {
 	if options == nil {
 		options = &Options{}
@@ -97,13 +97,12 @@ func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
-// order, with their new etags and times, and omits the others. A claim succeeds if its etag matches the record, or if
-// there is no record. An empty owner id relinquishes the partition.
+// order, with their new ETags and times, and omits the others. A claim succeeds if its ETag matches the record, or if
+// there is no record. An empty owner ID relinquishes the partition.
 //
-// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument], before any request is sent, if a
-// name is empty or a partition is claimed twice; ctx's error, with [tenure.ErrOutcomeUnknown] if a claim may have
-// succeeded; the permanent errors of [etcdstore.Store.Claim]. Successful claims are returned even if there is
-// an error.
+// It retries transient failures until ctx is canceled. Errors: [tenure.ErrInvalidArgument], before any request is sent,
+// if a name is empty or a partition is claimed twice; ctx's error, with [tenure.ErrOutcomeUnknown] if a claim may have
+// succeeded; the permanent errors of [etcdstore.Store.Claim]. Successful claims are returned even if there is an error.
 func (c *CheckpointStore) ClaimOwnership(
 	ctx context.Context, partitionOwnership []azeventhubs.Ownership, _ *azeventhubs.ClaimOwnershipOptions,
 ) ([]azeventhubs.Ownership, error) {
@@ -128,10 +127,10 @@ func (c *CheckpointStore) ClaimOwnership(
 }
 
 // ListOwnership returns the group's ownerships. LastModifiedTime is the time of the listing, because etcd deletes the
-// records of dead owners. Corrupt records and those without a lease are listed as relinquished.
+// records of dead owners. Records that are corrupt or have no lease are listed as relinquished.
 //
-// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's error;
-// the permanent errors of [etcdstore.Store.ListOwnership].
+// It retries transient failures until ctx is canceled. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's
+// error; the permanent errors of [etcdstore.Store.ListOwnership].
 func (c *CheckpointStore) ListOwnership(
 	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
 	_ *azeventhubs.ListOwnershipOptions,
@@ -161,8 +160,8 @@ func (c *CheckpointStore) ListOwnership(
 
 // ListCheckpoints returns the group's checkpoints. It omits and logs corrupt ones, whose partitions cannot be claimed.
 //
-// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's error;
-// the permanent errors of [etcdstore.Store.ListCheckpoints].
+// It retries transient failures until ctx is canceled. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's
+// error; the permanent errors of [etcdstore.Store.ListCheckpoints].
 func (c *CheckpointStore) ListCheckpoints(
 	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
 	_ *azeventhubs.ListCheckpointsOptions,
@@ -188,12 +187,12 @@ func (c *CheckpointStore) ListCheckpoints(
 
 // SetCheckpoint writes a checkpoint and returns when it is durable.
 //
-// It retries transient failures until ctx ends. Errors: [tenure.ErrInvalidArgument], before any request is sent, if a
-// name is empty or the checkpoint has neither offset nor sequence number; [tenure.ErrOwnershipLost] if another consumer
-// owns the partition, or has owned it since this reader started; [tenure.ErrCheckpointConflict] once if another client
-// has written the checkpoint; ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written; the
-// permanent errors of [etcdstore.Claim.Checkpoint]. With [Options.UnfencedCheckpoints] there is neither a lost
-// ownership nor a conflict.
+// It retries transient failures until ctx is canceled. Errors: [tenure.ErrInvalidArgument], before any request is sent,
+// if a name is empty or the checkpoint has neither offset nor sequence number; [tenure.ErrOwnershipLost] if another
+// consumer owns the partition, or has owned it since this reader started; [tenure.ErrCheckpointConflict], once, if
+// another client wrote the checkpoint; ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been
+// written; the permanent errors of [etcdstore.Claim.Checkpoint]. With [Options.UnfencedCheckpoints], it returns neither
+// ErrOwnershipLost nor ErrCheckpointConflict.
 func (c *CheckpointStore) SetCheckpoint(
 	ctx context.Context, checkpoint azeventhubs.Checkpoint, _ *azeventhubs.SetCheckpointOptions,
 ) error {
@@ -204,7 +203,7 @@ func (c *CheckpointStore) SetCheckpoint(
 	}, checkpoint.SequenceNumber, checkpoint.Offset))
 }
 
-// groupOf returns the group with folded names, as in keys.
+// groupOf returns the group with case-folded names, as used in keys.
 func groupOf(namespace, hub, consumerGroup string) tenure.Group {
 	return hubrules.Fold(tenure.Group{
 		Namespace: namespace,

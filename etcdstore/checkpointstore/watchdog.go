@@ -16,9 +16,9 @@ const (
 	pauseFactor = 3
 )
 
-// watchdog detects a consumer that has stopped using its store while its process is alive and renews the lease, for
-// example because the Processor's Run has returned. The consumer counts as stopped when there was no call for the
-// limit. If the timer fires after the store was closed, there is nothing to release.
+// watchdog detects a consumer that has stopped using its store while its process keeps renewing the lease, for example
+// because the Processor's Run has returned. The consumer counts as stopped once it has been idle for the limit. If the
+// timer fires after the store was closed, there is nothing to release.
 type watchdog struct {
 	idleLimit time.Duration
 	stopped   func(idle time.Duration)
@@ -29,10 +29,10 @@ type watchdog struct {
 	quietSince   time.Time // end of the latest call; zero before that
 	longestPause time.Duration
 	timer        *time.Timer // calls check; nil before the first call has ended
-	due          time.Time   // when the timer fires; zero if it does not run
+	due          time.Time   // when the timer fires; zero if it is not running
 }
 
-// newWatchdog returns a watchdog that calls stopped once for each time that the consumer stops.
+// newWatchdog returns a watchdog that calls stopped each time the consumer stops.
 func newWatchdog(idleLimit time.Duration, stopped func(idle time.Duration)) *watchdog {
 	return &watchdog{idleLimit: cmp.Or(max(idleLimit, 0), defaultIdleLimit), stopped: stopped}
 }
@@ -40,7 +40,7 @@ func newWatchdog(idleLimit time.Duration, stopped func(idle time.Duration)) *wat
 // call records the start of a call. The returned function records its end.
 func (w *watchdog) call() (end func()) { return w.begin(0) }
 
-// listing is call for a listing of ownerships, which starts each round of a Processor.
+// listing is like call, for a listing of ownerships, which starts each round of a Processor.
 func (w *watchdog) listing() (end func()) { return w.begin(1) }
 
 func (w *watchdog) begin(listings int) (end func()) {
@@ -63,8 +63,8 @@ func (w *watchdog) end() {
 	}
 }
 
-// schedule makes check run when the consumer has been quiet for the limit, or earlier: check then schedules the next
-// one. So the timer need not change with each checkpoint. The caller must hold the mutex.
+// schedule arranges for check to run no later than when the idle limit is reached. If check runs early, it reschedules
+// itself, which avoids resetting the timer for each checkpoint. The caller must hold the mutex.
 func (w *watchdog) schedule() {
 	due := w.quietSince.Add(w.limit())
 	if !w.due.IsZero() && !due.Before(w.due) {
@@ -78,7 +78,7 @@ func (w *watchdog) schedule() {
 	}
 }
 
-// limit returns how long the consumer may not use the store. The caller must hold the mutex.
+// limit returns how long the consumer may be idle. The caller must hold the mutex.
 func (w *watchdog) limit() time.Duration {
 	if w.listings < 2 {
 		return max(startLimit, w.idleLimit)

@@ -12,26 +12,26 @@ chart use:
 
 	TENURE_ENDPOINTS         HOST:PORT or https://HOST:PORT, separated by commas. Defaults to localhost:2379, the
 	                         address of "tenure dev"
-	TENURE_CACERT            file with the CA certificates that verify etcd (PEM). Defaults to those of the system
+	TENURE_CACERT            file with the CA certificates that verify etcd (PEM). Defaults to the system's
 	TENURE_CERT, TENURE_KEY  files with the client certificate and its key (PEM)
 	TENURE_USER              user name
-	TENURE_PASSWORD_FILE     file with the user's password. It takes precedence
+	TENURE_PASSWORD_FILE     file with the user's password. It takes precedence over TENURE_PASSWORD
 	TENURE_PASSWORD          the user's password
 	TENURE_DIAL_TIMEOUT      how long Connect waits for etcd, such as 30s. Defaults to no limit
 
-	TENURE_INSECURE_SKIP_TLS_VERIFY   "true" accepts any certificate of etcd (for tests only)
+	TENURE_INSECURE_SKIP_TLS_VERIFY   "true" accepts any server certificate (for tests only)
 
-If one of these is not set, the variable of etcdctl for the same setting is read, such as ETCDCTL_ENDPOINTS.
+Each of these falls back to etcdctl's variable for the same setting, such as ETCDCTL_ENDPOINTS.
 
 The client rereads its certificates for each connection and its password file for each authentication, so they can be
-rotated without a restart. While a configured endpoint does not respond, it also uses the addresses that the members of
-the same etcd cluster advertise. It ignores HTTPS_PROXY. Package lease explains its other settings.
+rotated without a restart. While a configured endpoint is unresponsive, it also uses the addresses that the cluster's
+etcd nodes advertise. It ignores HTTPS_PROXY. Package lease explains its other settings.
 
 # Defaults of members, stores and locks
 
-The client carries these variables. Every member, consumer, job, store, keeper and lock that is created with it uses
-them as the defaults of its options, so a program does not have to pass them. An option that is set overrides its
-variable. [SettingsOf] returns them.
+The client carries the following variables. Every member, consumer, job, store, keeper and lock that is created with the
+client uses them as defaults for its options, so a program does not have to pass them. An explicit option overrides its
+variable. [SettingsOf] returns the values.
 
 	TENURE_PREFIX         Prefix. The keys of locks are not prefixed
 	TENURE_OWNER_ID       OwnerID, and a lock's Holder. It must be unique among live processes, like the name of a pod

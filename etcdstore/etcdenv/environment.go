@@ -16,15 +16,15 @@ import (
 const (
 	defaultEndpoint = "localhost:2379"
 
-	// attemptTimeout limits each attempt to connect, if Connect waits without a limit.
+	// attemptTimeout limits each connection attempt when Connect has no overall timeout.
 	attemptTimeout = 10 * time.Second
 
-	// hidden replaces a value in errors. Endpoints can contain a password, and a key is sometimes given instead of its
-	// file.
+	// hidden replaces a value in errors. Endpoints can contain a password, and users sometimes pass a private key
+	// instead of its path.
 	hidden = "(not shown, it may be a secret)"
 )
 
-// environment reads variables by the names of the command's flags, and collects their problems.
+// environment reads variables by the names of the corresponding flags, and collects validation errors.
 type environment struct {
 	lookup   connect.Environment
 	problems record.Problems
@@ -45,7 +45,7 @@ func (e *environment) connection() connect.Settings {
 	return s
 }
 
-// presets returns the defaults that the client carries.
+// defaults returns the defaults that the client carries.
 func (e *environment) presets() clientdefaults.Values {
 	prefix := e.text("prefix")
 	keys, err := record.NewKeys(prefix)
@@ -62,11 +62,11 @@ func (e *environment) presets() clientdefaults.Values {
 	}
 }
 
-// text returns a variable, or "" if it is not set or invalid. The following problems refer to this variable.
+// text returns a variable's value, or "" if it is unset or invalid. Subsequent problems refer to this variable.
 func (e *environment) text(flag string) string {
 	name, value := e.lookup.Find(flag)
 	e.problems.At(name)
-	if trim.HasQuotes(value) { // A shell removes them, but a manifest or a file with variables may keep them.
+	if trim.HasQuotes(value) { // A shell strips them, but a manifest or an env file may not.
 		e.problems.Add("", hidden, "a value without quotation marks around it")
 		return ""
 	}

@@ -20,22 +20,22 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Options configure [Connect].
+// Options configures [Connect].
 type Options struct {
-	// Logger logs why Connect waits, changes of the endpoints, and when etcd rejects the client. It is not passed on to
-	// members. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	// Logger logs why Connect is waiting, endpoint changes, and rejections by etcd. It is not passed on to members.
+	// Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 
 	// LookupEnv returns the value of a variable. Defaults to [os.LookupEnv].
 	LookupEnv func(name string) (value string, found bool)
 }
 
-// Connect returns a client for the etcd that the environment names. options may be nil. Close the client after
-// everything that uses it has stopped. ctx does not affect it once Connect has returned.
+// Connect returns an etcd client that is configured from the environment. options may be nil. Close the client after
+// everything that uses it has stopped. ctx does not affect the client once Connect has returned.
 //
-// Connect waits until etcd has a leader and serves a read of the prefix, and logs the reason after a second. So start
-// the server for liveness probes first. It returns an error if retrying cannot help. The error names the variable to
-// fix, and matches:
+// Connect blocks until etcd has a leader and serves a read of the prefix, so start any server for liveness probes
+// first. After a second, it logs why it is waiting. It returns an error if retrying cannot help. The error names the
+// variable to fix, and matches:
 //   - [tenure.ErrInvalidArgument] if a variable is invalid, or its file cannot be read.
 //   - [tenure.ErrPermissionDenied] if etcd rejects the credentials, the user may not read TENURE_PREFIX, or the TLS
 //     settings do not match etcd's.
@@ -54,9 +54,10 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
-	refusals := new(authfail.Log) // The monitor of the connection writes it, and the members' liveness checks read it.
-	settings.Prefix, settings.Values = presets.Prefix, authfail.With(clientdefaults.With(context.Background(), presets), refusals)
-	connection, err := connect.Open(authfail.With(ctx, refusals), settings, loglimit.New(filled.Logger))
+	failures := new(authfail.Log) // Written by the connection's monitor, and read by the members' liveness checks.
+	settings.Prefix = presets.Prefix
+	settings.Values = authfail.With(clientdefaults.With(context.Background(), presets), failures)
+	connection, err := connect.Open(authfail.With(ctx, failures), settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
 	}
@@ -88,8 +89,8 @@ type Settings struct {
 	DrainTimeout time.Duration
 }
 
-// SettingsOf returns the settings that [Connect] has read for a client, for example to put the key of a lock below the
-// prefix. For any other client, it returns the defaults.
+// SettingsOf returns the settings that [Connect] read for a client, for example to put a lock's key under the prefix.
+// For any other client, it returns the defaults.
 func SettingsOf(client *clientv3.Client) Settings {
 	settings := Settings(clientdefaults.Of(client))
 	settings.Prefix = cmp.Or(settings.Prefix, record.DefaultPrefix)

@@ -15,33 +15,33 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// reader is the reader that a processor has, or had, for a partition. The SDKs never close it, so it outlives renewals,
-// lost leases, and even the loss of the partition.
+// reader tracks a Processor's current or former reader of a partition. The SDKs never close a reader, so it outlives
+// renewals, lost leases, and even the loss of the partition.
 type reader struct {
 	mu       sync.Mutex
-	owned    *etcdstore.Claim // that the latest claim has won; it may have ended
-	claimed  string           // the etag that the processor's own latest claim has returned
-	conflict error            // to return once, because another client has written the checkpoint
+	owned    *etcdstore.Claim // won by the latest claim; it may have ended
+	claimed  string           // the ETag returned by the Processor's own latest claim
+	conflict error            // returned once, because another client wrote the checkpoint
 
-	// started reports that listings do not tell where the reader is: it has written a checkpoint since the partition came
-	// from another owner, or it is from an earlier session.
+	// started is set when listings no longer indicate the reader's position: it has written a checkpoint since the
+	// partition moved from another owner, or it belongs to an earlier session.
 	started bool
 
-	// After another owner's checkpoint, the reader may still have events from before it. Lower sequence numbers are
-	// rejected. While overtaken is set, so are checkpoints that cannot be compared with it. A listing ends that.
+	// After another owner's checkpoint, the reader may still hold older events. Sequence numbers below lowest are
+	// rejected. While overtaken is set, so are checkpoints that are not comparable with lowest. A listing clears it.
 	lowest    *int64
 	overtaken bool
 }
 
-// latest returns the ownership that the latest claim has won.
+// latest returns the reader's most recent claim.
 func (r *reader) latest() *etcdstore.Claim {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.owned
 }
 
-// knows reports whether a processor may know the reader's ownership by this etag: its own latest claim has returned it,
-// or it has listed a later one.
+// knows reports whether the Processor may know the reader's claim by this ETag: it is the one that its own latest claim
+// returned, or a later one from a listing.
 func (r *reader) knows(etag string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,7 +50,7 @@ func (r *reader) knows(etag string) bool {
 	return ok && revision >= claimed
 }
 
-// follow continues the reader with the next ownership. returned says that the processor gets its etag.
+// follow moves the reader to its next claim. returned reports whether the claim's ETag is returned to the Processor.
 func (r *reader) follow(next *etcdstore.Claim, returned bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -60,7 +60,7 @@ func (r *reader) follow(next *etcdstore.Claim, returned bool) {
 		case storeaccess.WrittenByReader:
 		case storeaccess.WrittenByTool:
 			r.lowest, r.overtaken, r.conflict = nil, false, conflictOf(next.Record().PartitionID)
-		case storeaccess.WrittenByOwner: // Or by a tool while the partition was unowned: the records do not tell.
+		case storeaccess.WrittenByOwner: // Or by a tool while the partition was unowned, which looks the same.
 			r.overtake(start)
 			r.conflict = conflictOf(next.Record().PartitionID)
 		}
@@ -71,26 +71,27 @@ func (r *reader) follow(next *etcdstore.Claim, returned bool) {
 	}
 }
 
-// overtake notes a checkpoint that was written while the reader did not own the partition. It is zero if it was
-// deleted. The caller must hold the mutex.
+// overtake records a checkpoint that was written while the reader did not own the partition. by is zero if the
+// checkpoint was deleted. The caller must hold the mutex.
 func (r *reader) overtake(by tenure.Checkpoint) {
 	r.started, r.lowest, r.overtaken = false, record.NullableNumber(by.Position), true
 }
 
-// resumedReader returns the reader of a partition that a processor has owned in an earlier session, as was. claimed is
-// the etag with which it has claimed the partition now. stream identifies the event hub, or is "".
+// resumedReader returns the reader of a partition that the Processor owned in an earlier session. was is its ownership
+// from that session, and claimed is the ETag that it passed to the new claim. stream identifies the event hub, or is
+// "".
 func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, stream string) *reader {
 	r := &reader{}
 	start, found, _ := storeaccess.Claim(next).Start()
-	isOpen := was.OwnerID != "" && claimed == was.ETag // Otherwise the processor knows that it has lost the partition.
+	isOpen := was.OwnerID != "" && claimed == was.ETag // Otherwise the Processor knows that it lost the partition.
 	switch {
 	case !found:
 	case isOfEarlierHub(start, stream):
-		r.overtake(tenure.Checkpoint{}) // Nothing tells which of the two hubs the reader has opened.
+		r.overtake(tenure.Checkpoint{}) // The reader may have opened either hub.
 	case start.OwnerID != next.Record().OwnerID:
 		r.overtake(start)
 		if revision, _ := record.ParseETag(was.ETag); storeaccess.Claim(next).Expected() < revision {
-			// The reader may have started there, so only a lower sequence number proves that it has not.
+			// The reader may have started at that checkpoint. Only a lower sequence number proves otherwise.
 			r.overtaken = false
 		} else if isOpen {
 			r.conflict = conflictOf(was.PartitionID)
@@ -100,13 +101,13 @@ func resumedReader(was tenure.Ownership, claimed string, next *etcdstore.Claim, 
 	return r
 }
 
-// listed tells the reader about a listed checkpoint, whose revision is 0 if there is none. Unless the reader has
-// started, it starts from there.
+// listed updates the reader with a listed checkpoint, whose revision is 0 if there is none. A reader that has not
+// started yet starts from it.
 func (r *reader) listed(revision int64, sequenceNumber *int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	expected := storeaccess.Claim(r.owned).Expected()
-	isLower := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest // The hub was created again.
+	isLower := r.lowest != nil && sequenceNumber != nil && *sequenceNumber < *r.lowest // The hub was recreated.
 	switch {
 	case r.started:
 	case revision > expected:
@@ -117,7 +118,7 @@ func (r *reader) listed(revision int64, sequenceNumber *int64) {
 	}
 }
 
-// admit returns the ownership under which a checkpoint may be written, or an error that rejects it.
+// admit returns the claim under which a checkpoint may be written, or an error that rejects the checkpoint.
 func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Claim, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,12 +128,12 @@ func (r *reader) admit(at tenure.Checkpoint) (*etcdstore.Claim, error) {
 	}
 	r.conflict = nil // Either error tells the program that the checkpoint has changed.
 	if err != nil && r.overtaken {
-		r.started = false // It may close the reader, and start another one.
+		r.started = false // The program may close the reader and start another one.
 	}
 	return r.owned, err
 }
 
-// checkPosition returns an error if a checkpoint may be before that of another owner. The caller must hold the mutex.
+// checkPosition returns an error if a checkpoint may precede another owner's. The caller must hold the mutex.
 func (r *reader) checkPosition(at tenure.Checkpoint) error {
 	isComparable := r.lowest != nil && at.Position.HasSequenceNumber() // Offsets are opaque.
 	switch {
@@ -152,10 +153,10 @@ func conflictOf(partition string) error {
 	return fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, partition)
 }
 
-// UpdateCheckpoint writes a checkpoint for a partition that the processor owns, or that is unowned. Errors:
+// UpdateCheckpoint writes a checkpoint for a partition that the Processor owns, or that is unowned. Errors:
 //   - [tenure.ErrOwnershipLost]: another consumer owns the partition, or has owned it since this reader started.
-//   - [tenure.ErrCheckpointConflict], once: another client has written the checkpoint. The next write replaces it.
-//   - the others of [etcdstore.Claim.Checkpoint].
+//   - [tenure.ErrCheckpointConflict], once: another client wrote the checkpoint. The next write replaces it.
+//   - any other error of [etcdstore.Claim.Checkpoint].
 func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
 	r := p.reader(partition{at.Group, at.PartitionID})
 	if at.Position.Generation() == "" && p.options.Stream != nil {
@@ -169,7 +170,7 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 		}
 	}
 	if r == nil {
-		return p.writeUnowned(ctx, nil, at) // For example, a program sets start positions before the first processor runs.
+		return p.writeUnowned(ctx, nil, at) // For example, a program sets start positions before any Processor runs.
 	}
 	for {
 		owned, err := r.admit(at)
@@ -184,7 +185,7 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 			r.mu.Unlock()
 			return nil
 		case errors.Is(err, tenure.ErrCheckpointConflict):
-			_, claiming := p.claimAgain(ctx, r, owned) // The next write replaces the checkpoint that this one has found.
+			_, claiming := p.claimAgain(ctx, r, owned) // The next write replaces the conflicting checkpoint.
 			return errors.Join(err, claiming)
 		case !errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrOutcomeUnknown):
 			return err
@@ -194,15 +195,16 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 			return errors.Join(err, claiming)
 		}
 		if !goesOn {
-			// The processor has released the partition, or the record was deleted, while its program still handles
-			// events. Its checkpoints count until there is another owner, so that this one does not repeat them.
+			// The Processor released the partition, or the record was deleted, while the program is still handling
+			// events. Accept its checkpoints until there is a new owner, so that the new owner does not repeat those
+			// events.
 			return p.writeUnowned(ctx, r, at)
 		}
 	}
 }
 
 // streamOf returns the event hub to which a reader's checkpoints belong. If the store does not know the group's hub,
-// they continue the checkpoint that the claim has found. r may be nil.
+// they inherit the generation of the checkpoint that the claim found. r may be nil.
 func (p *Store) streamOf(group tenure.Group, r *reader) string {
 	known, _ := p.streams.Load(group)
 	if stream, _ := known.(string); stream != "" || r == nil {
@@ -212,8 +214,8 @@ func (p *Store) streamOf(group tenure.Group, r *reader) string {
 	return start.Position.Generation()
 }
 
-// claimAgain reports whether the reader has another ownership than the one that has ended: the processor has renewed
-// its claim meanwhile, or the store has kept the partition, after a conflict or a lost lease.
+// claimAgain reports whether the reader has a claim that replaces the ended one. Either the Processor has renewed its
+// claim in the meantime, or the store kept the partition after a conflict or a lost lease, and claimAgain claims it.
 func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Claim) (bool, error) {
 	if p.claiming.Acquire(ctx, 1) != nil { // A renewal may be in flight.
 		return false, context.Cause(ctx)
@@ -237,8 +239,8 @@ func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Clai
 	return true, nil
 }
 
-// writeUnowned writes a checkpoint if the partition has no owner. If it had a reader, r, the checkpoint must be the one
-// that the reader knows, or have been written by this store.
+// writeUnowned writes a checkpoint if the partition is unowned. If r is not nil, the stored checkpoint must be the one
+// that the reader expects, or one that this store wrote.
 func (p *Store) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
 	ownership, checkpoint := p.session.Keys.Partition(at.Group, at.PartitionID)
 	if err := record.Validate(at.Group).Err(); err != nil {
@@ -272,8 +274,8 @@ func (p *Store) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoin
 }
 
 // admitUnowned returns an error if a checkpoint may not replace the stored one, whose revision is 0 if there is none.
-// Concurrent calls may have been admitted before one of them found another owner's checkpoint, so it checks the
-// position again.
+// It rechecks the position, because concurrent calls may have been admitted before one of them found another owner's
+// checkpoint.
 func (r *reader) admitUnowned(at tenure.Checkpoint, revision int64, value []byte, isOwn bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,10 +285,10 @@ func (r *reader) admitUnowned(at tenure.Checkpoint, revision int64, value []byte
 	case isOwn, revision == expected && revision < claim:
 	case revision > 0 && revision < expected: // Another call has read a later one.
 		return conflictOf(at.PartitionID)
-	default: // It was written after the claim, even if a listing has shown it.
+	default: // It was written after the claim, even if a listing has returned it.
 		stored, _, _ := record.DecodeCheckpoint(value)
 		r.overtake(stored)
-		r.overtaken = revision > 0 // Otherwise there is nothing to move back.
+		r.overtaken = revision > 0 // Without a checkpoint, there is nothing to rewind.
 		if revision != expected {
 			storeaccess.Claim(r.owned).Expect(revision)
 			return conflictOf(at.PartitionID)

@@ -1,4 +1,4 @@
-// Package processorstore adapts package etcdstore to the processors of the Event Hubs SDKs. Package checkpointstore and
+// Package processorstore adapts package etcdstore to the Processors of the Event Hubs SDKs. Package checkpointstore and
 // "tenure serve" are built on it.
 package processorstore
 
@@ -21,23 +21,23 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// Store is a store for one processor of an Event Hubs SDK, in any language. It takes and returns records, as
-// the CheckpointStore of the SDKs does. Package checkpointstore wraps it for the SDK for Go.
+// Store serves one Processor of an Event Hubs SDK, in any language. It takes and returns records, like the SDKs'
+// CheckpointStore. Package checkpointstore wraps it for the Go SDK.
 //
-// The processors renew their claims every round, write checkpoints without naming an owner, list their start positions
-// separately, and do not close the reader of a partition that they have lost. So a Store remembers what each
-// reader knows, and from that decides which checkpoints it may write.
+// Processors renew their claims every round, write checkpoints without naming an owner, list their start positions
+// separately, and do not close the reader of a lost partition. A Store therefore tracks what each reader has seen, and
+// uses that to decide which checkpoints the reader may write.
 type Store struct {
 	store   *etcdstore.Store
 	session *session.Session
 	options Options
-	streams sync.Map // by group: the result of Stream when the group's checkpoints were last listed, or a reader resumed
+	streams sync.Map // by group: the result of Stream at the last listing of checkpoints or resumed reader
 
 	claiming *semaphore.Weighted // acquired during claims
 
 	mu      sync.Mutex
 	readers map[partition]*reader
-	resumed map[partition]tenure.Ownership // of an earlier session, until the processor claims them. See Resume
+	resumed map[partition]tenure.Ownership // from an earlier session, until they are claimed; see Resume
 }
 
 // Options configures [New].
@@ -47,17 +47,18 @@ type Options struct {
 
 	// Stream returns the creation time of a group's event hub as text, or "" if it is unknown. The store records it in
 	// each checkpoint, and lists a checkpoint of an earlier hub as the position before the first event, so that the new
-	// hub is read from the beginning. Defaults to none: all checkpoints count as those of the current hub.
+	// hub is read from the beginning. Defaults to nil, which attributes all checkpoints to the current hub.
 	Stream func(context.Context, tenure.Group) string
 
-	// NeedsOffset is for processors that start at the offset of a checkpoint, and ignore its sequence number. They cannot
-	// claim a partition whose checkpoint has no offset, because they would start elsewhere. Defaults to false.
+	// NeedsOffset must be set for Processors that start at a checkpoint's offset and ignore its sequence number. They
+	// cannot claim a partition whose checkpoint has no offset, because they would start at the wrong position. Defaults
+	// to false.
 	NeedsOffset bool
 
-	// Reason is stored in each ownership, for people. Defaults to what the store knows.
+	// Reason is stored in each ownership, and is informational. Defaults to what the store can infer.
 	Reason string
 
-	// Host is the machine or pod of the processor, and is stored in each ownership. Defaults to none.
+	// Host is the Processor's machine or pod, and is stored in each ownership. Defaults to none.
 	Host string
 }
 
@@ -69,7 +70,7 @@ type partition struct {
 
 func partitionOf(o tenure.Ownership) partition { return partition{o.Group, o.PartitionID} }
 
-// New returns a store for a processor, which needs an [etcdstore.Store] of its own.
+// New returns a store for one Processor. Each Processor needs its own [etcdstore.Store].
 func New(store *etcdstore.Store, options *Options) *Store {
 	if options == nil {
 		options = &Options{}
@@ -80,10 +81,10 @@ func New(store *etcdstore.Store, options *Options) *Store {
 	}
 }
 
-// Resume tells a new store that the processor has used another one before, and may still have readers from then. Pass
-// the latest ownerships that the earlier store has returned, with an empty OwnerID for those that were lost or
-// relinquished. Then claim the others with their etags. The store rejects the checkpoints of these readers as the
-// earlier one would, if another owner or a tool has written in the meantime. It cannot detect a deleted checkpoint.
+// Resume tells a new store that the Processor used another store before, and may still have open readers. Pass the
+// latest ownerships that the earlier store returned, with an empty OwnerID for any that were lost or relinquished. Then
+// claim the others with their ETags. If another owner or a tool has written in the meantime, the store rejects these
+// readers' checkpoints as the earlier store would have. It cannot detect a deleted checkpoint.
 func (p *Store) Resume(previous ...tenure.Ownership) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,8 +93,8 @@ func (p *Store) Resume(previous ...tenure.Ownership) {
 	}
 }
 
-// ListOwnership returns the group's ownerships. It first waits until the store has a valid lease, and has reclaimed the
-// partitions that it owned before it lost the last one. Corrupt records are logged, and listed as relinquished.
+// ListOwnership returns the group's ownerships. It first waits until the store has a valid lease and has reclaimed the
+// partitions from the previous one. Corrupt records are logged, and listed as relinquished.
 func (p *Store) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	ctx, leave, err := p.session.Enter(ctx, nil)
 	if err != nil {
@@ -125,11 +126,11 @@ func (p *Store) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
-// order, with their new etags and times. A claim succeeds if its ETag matches the record, or if there is no record. An
-// empty OwnerID relinquishes the partition: the record remains, and names nobody.
+// order, with their new ETags and times. A claim succeeds if its ETag matches the record, or if there is no record. An
+// empty OwnerID relinquishes the partition: the record remains, without an owner.
 //
-// A partition whose checkpoint cannot be decoded is not granted, because the processor would start at the end of the
-// stream. Neither is one without an offset, with [Options].NeedsOffset. Errors are those of
+// A partition whose checkpoint cannot be decoded is not granted, because the Processor would start at the end of the
+// stream. With [Options].NeedsOffset, neither is one whose checkpoint has no offset. Errors are as for
 // [etcdstore.Store.Claim]. Successful claims are returned even if there is an error.
 func (p *Store) ClaimOwnership(
 	ctx context.Context, ownerships []tenure.Ownership,
@@ -137,7 +138,7 @@ func (p *Store) ClaimOwnership(
 	if err := p.validate(ownerships); err != nil {
 		return nil, err
 	}
-	releasing, cancel := cleanupctx.Context(ctx) // here, so that no release outlasts a deadline that is still ahead
+	releasing, cancel := cleanupctx.Context(ctx) // Created up front, so that no release outlasts a future deadline.
 	defer cancel()
 	if err := p.claiming.Acquire(ctx, 1); err != nil {
 		p.releaseRelinquished(releasing, ownerships)
@@ -148,7 +149,7 @@ func (p *Store) ClaimOwnership(
 		group tenure.Group
 		owner string
 	}
-	claims := make(map[claimant][]tenure.Ownership) // nearly always, all are of one group and owner
+	claims := make(map[claimant][]tenure.Ownership) // nearly always a single group and owner
 	etags := make(map[partition]string, len(ownerships))
 	for _, o := range ownerships {
 		etags[partitionOf(o)] = o.ETag
@@ -187,7 +188,7 @@ func (p *Store) ClaimOwnership(
 	return result, errors.Join(failures...)
 }
 
-// claim claims partitions, each with the etag that the processor knows. A processor's renewal is a new ownership.
+// claim claims partitions, each with the ETag that the Processor knows. Every renewal creates a new claim.
 func (p *Store) claim(
 	ctx context.Context, group tenure.Group, owner string, claims []tenure.Ownership,
 ) ([]*etcdstore.Claim, error) {
@@ -201,7 +202,7 @@ func (p *Store) claim(
 	})
 }
 
-// validate returns all problems with the ownerships to claim. A malformed etag is not a problem: the claim fails.
+// validate returns all problems with the ownerships to claim. A malformed ETag is not an error: its claim is lost.
 func (p *Store) validate(ownerships []tenure.Ownership) error {
 	problems, seen := new(record.Problems), make(map[partition]int, len(ownerships))
 	for i, o := range ownerships {
@@ -219,8 +220,8 @@ func (p *Store) validate(ownerships []tenure.Ownership) error {
 	return problems.Err()
 }
 
-// isOutdated reports whether a claim has an etag from before the ownership that it would renew. After a lost lease, the
-// processor may know the etag that its last claim has returned, or a later one that it has listed.
+// isOutdated reports whether a claim's ETag predates the claim that it would renew. After a lost lease, the Processor
+// may know either the ETag that its last claim returned, or a later one from a listing.
 func (p *Store) isOutdated(o tenure.Ownership) bool {
 	r := p.reader(partitionOf(o))
 	if r == nil {
@@ -230,7 +231,7 @@ func (p *Store) isOutdated(o tenure.Ownership) bool {
 	return owned.Err() == nil && owned.Record().OwnerID == o.OwnerID && !r.knows(o.ETag)
 }
 
-// prepareStart reports whether a processor can start at the checkpoint of a partition that the store has claimed.
+// prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
 func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bool, err error) {
 	start, _, unreadable := storeaccess.Claim(o).Start()
 	if unreadable != nil {
@@ -250,8 +251,8 @@ func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bo
 		return false, nil
 	}
 	if start.Ahead != "" {
-		// Processors ignore the list of events that are handled ahead of the position. They could repeat a key's older event
-		// and end, and the next owner would leave out the newer one.
+		// Processors ignore the list of events that were handled ahead of the position. One could repeat a key's older
+		// event and then stop, and the next owner would skip the newer one.
 		start.Ahead = ""
 		if err := storeaccess.Claim(o).Checkpoint(ctx, start); err != nil {
 			return false, err
@@ -260,8 +261,8 @@ func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bo
 	return true, nil
 }
 
-// grant continues a partition's reader with the ownership that a claim with this etag has won. The caller must hold the
-// semaphore claiming.
+// grant moves a partition's reader to a new claim. etag is the ETag that the Processor passed. The caller must hold
+// p.claiming.
 func (p *Store) grant(ctx context.Context, o *etcdstore.Claim, etag string) {
 	at := partitionOf(o.Record())
 	p.mu.Lock()
@@ -273,7 +274,7 @@ func (p *Store) grant(ctx context.Context, o *etcdstore.Claim, etag string) {
 	case r != nil:
 	case isResumed:
 		if _, known := p.streams.Load(at.group); !known {
-			p.readStream(ctx, at.group) // A processor whose readers are open lists no checkpoints.
+			p.readStream(ctx, at.group) // A Processor whose readers are open lists no checkpoints.
 		}
 		r = resumedReader(was, etag, o, p.streamOf(at.group, nil))
 	default:
@@ -285,7 +286,7 @@ func (p *Store) grant(ctx context.Context, o *etcdstore.Claim, etag string) {
 	p.readers[at] = r
 }
 
-// readStream finds out which event hub a group has, and remembers it for the group's checkpoints.
+// readStream identifies a group's event hub, and caches the result for the group's checkpoints.
 func (p *Store) readStream(ctx context.Context, group tenure.Group) string {
 	if p.options.Stream == nil {
 		return ""
@@ -295,12 +296,12 @@ func (p *Store) readStream(ctx context.Context, group tenure.Group) string {
 	return stream
 }
 
-// isOfEarlierHub reports whether a checkpoint is known to be from another event hub than stream.
+// isOfEarlierHub reports whether a checkpoint is known to belong to an event hub other than stream.
 func isOfEarlierHub(c tenure.Checkpoint, stream string) bool {
 	return c.Position.Generation() != "" && stream != "" && c.Position.Generation() != stream
 }
 
-// releaseRelinquished releases the partitions that could not be relinquished. The processor has stopped, so the store
+// releaseRelinquished releases the partitions that could not be relinquished. The Processor has stopped, so the store
 // must not keep them.
 func (p *Store) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
 	var given []*etcdstore.Claim
@@ -312,8 +313,8 @@ func (p *Store) releaseRelinquished(ctx context.Context, ownerships []tenure.Own
 	_ = p.store.Release(ctx, given...) // If it fails, the store tries again.
 }
 
-// Release releases partitions, as returned by the processor's latest claims. It ignores those that were lost or claimed
-// again. It outlives ctx as [etcdstore.Claim.Release] does.
+// Release releases partitions, as returned by the Processor's latest claims. It ignores partitions that were lost or
+// claimed again. Like [etcdstore.Claim.Release], it keeps trying briefly after ctx is canceled.
 func (p *Store) Release(ctx context.Context, ownerships ...tenure.Ownership) error {
 	var released []*etcdstore.Claim
 	for _, o := range ownerships {
@@ -324,8 +325,8 @@ func (p *Store) Release(ctx context.Context, ownerships ...tenure.Ownership) err
 	return p.store.Release(ctx, released...)
 }
 
-// ReleaseAll releases all partitions that the processor owns, and returns how many. Use it for one that has stopped
-// without releasing them.
+// ReleaseAll releases all partitions that the Processor owns, and returns their number. Use it for a Processor that
+// stopped without releasing them.
 func (p *Store) ReleaseAll(ctx context.Context) (int, error) {
 	var all []*etcdstore.Claim
 	p.mu.Lock()
@@ -340,8 +341,8 @@ func (p *Store) ReleaseAll(ctx context.Context) (int, error) {
 	return len(all), p.store.Release(ctx, all...)
 }
 
-// ListCheckpoints returns the group's checkpoints, and omits corrupt ones. The store assumes that readers of partitions
-// which the processor has claimed, but not yet written a checkpoint for, start from the returned positions.
+// ListCheckpoints returns the group's checkpoints, and omits corrupt ones. If the Processor has claimed a partition but
+// not yet written a checkpoint for it, the store assumes that its reader starts from the returned position.
 func (p *Store) ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenure.Checkpoint, error) {
 	stream := p.readStream(ctx, group)
 	kvs, _, err := p.session.List(ctx, group, record.KindCheckpoint)
@@ -391,7 +392,7 @@ func (p *Store) readersOf(group tenure.Group) map[string]*reader {
 	return readers
 }
 
-// reader returns the reader of a partition, or nil if the processor has never claimed it.
+// reader returns the reader of a partition, or nil if the Processor has never claimed it.
 func (p *Store) reader(at partition) *reader {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 // maxAddressLen is the maximum length of an address in bytes. Each ownership has a copy.
 const maxAddressLen = 256
 
-// Address rejects an owner's address that cannot be stored, or that would lead each process to its own machine. Its
-// form is otherwise up to the program.
+// Address rejects an owner's address that cannot be stored, or that is a wildcard, which every process would resolve to
+// its own machine. Its format is otherwise up to the program.
 func (p *Problems) Address(address string) {
 	switch {
 	case len(address) > maxAddressLen || !utf8.ValidString(address):

@@ -13,25 +13,25 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Encode returns a record as JSON, by the json tags of its type. Its strings should be valid UTF-8.
+// Encode returns a record as JSON, according to its struct tags. Its strings should be valid UTF-8.
 func Encode[R any](r R) []byte {
 	value, err := json.Marshal(&r, encoding)
 	if err != nil {
-		panic(fmt.Sprintf("record: encode a %T: %v", r, err)) // Records have no types that can fail.
+		panic(fmt.Sprintf("record: encode a %T: %v", r, err)) // All field types of records can be encoded.
 	}
 	return value
 }
 
-// Decode decodes a record. A field that is null counts as absent, and fields that the type does not have are ignored.
-// The error is a [*tenure.RecordError] without a key.
+// Decode decodes a record. A null field counts as absent, and unknown fields are ignored. The error is a
+// [*tenure.RecordError] without a key.
 func Decode[R any](value []byte) (r R, err error) {
 	if jsontext.Value(value).Kind() == jsontext.KindBeginObject && json.Unmarshal(value, &r, decoding) == nil {
 		return r, nil
 	}
-	return DecodeWith[R]("", value) // It takes three times as long, and says what is wrong.
+	return DecodeWith[R]("", value) // Three times slower, but returns a detailed error.
 }
 
-// DecodeWith is Decode for records that must have a certain field.
+// DecodeWith is like Decode, but fails if the required field is missing.
 func DecodeWith[R any](required string, value []byte) (r R, err error) {
 	var fields map[string]jsontext.Value
 	err = json.Unmarshal(value, &fields)
@@ -102,7 +102,8 @@ var decoding = json.WithUnmarshalers(json.JoinUnmarshalers(
 	}),
 ))
 
-// Offset is the offset of an event: a number in JSON if it is the usual form of one, and otherwise a string.
+// Offset is the offset of an event. It is encoded as a JSON number if it is a safe integer in canonical form, and
+// otherwise as a string.
 type Offset string
 
 // MarshalJSONTo implements [json.MarshalerTo].
@@ -125,8 +126,8 @@ func (o *Offset) UnmarshalJSONFrom(from *jsontext.Decoder) error {
 	return err
 }
 
-// readText reads the text of a string, or the digits of an integer. It rejects integers that some programs cannot hold:
-// they may have been rounded, and a consumer that continues at a wrong position would lose events.
+// readText reads the text of a string, or the digits of an integer. It rejects integers that some JSON implementations
+// cannot represent: they may have been rounded, and a consumer that resumed from a wrong position would lose events.
 func readText(from *jsontext.Decoder) (string, error) {
 	value, err := from.ReadValue()
 	if err != nil {
@@ -159,14 +160,14 @@ func appendString(buf []byte, text string) []byte {
 
 // appendTime appends a time to JSON, with all nine digits of the nanoseconds, so that times sort as text.
 func appendTime(buf []byte, t time.Time) []byte {
-	buf = t.UTC().AppendFormat(append(buf, '"'), time.RFC3339) // This layout takes a third of the time of others.
+	buf = t.UTC().AppendFormat(append(buf, '"'), time.RFC3339) // This layout is three times faster than others.
 	point := len(buf) - len("Z")
 	buf = strconv.AppendInt(buf[:point], int64(time.Second)+int64(t.Nanosecond()), 10)
-	buf[point] = '.' // instead of the 1, which keeps the leading zeros
+	buf[point] = '.' // Overwrites the 1 that was added to preserve leading zeros.
 	return append(buf, `Z"`...)
 }
 
-// AppendInteger appends an integer to JSON: as a string if JavaScript could not hold it as a number.
+// AppendInteger appends an integer to JSON, as a string if JavaScript cannot represent it as a number.
 func AppendInteger(buf []byte, n int64) []byte {
 	if IsSafe(n) {
 		return strconv.AppendInt(buf, n, 10)
@@ -174,14 +175,13 @@ func AppendInteger(buf []byte, n int64) []byte {
 	return append(strconv.AppendInt(append(buf, '"'), n, 10), '"')
 }
 
-// MaxSafeInteger is the largest integer that every JSON implementation can hold: JavaScript's numbers are doubles.
+// MaxSafeInteger is the largest integer that every JSON implementation can represent. JavaScript's numbers are doubles.
 const MaxSafeInteger = 1<<53 - 1
 
-// IsSafe reports whether every JSON implementation can hold an integer as a number.
+// IsSafe reports whether every JSON implementation can represent n as a number.
 func IsSafe(n int64) bool { return -MaxSafeInteger <= n && n <= MaxSafeInteger }
 
-// ParseInteger parses a decimal integer in the one form that printing it returns: without a plus sign, leading zeros or
-// "-0".
+// ParseInteger parses a decimal integer in canonical form: without a plus sign, leading zeros or "-0".
 func ParseInteger(s string) (n int64, ok bool) {
 	n, err := strconv.ParseInt(s, 10, 64)
 	var digits [20]byte

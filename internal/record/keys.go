@@ -35,11 +35,11 @@ const (
 // ControlFinished is the kind of control that marks finished partitions.
 const ControlFinished = "finished"
 
-// ControlRunning is the kind of control that a part of a job has while its handler runs.
+// ControlRunning is the kind of control that marks a part of a job while its handler runs.
 const ControlRunning = "running"
 
-// ErrUnknownKind means that a key is well formed, but of a kind that this version does not know. Readers ignore such
-// records, which a later version has written.
+// ErrUnknownKind means that a key is well formed, but of a kind that this version does not know. Such records were
+// written by a later version, and readers ignore them.
 var ErrUnknownKind = errors.New("unknown kind of record")
 
 // Keys builds and parses the keys under one prefix.
@@ -47,8 +47,8 @@ type Keys struct {
 	Prefix string // without a trailing slash
 }
 
-// NewKeys validates a prefix, which defaults to [DefaultPrefix]. It removes trailing slashes and the white space around
-// it, so that "/tenure/v1" and "/tenure/v1/" are not two fleets that each own everything.
+// NewKeys validates a prefix, which defaults to [DefaultPrefix]. It trims surrounding white space and trailing slashes,
+// so that "/tenure/v1" and "/tenure/v1/" do not split a fleet into two that each own every partition.
 func NewKeys(prefix string) (Keys, error) {
 	if prefix == "" {
 		prefix = DefaultPrefix
@@ -73,8 +73,8 @@ func invalidPrefix(prefix, want string) error {
 // Group returns the prefix of all keys of a group. The trailing slash keeps group "a" from listing the keys of "ab".
 func (k Keys) Group(g tenure.Group) string { return k.Prefix + "/" + g.String() + "/" }
 
-// Key returns the key of a record. With an empty name it is the prefix of all records of the kind. The name of a
-// control is that of [ControlName].
+// Key returns the key of a record. With an empty name, it returns the prefix of all records of the kind. For a control,
+// name must come from [ControlName].
 func (k Keys) Key(g tenure.Group, kind Kind, name string) string {
 	if kind != KindControl {
 		name = url.PathEscape(name)
@@ -89,8 +89,8 @@ func (k Keys) Partition(g tenure.Group, id string) (ownership, checkpoint string
 		k.Prefix + "/" + group + "/" + string(KindCheckpoint) + "/" + name
 }
 
-// AcrossStreams returns the prefix of the records that several groups share. It belongs to no group, because a
-// namespace or a stream that is called "*" is escaped.
+// AcrossStreams returns the prefix of the records that several groups share. It cannot collide with a group's prefix,
+// because "*" is escaped in namespaces and streams.
 func (k Keys) AcrossStreams() string { return k.Prefix + "/*/*/" }
 
 // Tallies returns the prefix of the tallies of all groups with the same name as g.

@@ -2,7 +2,7 @@ package record
 
 import "github.com/tenure-go/tenure"
 
-// Records, the command's JSON and the Event Hubs SDKs have a position as two fields that may be null.
+// Records, the command's JSON output and the Event Hubs SDKs represent a position as two nullable fields.
 
 // NullableNumber returns a position's sequence number, or nil if it has none.
 func NullableNumber(at tenure.Position) *int64 {
@@ -20,7 +20,7 @@ func NullableOffset(c tenure.Checkpoint) *string {
 	return new(c.Position.Offset())
 }
 
-// WithNullable returns c with another sequence number and offset. It keeps the generation.
+// WithNullable returns c with the given sequence number and offset. It keeps the generation.
 func WithNullable(c tenure.Checkpoint, sequenceNumber *int64, offset *string) tenure.Checkpoint {
 	var at tenure.Position
 	if sequenceNumber != nil {

@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// scanner decodes records in the form in which they are encoded here: the fields in their order, without white space,
-// and strings without escapes. It takes a quarter of the time of the general decoder, which decodes all other records.
+// scanner is the fast path for decoding records in the form that this package writes: fields in order, no white space,
+// and strings without escapes. It is four times faster than the general decoder, which handles all other records.
 // Programs list hundreds of thousands of ownerships, and mirrors follow tens of thousands of checkpoints a second.
 //
-// Each method takes the next field if it has the given name, and otherwise returns the zero value. The names include
+// Each method consumes the next field if it has the given name, and otherwise returns the zero value. The names include
 // the quotation marks and the colon.
 type scanner struct {
 	rest    []byte
 	ended   bool // the object is complete
-	unusual bool // the general decoder has to decode this record
+	unusual bool // the record needs the general decoder
 }
 
-// scan starts to decode a record.
+// scan returns a scanner for a record.
 func scan(value []byte) scanner {
 	rest, ok := bytes.CutPrefix(value, []byte("{"))
 	return scanner{rest: rest, unusual: !ok}
 }
 
-// isComplete reports whether all of the record was decoded.
+// isComplete reports whether the whole record was decoded.
 func (s *scanner) isComplete() bool { return s.ended && !s.unusual }
 
-// value takes the next field if it has this name, and returns its value: a string with its quotation marks, or another
-// value that is neither an array nor an object. It returns nil if there is no such field.
+// value consumes the next field if it has this name, and returns its value: a string with its quotation marks, or
+// another scalar. It returns nil if there is no such field.
 func (s *scanner) value(name string) []byte {
 	if len(s.rest) <= len(name) || string(s.rest[:len(name)]) != name {
 		return nil
@@ -51,7 +51,7 @@ func (s *scanner) value(name string) []byte {
 		return nil
 	}
 	s.ended, s.rest = value[i] == '}', value[i+1:]
-	if s.ended == (len(s.rest) > 0) { // There is more after the object, or it has no end.
+	if s.ended == (len(s.rest) > 0) { // Trailing data, or an unterminated object.
 		s.unusual = true
 	}
 	return value[:i]
@@ -92,7 +92,7 @@ func (s *scanner) flag(name string) bool {
 	return value != nil
 }
 
-// integer returns an integer that is a JSON number. Those that are strings are rare.
+// integer returns an integer that is a JSON number. Quoted integers are rare, and left to the general decoder.
 func (s *scanner) integer(name string) *int64 {
 	value := s.value(name)
 	if value == nil {

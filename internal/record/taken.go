@@ -6,8 +6,8 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// WhyTaken returns how an operator has reset a partition and taken it from its owner, or "" if none has. It takes the
-// checkpoints before and after that, which are zero if there was none.
+// WhyTaken describes how an operator reset a partition and took it from its owner, or returns "" if there was no reset.
+// before and after are the checkpoints around the loss, and are zero if there was none.
 func WhyTaken(owner string, before, after tenure.Checkpoint) string {
 	switch {
 	case after.PartitionID == "" && before.PartitionID != "":
@@ -18,7 +18,7 @@ func WhyTaken(owner string, before, after tenure.Checkpoint) string {
 	return ""
 }
 
-// SetTo says where an operator has set a checkpoint.
+// SetTo describes the position to which an operator set a checkpoint.
 func SetTo(c tenure.Checkpoint) string {
 	switch {
 	case !c.Position.HasSequenceNumber():

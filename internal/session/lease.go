@@ -20,8 +20,8 @@ var ErrNoKeeper = errors.New("store has no lease keeper and cannot claim")
 
 // leaseState is the part of a session that depends on its lease.
 type leaseState struct {
-	// held is shared by requests that put records on the lease. A reclaim acquires it exclusively, because it must see
-	// their results.
+	// Requests that put records on the lease acquire held in shared mode. A reclaim acquires it exclusively, because it
+	// must see their results.
 	held *semaphore.Weighted
 
 	mu      sync.Mutex
@@ -35,31 +35,31 @@ type renewalRead struct {
 	seen func(*mvccpb.KeyValue)
 }
 
-// Weights for the semaphore held.
+// Weights for leaseState.held.
 const (
 	onePart  = 1
 	allParts = math.MaxInt64
 )
 
-// Leased is a record that is to exist on the store's lease, apart from ownerships.
+// Leased is a record, other than an ownership, that must exist on the store's lease.
 type Leased interface {
 	Key() string
 
-	// Reclaim moves the record to a new term's lease, after the previous term has ended for cause.
+	// Reclaim moves the record to a new term's lease. cause is the reason the previous term ended.
 	Reclaim(ctx context.Context, term *lease.Term, cause error) error
 
 	// Restore puts the record again if it has been deleted.
 	Restore(ctx context.Context) error
 }
 
-// Attach adds a record to those that [Session.Leased] returns. Detach removes it.
+// Attach adds a record to the list that [Session.Leased] returns.
 func (s *Session) Attach(r Leased) {
 	s.lease.mu.Lock()
 	defer s.lease.mu.Unlock()
 	s.lease.records = append(s.lease.records, r)
 }
 
-// Detach is the opposite of Attach.
+// Detach undoes [Session.Attach].
 func (s *Session) Detach(r Leased) {
 	s.lease.mu.Lock()
 	defer s.lease.mu.Unlock()
@@ -73,8 +73,8 @@ func (s *Session) Leased() []Leased {
 	return slices.Clone(s.lease.records)
 }
 
-// ReadWithRenewals reads a key with each renewal of the lease, every third of its TTL, until ctx ends. That costs no
-// request of its own. seen gets the record, or nil if read does not find one. Neither function may block.
+// ReadWithRenewals piggybacks a read on each renewal of the lease, every third of its TTL, until ctx is canceled. It
+// costs no extra request. seen is called with the record, or with nil if there is none. Neither function may block.
 func (s *Session) ReadWithRenewals(ctx context.Context, read func() clientv3.Op, seen func(*mvccpb.KeyValue)) {
 	r := &renewalRead{read, seen}
 	s.lease.mu.Lock()
@@ -87,7 +87,7 @@ func (s *Session) ReadWithRenewals(ctx context.Context, read func() clientv3.Op,
 	})
 }
 
-// RenewalReads implements a method of [lease.Dependent].
+// RenewalReads implements the Reads method of [lease.Dependent].
 func (s *Session) RenewalReads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 	s.lease.mu.Lock()
 	following := s.lease.reads
@@ -151,7 +151,7 @@ func (s *Session) BeginReclaim(ctx context.Context) (done func(), err error) {
 	return func() { s.lease.held.Release(allParts) }, nil
 }
 
-// IsReclaiming reports whether a reclaim runs or waits for requests under the previous lease.
+// IsReclaiming reports whether a reclaim is running, or is waiting for requests under the previous lease.
 func (s *Session) IsReclaiming() bool {
 	if s.lease.held.TryAcquire(onePart) {
 		s.lease.held.Release(onePart)

@@ -1,5 +1,5 @@
-// Package session has the parts of a store that do not depend on what it stores: its lifetime, its lease, requests that
-// change one record, and watches. Packages etcdstore and groups share a session.
+// Package session implements the parts of a store that are independent of its record types: its lifetime, its lease,
+// single-record updates, and watches. Packages etcdstore and groups share a session.
 package session
 
 import (
@@ -28,7 +28,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// Session is safe for concurrent use.
+// Session holds a store's client, lease and goroutines. It is safe for concurrent use.
 type Session struct {
 	Client *clientv3.Client
 	Txn    *txn.Client
@@ -38,8 +38,9 @@ type Session struct {
 	// Keeper is nil if the store cannot claim.
 	Keeper *lease.Keeper
 
-	// AuditsOnRequest leaves it to the store's user to call Store.Audit, except while an orphaned claim is possible.
-	// Package balancer sets it before the first claim, because it knows when an audit is likely to find something.
+	// AuditsOnRequest turns off periodic audits, except while an orphaned claim is possible. The store's user must then
+	// call Store.Audit. Package balancer sets it before the first claim, because it knows when an audit is likely to
+	// find something.
 	AuditsOnRequest bool
 
 	// Resyncs counts listings by [Session.Follow] after the first one.
@@ -51,7 +52,7 @@ type Session struct {
 
 	mu         sync.Mutex
 	refusing   bool
-	lives      context.Context // ends when the session ends
+	lives      context.Context // canceled when the session ends
 	end        context.CancelCauseFunc
 	watches    context.Context // see Resync
 	endWatches context.CancelCauseFunc
@@ -68,7 +69,7 @@ func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
 	return keys, err
 }
 
-// New returns a session. End it to stop its goroutines.
+// New returns a session. Call [Session.End] to stop its goroutines.
 func New(client *clientv3.Client, keeper *lease.Keeper, keys record.Keys, log *zap.Logger) *Session {
 	resyncs := metrics.NewResyncs()
 	return open(&Session{
@@ -76,8 +77,8 @@ func New(client *clientv3.Client, keeper *lease.Keeper, keys record.Keys, log *z
 	})
 }
 
-// WithKeeper returns another session with its own lease and lifetime. Both share what they have learned about the
-// server.
+// WithKeeper returns another session with its own lease and lifetime. Both share the server's detected limits and
+// latency.
 func (s *Session) WithKeeper(keeper *lease.Keeper) *Session {
 	return open(&Session{
 		Client: s.Client, Txn: s.Txn, Keys: s.Keys, Log: s.Log, Keeper: keeper, Resyncs: s.Resyncs,
@@ -91,7 +92,7 @@ func open(s *Session) *Session {
 	return s
 }
 
-// Context returns a context that ends with the session. Its cause is [tenure.ErrClosed].
+// Context returns a context that is canceled with the cause [tenure.ErrClosed] when the session ends.
 func (s *Session) Context() context.Context { return s.lives }
 
 // Refuse makes calls of [Session.Begin] and [Session.Enter] return [tenure.ErrClosed] from now on.
@@ -101,7 +102,7 @@ func (s *Session) Refuse() {
 	s.refusing = true
 }
 
-// End ends the session's context, and with it calls and goroutines. [Session.Wait] waits for them.
+// End cancels the session's context, which stops its calls and goroutines. [Session.Wait] waits for them.
 func (s *Session) End() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +124,7 @@ func (s *Session) Go(run func()) bool {
 	return true
 }
 
-// Begin registers a call. [Session.Wait] waits until the caller says Done.
+// Begin registers a call. [Session.Wait] blocks until the caller calls Done on the result.
 func (s *Session) Begin(ctx context.Context) (call *sync.WaitGroup, err error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -137,9 +138,9 @@ func (s *Session) Begin(ctx context.Context) (call *sync.WaitGroup, err error) {
 	return &s.running, nil
 }
 
-// Enter is Begin for calls that send their own requests. It returns a context that also ends with the session. If
-// invalid is not nil, it returns that instead. It does not fail if ctx has ended, although the requests do: a consumer
-// that stops can still tell its store what it gives up.
+// Enter is like Begin, for calls that send their own requests. It returns a context that is also canceled when the
+// session ends. If invalid is not nil, Enter returns that error instead. It succeeds even if ctx is already canceled,
+// although the requests then fail, so that a stopping consumer can still mark its partitions as given up.
 func (s *Session) Enter(ctx context.Context, invalid error) (context.Context, func(), error) {
 	if invalid != nil {
 		return nil, nil, invalid
@@ -163,9 +164,9 @@ func (s *Session) NewID() string { return s.nonce + strconv.FormatUint(s.ids.Add
 // IsOwn reports whether an ID was returned by this session's NewID.
 func (s *Session) IsOwn(id string) bool { return strings.HasPrefix(id, s.nonce) }
 
-// Change updates one record. decide returns the operations to apply, given the current record or nil. If the record has
-// changed in the meantime, decide is called again with the new one. Change returns the revision of the update, or 0 if
-// there was nothing to do.
+// Change updates one record with compare-and-swap. decide returns the operations to apply, given the current record or
+// nil. If the record has changed in the meantime, decide is called again with the new one. Change returns the revision
+// of the update, or 0 if there was nothing to do.
 func (s *Session) Change(
 	ctx context.Context, key string, found *mvccpb.KeyValue, decide func(found *mvccpb.KeyValue) ([]clientv3.Op, error),
 ) (revision int64, err error) {
@@ -235,18 +236,18 @@ func (s *Session) List(
 	return resp.Kvs, resp.Header.Revision, nil
 }
 
-// Fence returns a compare that succeeds only while the ownership has the same etag. If the etag is malformed, the
+// Fence returns a compare that succeeds only while the ownership has the same ETag. If the ETag is malformed, the
 // compare always fails.
 func (s *Session) Fence(o tenure.Ownership) clientv3.Cmp {
 	etag, ok := record.ParseETag(o.ETag)
 	if !ok || etag == 0 {
-		etag = -1 // No record has it. With 0, the compare would succeed while there is no record.
+		etag = -1 // Matches no record. With 0, the compare would succeed while the record is missing.
 	}
 	return txn.Unchanged(s.Keys.Key(o.Group, record.KindOwnership, o.PartitionID), etag)
 }
 
-// NoSpace reports whether etcd has raised its NOSPACE alarm. It then rejects writes, but still accepts deletions and
-// renews leases. NoSpace asks one etcd member, and returns false if there is no response.
+// NoSpace reports whether etcd has raised its NOSPACE alarm. etcd then rejects writes, but still accepts deletions and
+// renews leases. NoSpace asks one etcd node, and returns false if there is no response.
 func (s *Session) NoSpace(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()

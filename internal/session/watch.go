@@ -20,13 +20,14 @@ const (
 	// watch events (etcd issues 17529, 18089, 19179). A jitter of up to a tenth is added.
 	resyncInterval = etcdauth.MaxWatchDuration * 10 / 11
 
-	// resyncIntervalWithoutKeeper is the same for a session without a keeper, which nothing notifies of another cluster.
+	// resyncIntervalWithoutKeeper applies to a session without a keeper, which has no other way to detect a cluster
+	// change.
 	resyncIntervalWithoutKeeper = time.Minute
 
-	// minWatchDuration is how long a watch must last for the pause before the next one to be short again.
+	// minWatchDuration is how long a watch must last to reset the backoff before the next one.
 	minWatchDuration = time.Second
 
-	// maxDeniedPause is the longest pause after etcd has denied a read.
+	// maxDeniedPause is the maximum backoff after etcd has denied a read.
 	maxDeniedPause = 15 * time.Second
 )
 
@@ -36,20 +37,20 @@ const (
 	resyncPeriodic = "periodic"
 )
 
-// Feed receives the records in a range of keys: all records at one revision, and then the events of all later revisions
-// in order. An Apply has all events of its revisions.
+// Feed receives the records in a range of keys: first a snapshot at one revision, and then the events of all later
+// revisions in order. The events of one revision are never split across calls of Apply.
 type Feed struct {
 	From, To string
 	Reset    func(kvs []*mvccpb.KeyValue, revision int64)
 	Apply    func(events []*clientv3.Event, revision int64)
 
-	// OnlyDeletions makes etcd leave out all other events.
+	// OnlyDeletions makes etcd filter out all other events.
 	OnlyDeletions bool
 }
 
-// Follow keeps a feed up to date until ctx ends. It lists the range again when the watch is lost, for example to a
-// compaction or a member without a leader, and every ten minutes. It returns ctx's cause, or an error that is
-// permanent. After the first listing it also retries if etcd denies access, because an administrator may be changing a
+// Follow keeps a feed up to date until ctx is canceled. It relists the range every ten minutes, and whenever the watch
+// is lost, for example to a compaction or to an etcd node without a leader. It returns ctx's cause or a permanent
+// error. After the first listing, it also retries if etcd denies access, because an administrator may be changing a
 // role.
 func (s *Session) Follow(ctx context.Context, f Feed) error {
 	pause, denied := txn.NewBackoff(), backoff.New(time.Second, maxDeniedPause)
@@ -84,8 +85,8 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 	}
 }
 
-// followFrom applies the events after a revision until the next resync is due, which is not an error, or the watch is
-// lost. It also ends when current is canceled: in another cluster the revision may be far in the future, and etcd
+// followFrom applies the events after a revision until the watch is lost or the next resync is due, which is not an
+// error. It also returns when current is canceled: in another cluster, the revision may be far in the future, and etcd
 // would send nothing until it is reached.
 func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int64) error {
 	interval := resyncInterval
@@ -110,7 +111,7 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	return context.Cause(current)
 }
 
-// Resync makes Follow list everything again, because the endpoints lead to another cluster, or a watch is silent.
+// Resync makes Follow relist everything. Call it when the endpoints lead to another cluster, or a watch has stalled.
 func (s *Session) Resync(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,8 +1,8 @@
-// Package storeaccess gives the module's own packages the parts of package etcdstore with which a program could break its
-// guarantees.
+// Package storeaccess exposes internals of package etcdstore to the rest of this module. They are not public because a
+// program could use them to break the store's guarantees.
 //
-// etcdstore.Store and etcdstore.Claim each embed a handle under an unexported name. They inherit its unexported method,
-// which only this package can call. So the compiler checks each use, and the public API gains nothing.
+// etcdstore.Store and etcdstore.Claim each embed a handle under an unexported name, and inherit its unexported method,
+// which only this package can call. Each use is thus type-checked without adding to the public API.
 package storeaccess
 
 import (
@@ -22,7 +22,7 @@ func NewStoreHandle(s *session.Session) StoreHandle { return StoreHandle{s} }
 
 func (h StoreHandle) session() *session.Session { return h.shared }
 
-// Session returns what an *etcdstore.Store shares with the records of members and assignments.
+// Session returns the session of an *etcdstore.Store, which also serves the records of members and assignments.
 func Session(store interface{ session() *session.Session }) *session.Session { return store.session() }
 
 // ClaimHandle is embedded in etcdstore.Claim.
@@ -50,22 +50,22 @@ type FullClaim interface {
 	Checkpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error
 	Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error
 
-	// The readers of the Event Hubs SDKs outlive their claims, so package processorstore has to know how one claim follows
-	// another.
+	// The readers of the Event Hubs SDKs outlive their claims, so package processorstore needs the following methods to
+	// relate one claim to the next.
 
-	// WrittenSince returns who has written the checkpoint at the start of this claim, if it is not the one that an earlier
-	// claim of the same store has read or written last.
+	// WrittenSince returns who wrote this claim's start checkpoint, if it differs from the one that an earlier claim of
+	// the same store last read or wrote.
 	WrittenSince(earlier FullClaim) Writer
 
-	// Expected returns the ModRevision of the checkpoint that the owner's next one replaces: the one that it has read or
-	// written last.
+	// Expected returns the ModRevision of the checkpoint that the owner last read or wrote, which its next write
+	// replaces.
 	Expected() int64
 
 	// Expect changes what Expected returns, for a reader that has read the checkpoint again.
 	Expect(revision int64)
 }
 
-// Writer says who has written a checkpoint.
+// Writer identifies who wrote a checkpoint.
 type Writer int
 
 // The possible writers, as seen by a reader.

@@ -20,15 +20,16 @@ import (
 )
 
 // The first attempt at a request has a timeout of latencyFactor times the latency of the latest response, but at least
-// MinAttemptTimeout. The timeout grows by half with each further attempt, up to MaxAttemptTimeout. etcd's client sends
-// attempts to its endpoints in turn, so short timeouts let it leave a member that does not respond.
+// MinAttemptTimeout. The timeout grows by half with each further attempt, up to MaxAttemptTimeout. etcd's client uses
+// its endpoints round-robin, so short timeouts fail over quickly from an unresponsive etcd node.
 const (
 	MinAttemptTimeout = 500 * time.Millisecond
 	MaxAttemptTimeout = 8 * time.Second
 	latencyFactor     = 4
 
-	// A request with many operations also gets this time for each. If etcd is busy, because many members start together,
-	// it applies the first copy all the same, and each further one of a hundred claims costs it as much again.
+	// timeoutPerOp extends the timeout for each operation of a request. When etcd is busy, for example because many
+	// members start together, it still applies a copy that timed out, and each retry of a hundred claims costs as much
+	// as the first.
 	timeoutPerOp = 10 * time.Millisecond
 )
 
@@ -55,7 +56,7 @@ type Client struct {
 
 	mu          sync.Mutex
 	lastWarning time.Time // about failing requests
-	failure     error     // of the latest request that has failed for warnInterval
+	failure     error     // from the latest request that has been failing for warnInterval
 	failedAt    time.Time
 }
 
@@ -71,13 +72,13 @@ func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	return c
 }
 
-// Commit sends a linearizable transaction until etcd applies it, rejects it permanently, or ctx ends. In the last case
-// the error wraps ctx's cause and the latest failure. If a copy may have been applied, the error also wraps
-// [tenure.ErrOutcomeUnknown].
+// Commit sends a linearizable transaction until etcd applies it, etcd rejects it permanently, or ctx is canceled. In
+// the last case, the error wraps ctx's cause and the latest failure. If a copy may have been applied, the error also
+// wraps [tenure.ErrOutcomeUnknown].
 func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, otherwise []clientv3.Op) (Result, error) {
 	if len(then)+len(otherwise) == 0 && len(compares) > 0 {
-		// etcd treats a transaction without operations as serializable: a member answers it from its own copy, even if it
-		// has been cut off from the others. A read in either branch makes it linearizable.
+		// etcd treats a transaction without operations as serializable: an etcd node answers it from its local state,
+		// even if it is cut off from the others. A read in either branch makes it linearizable.
 		otherwise = []clientv3.Op{clientv3.OpGet(string(compares[0].KeyBytes()), clientv3.WithCountOnly())}
 	}
 	repeated := false
@@ -97,8 +98,8 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 	return Result{Outcome{response.Succeeded, response.Responses}, response.Header.Revision, repeated, nil}, nil
 }
 
-// Try sends the Then of a Cond once, in the goroutine of its caller. It returns false unless etcd has applied it. Then
-// the caller has to send the Cond with [Client.CommitAll], and [Result.Repeated] says whether this copy may have been
+// Try sends a Cond once, without its Else, on the calling goroutine. It reports whether etcd applied Then. If not, the
+// caller must send the Cond with [Client.CommitAll], and [Result.Repeated] reports whether this copy may have been
 // applied, or may still be.
 func (c *Client) Try(ctx context.Context, cond Cond) (Result, bool) {
 	response, err := attempt(ctx, c, c.timeout(), func(ctx context.Context) (*clientv3.TxnResponse, error) {
@@ -146,12 +147,12 @@ func (c *Client) Grant(ctx context.Context, seconds int64) (clientv3.LeaseID, er
 	return granted.ID, nil
 }
 
-// Retry sends a request until it succeeds, fails with an error that is not transient, or ctx ends.
+// Retry sends a request until it succeeds, it fails with an error that is not transient, or ctx is canceled.
 func Retry[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (T, error) {
 	return retry(ctx, c, 0, request)
 }
 
-// retry is Retry with a longer timeout for each attempt.
+// retry is like Retry, but adds extraTimeout to the timeout of the first attempt.
 func retry[T any](
 	ctx context.Context, c *Client, patience time.Duration, request func(context.Context) (T, error),
 ) (T, error) {
@@ -208,19 +209,19 @@ func (c *Client) Latency() time.Duration { return time.Duration(c.latency.Load()
 // AssumeSlow gives attempts the longest timeout until the next response.
 func (c *Client) AssumeSlow() { c.latency.Store(int64(MaxAttemptTimeout)) }
 
-// noDeadline hides a context's deadline from gRPC, which would send it to etcd. The timer that etcd starts for it takes
-// 1 to 2 % of the time of a single write. etcd does not need the deadline: the client cancels requests that it gives
-// up.
+// noDeadline hides a context's deadline from gRPC, which would send it to etcd. The timer that etcd starts for it costs
+// 1 to 2 % of a single write. etcd does not need the deadline, because the client cancels the requests that it
+// abandons.
 type noDeadline struct{ context.Context }
 
 // Deadline implements [context.Context].
 func (noDeadline) Deadline() (deadline time.Time, ok bool) { return time.Time{}, false }
 
-// warnInterval is how long requests fail before the client logs a warning, and the least time between two warnings.
+// warnInterval is how long requests must fail before the client logs a warning, and the minimum time between warnings.
 const warnInterval = 5 * time.Second
 
-// warnIfFailing logs that requests fail. This may be the only hint why partitions and checkpoints wait: an etcd that is
-// out of space still renews leases.
+// warnIfFailing logs that requests are failing. This may be the only clue to why claims and checkpoints are stalled,
+// because an etcd that is out of space still renews leases.
 func (c *Client) warnIfFailing(failing time.Duration, err error) {
 	if failing < warnInterval {
 		return
@@ -237,7 +238,7 @@ func (c *Client) warnIfFailing(failing time.Duration, err error) {
 	}
 }
 
-// recovered clears the failure when a request succeeds that had been failing. Other requests prove nothing: an etcd
+// recovered clears the failure when a request that had been failing succeeds. Other requests prove nothing: an etcd
 // that is out of space still serves reads.
 func (c *Client) recovered() {
 	c.mu.Lock()
@@ -245,8 +246,8 @@ func (c *Client) recovered() {
 	c.failure = nil
 }
 
-// Err returns why some requests have failed for several seconds, or nil. Each is repeated until it succeeds or is given
-// up, so an error that is older than the longest attempt no longer counts.
+// Err returns the error of requests that have been failing for several seconds, or nil. A request is retried until it
+// succeeds or is abandoned, so an error that is older than the longest attempt is ignored.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,17 +10,16 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// MaxRequestsInFlight is how many requests a call of CommitAll sends at a time. That is enough for a thousand claims.
-// More would not be faster, because etcd applies them one after the other.
+// MaxRequestsInFlight is how many requests a call of CommitAll sends concurrently. That is enough for a thousand
+// claims. More would not be faster, because etcd applies them sequentially.
 const MaxRequestsInFlight = 5
 
 // CommitAll sends the Conds in as few requests as the server's limits allow, and returns their results in the same
-// order. Each Cond succeeds or fails independently of the others. CommitAll returns when all have a result or ctx has
-// ended.
+// order. Each Cond succeeds or fails independently of the others. CommitAll returns when all have a result or ctx is
+// canceled.
 //
-// Nearly always, all compares hold. So it first merges the Conds into transactions that succeed or fail as a whole, and
-// have no Else. etcd stores and applies these faster. The Conds of those that fail are sent again, as nested
-// transactions.
+// Compares nearly always succeed, so it first optimistically merges the Conds into flat transactions without an Else,
+// which etcd stores and applies faster. If a merged transaction fails, its Conds are resent as nested transactions.
 func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 	results := make([]Result, len(conds))
 	switch len(conds) {
@@ -59,11 +58,11 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 	return results
 }
 
-// sendAll distributes Conds over requests. repeated reports that an earlier request with them got no response.
+// sendAll splits Conds into requests. repeated reports whether an earlier request with these Conds got no response.
 func (c *Client) sendAll(ctx context.Context, conds []Cond, results []Result, repeated bool) {
 	n := c.Limits.fit(conds)
 	if n == len(conds) {
-		c.send(ctx, conds, results, repeated) // A single request needs no goroutine of its own.
+		c.send(ctx, conds, results, repeated) // A single request needs no goroutine.
 		return
 	}
 	var running errgroup.Group
@@ -100,7 +99,7 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 		}
 	case c.Limits.Reduce(err, conds...):
 		c.sendAll(ctx, conds, results, result.Repeated)
-	default: // Perhaps the user may not access a single key. The others succeed without it.
+	default: // The user may lack access to just one key. Bisect, so that the others succeed.
 		half := len(conds) / 2
 		c.sendAll(ctx, conds[:half], results[:half], result.Repeated)
 		c.sendAll(ctx, conds[half:], results[half:], result.Repeated)

@@ -18,12 +18,12 @@ type Cond struct {
 	// Else returns the operations that etcd applies if a compare fails. Nil means none. CommitAll rarely needs them.
 	Else func() []clientv3.Op
 
-	// Likely says that the compares nearly always hold. CommitAll then omits Else from the first request even if it has
-	// only this Cond.
+	// Likely is a hint that the compares nearly always succeed. CommitAll then omits Else from the first request even
+	// if this is its only Cond.
 	Likely bool
 }
 
-// width returns the operations on the longest path through the transaction. etcd limits this number.
+// width returns the number of operations on the longest path through the transaction, which etcd limits.
 func (c *Cond) width() int { return widthOf(c.If, c.Then, c.otherwise()) }
 
 func (c *Cond) otherwise() []clientv3.Op {
@@ -80,7 +80,7 @@ func sizeOf(ops []clientv3.Op) (size int) {
 	return size
 }
 
-// CloneOps returns a copy of operations that shares no keys, values or nested operations with them.
+// CloneOps returns a deep copy of ops.
 func CloneOps(ops []clientv3.Op) []clientv3.Op {
 	clones := slices.Clone(ops)
 	for i, op := range ops {
@@ -106,8 +106,8 @@ func Unchanged(key string, revision int64) clientv3.Cmp {
 	return compare
 }
 
-// SetRevision changes the revision of a compare that [Unchanged] has returned. etcd's client copies compares, so this
-// does not affect requests that have been sent.
+// SetRevision changes the revision of a compare returned by [Unchanged]. etcd's client copies compares, so this does
+// not affect requests that were already sent.
 func SetRevision(compare *clientv3.Cmp, revision int64) {
 	if target, ok := compare.GetCompare().GetTargetUnion().(*pb.Compare_ModRevision); ok {
 		target.ModRevision = revision
@@ -119,7 +119,7 @@ func DeleteIf(key string, revision int64) Cond {
 	return Cond{If: []clientv3.Cmp{Unchanged(key, revision)}, Then: []clientv3.Op{clientv3.OpDelete(key)}}
 }
 
-// Outcome is what etcd did with a conditional transaction: whether the compares held, and the responses to the
+// Outcome is etcd's response to a conditional transaction: whether the compares succeeded, and the responses to the
 // operations.
 type Outcome struct {
 	Succeeded bool
@@ -148,7 +148,7 @@ func (d Outcome) Record(i int) *mvccpb.KeyValue {
 type Result struct {
 	Outcome
 
-	Revision int64 // of etcd after the request
+	Revision int64 // etcd's revision after the request
 	Repeated bool  // an earlier copy got no response, and may have been applied or may still be
 	Err      error
 }

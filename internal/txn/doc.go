@@ -1,11 +1,10 @@
-// Package txn sends conditional transactions to etcd. It packs many of them into few requests, and sends each request
-// again until etcd responds. It does not know what the keys mean.
+// Package txn sends conditional transactions to etcd. It batches many of them into few requests, and retries each
+// request until etcd responds. It does not interpret keys.
 //
-// A [Cond] works like an etcd transaction: if all compares in If hold, etcd applies Then, otherwise Else. Each Cond
-// succeeds or fails independently of the others. [Client.CommitAll] packs many of them into a request: at first merged
-// into transactions with all compares and all operations, and if a compare fails, each as a nested transaction. If a
-// server has lower limits than etcd's defaults, it rejects a request. CommitAll then packs less into this and all later
-// requests.
+// A [Cond] works like an etcd transaction: if all compares in If succeed, etcd applies Then, otherwise Else. Each Cond
+// succeeds or fails independently of the others. [Client.CommitAll] first merges many Conds into flat transactions with
+// all their compares and operations. If a compare fails, it resends each Cond as a nested transaction. If a server with
+// limits below etcd's defaults rejects a request, CommitAll uses smaller batches from then on.
 //
 // # Lost responses
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
-// etcd's default limits. DefaultMaxBytes leaves some space for the rest of the request.
+// etcd's default limits. DefaultMaxBytes leaves headroom for the rest of the request.
 const (
 	DefaultMaxOps   = 128
 	DefaultMaxBytes = 1 << 20
@@ -28,7 +28,7 @@ type Limits struct {
 // Get returns the maximum number of operations on a path through a transaction, and of bytes in a request.
 func (l *Limits) Get() (ops, bytes int) { return int(l.ops.Load()), int(l.bytes.Load()) }
 
-// Reduce lowers the limit that a request with these Conds has exceeded. It returns false if err has another cause.
+// Reduce lowers the limit that a request with these Conds exceeded. It returns false if err has another cause.
 func (l *Limits) Reduce(err error, conds ...Cond) bool {
 	ops, bytes := measure(conds)
 	limit, exceeded := &l.ops, ops
@@ -46,8 +46,8 @@ func (l *Limits) Reduce(err error, conds ...Cond) bool {
 	return true
 }
 
-// Nest groups operations into nested transactions if there are too many for one that has up to three others. etcd's
-// limit applies to each path, not to the total.
+// Nest groups operations into nested transactions if they would not fit into one transaction together with three other
+// operations. etcd's limit applies to each path, not to the total.
 func (l *Limits) Nest(ops []clientv3.Op) []clientv3.Op {
 	limit, _ := l.Get()
 	if len(ops)+3 <= limit {
@@ -74,8 +74,8 @@ func (l *Limits) fit(conds []Cond) int {
 	return n
 }
 
-// merge merges neighboring Conds into transactions without Else, and returns how many each has. Some of these
-// transactions fit into one request.
+// merge merges adjacent Conds into transactions without Else, and returns the number of Conds in each. It leaves enough
+// headroom for several of these transactions to share a request.
 func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 	maxOps, maxBytes := l.Get()
 	for len(conds) > 0 {
@@ -96,7 +96,8 @@ func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 	return merged, counts
 }
 
-// measure returns the operations on the longest path through a request with these Conds, and its approximate size.
+// measure returns the number of operations on the longest path through a request with these Conds, and the request's
+// approximate size.
 func measure(conds []Cond) (ops, bytes int) {
 	for i := range conds {
 		ops, bytes = max(ops, conds[i].width()), bytes+conds[i].size()
