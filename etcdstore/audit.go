@@ -81,7 +81,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	var orphans []txn.Cond
 	s.mu.Lock()
 	for i, d := range all {
-		if s.known[d.key].revisionOnLease() != d.revision {
+		if s.entries[d.key].revisionOnLease() != d.revision {
 			continue // A claim or release has completed since, and its result is more recent than the read.
 		}
 		if kv := found[i].Record(0); s.isOrphan(d.key, found[i], term) {
@@ -96,7 +96,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 // isOrphan reports whether a record that an audit has read is an orphaned claim. If the record does not belong to the
 // store's current claim, isOrphan ends that claim. The caller must hold Store.mu.
 func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
-	k, kv := s.known[key], read.Record(0)
+	k, kv := s.entries[key], read.Record(0)
 	if k != nil && k.requests > 0 {
 		return false // The response to the pending claim or release decides.
 	}
@@ -149,7 +149,7 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for key, k := range s.known {
+	for key, k := range s.entries {
 		if k.owner == nil || k.term != term {
 			continue
 		}

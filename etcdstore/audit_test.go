@@ -238,7 +238,7 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	require.NoError(t, s.Release(harness.Context(t), won...))
 	requireAtRest(t, s)
 	s.mu.Lock()
-	require.Empty(t, s.known)
+	require.Empty(t, s.entries)
 	s.mu.Unlock()
 	requireLost(t, won...)
 	start, _, err := storeaccess.Claim(claimAll(t, s, group, "owner", []string{"0"})[0]).Start()

@@ -138,7 +138,7 @@ func refuseKept(claims []*attempt) error {
 		c.owned = nil
 		if refused == nil {
 			refused = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: use Store.ClaimNext for "+
-				"workers that share partitions, or set ClaimOptions.Keep to get the same Claim again",
+				"goroutines that share partitions, or set ClaimOptions.Keep to get the same Claim again",
 				c.wanted.PartitionID, ErrAlreadyClaimed, c.wanted.OwnerID)
 		}
 	}
@@ -174,7 +174,7 @@ func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
 	s.meters.Claims.WithLabelValues(outcomeFailed).Add(float64(len(failures)))
 	s.session.Log.Debug("claimed", zap.Int("won", len(owned)), zap.Int("lost", lost), zap.Int("failed", len(failures)))
 	if len(failures) > 0 {
-		return owned, fmt.Errorf("store: %d of %d claims failed: %w", len(failures), len(claims),
+		return owned, fmt.Errorf("etcdstore: %d of %d claims failed: %w", len(failures), len(claims),
 			session.JoinDistinct(failures))
 	}
 	return owned, nil
@@ -255,7 +255,7 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*a
 			}
 			c.replaces, c.exact = etag, true
 		}
-		c.replaceOwn(s.known[c.key])
+		c.replaceOwn(s.entries[c.key])
 		c.explain(from)
 		claims = append(claims, c)
 	}
@@ -263,7 +263,7 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*a
 }
 
 // replaceOwn makes the claim target the store's own record, if it is allowed to replace it. k may be nil.
-func (c *attempt) replaceOwn(k *known) {
+func (c *attempt) replaceOwn(k *entry) {
 	switch {
 	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller listed a more recent record.
 	case k.owner.givenUp:
@@ -372,7 +372,7 @@ func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answe
 	// The request may have been sent several times. The other copies compare either a ModRevision, which never recurs,
 	// or the absence of the record, which can become true again.
 	if result.Repeated && (result.Err != nil || c.replaces == 0 || c.orNone) {
-		s.known[c.key].late = term
+		s.entries[c.key].late = term
 		s.auditOn(term)
 	}
 	if result.Err != nil {
@@ -411,7 +411,7 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
-	k := s.known[c.key]
+	k := s.entries[c.key]
 	a, err := s.answerOf(c, term, result)
 	c.err, c.again = err, false
 	switch {
@@ -428,14 +428,14 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 		c.unwanted = a.won
 		s.auditOn(term) // in case the caller cannot delete it
 	default:
-		c.owned, c.isNew = s.newOwnership(c, term, a), true
+		c.owned, c.isNew = s.wonClaim(c, term, a), true
 		k.replace(c.owned, a.won, term)
 		s.log(c.owned, zap.DebugLevel, "partition claimed", c.wanted.Reason)
 	}
 }
 
 // lose handles a claim that found a different record than it expected. The caller must hold Store.mu.
-func (s *Store) lose(c *attempt, k *known, a answer) {
+func (s *Store) lose(c *attempt, k *entry, a answer) {
 	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision { // A concurrent call claimed it.
 		if k.owner.record.OwnerID == c.wanted.OwnerID && !k.owner.givenUp && !c.restart {
 			c.owned = k.owner
@@ -460,15 +460,15 @@ func (s *Store) lose(c *attempt, k *known, a answer) {
 	}
 }
 
-// newOwnership returns the Claim for a successful attempt. The caller must hold Store.mu.
-func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
+// wonClaim returns the Claim for a successful attempt. The caller must hold Store.mu.
+func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 	c.wanted.ETag = record.FormatETag(a.won)
 	o := &Claim{
 		store: s, record: c.wanted, key: c.key, revision: a.won, term: term,
 		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(), replaced: a.replaced,
 	}
 	o.claimHandle = storeaccess.NewClaimHandle(fullClaim{o})
-	o.ctx, o.end = context.WithCancelCause(s.during(term))
+	o.ctx, o.end = context.WithCancelCause(s.termContext(term))
 	if a.checkpoint == nil {
 		return o
 	}
@@ -483,16 +483,16 @@ func (s *Store) newOwnership(c *attempt, term *lease.Term, a answer) *Claim {
 }
 
 // termScope holds the parent context of all claims made under one term. Sharing a parent saves a goroutine per claim.
-type period struct {
+type termScope struct {
 	term *lease.Term
 	ctx  context.Context //nolint:containedctx // It is canceled when the term ends.
 }
 
 // termContext returns the parent context for claims under a term. The caller must hold Store.mu.
-func (s *Store) during(term *lease.Term) context.Context {
-	if s.period.term != term {
+func (s *Store) termContext(term *lease.Term) context.Context {
+	if s.scope.term != term {
 		ctx, end := context.WithCancelCause(s.session.Context())
-		s.period = period{term, ctx}
+		s.scope = termScope{term, ctx}
 		s.session.Go(func() {
 			select {
 			case <-term.Done():
@@ -502,5 +502,5 @@ func (s *Store) during(term *lease.Term) context.Context {
 			}
 		})
 	}
-	return s.period.ctx
+	return s.scope.ctx
 }

@@ -85,7 +85,7 @@ func kept(s *Store, group tenure.Group) map[string]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kept := map[string]int64{}
-	for _, k := range s.known {
+	for _, k := range s.entries {
 		if k.mustStay() && k.owner.record.Group == group {
 			kept[k.owner.record.PartitionID] = k.revision
 		}

@@ -15,7 +15,7 @@ const writesInFlight = 3
 
 // minBatchLimit is the number of writes that share a request even if another request could be sent. A request costs as
 // much as about 20 writes, and this many still fit in one transaction.
-const fewWrites = 60
+const minBatchLimit = 60
 
 // pipeline is a group commit for checkpoints. An uncontended caller sends its write itself; see begin. Otherwise a
 // goroutine sends it, immediately if fewer than writesInFlight requests are in flight. At that limit, the write waits
@@ -27,16 +27,16 @@ const fewWrites = 60
 type pipeline struct {
 	env pipelineEnv
 
-	lives   context.Context // cancels the requests in flight
-	end     context.CancelCauseFunc
-	running sync.WaitGroup
+	lifetime context.Context // cancels the requests in flight
+	end      context.CancelCauseFunc
+	running  sync.WaitGroup
 
-	mu       sync.Mutex
-	ready    []*queue // queues with waiting writes and none in flight, in order of arrival
-	active   int      // the number of queues with a write that is waiting or in flight
-	inFlight int      // requests, including the next one of each sendAll
-	taking   int      // how many of those have yet to take their batch
-	together bool     // whether the latest request carried several writes or overlapped with another
+	mu        sync.Mutex
+	ready     []*queue // queues with waiting writes and none in flight, in order of arrival
+	active    int      // the number of queues with a write that is waiting or in flight
+	inFlight  int      // requests, including the next one of each sendAll
+	taking    int      // how many of those have yet to take their batch
+	contended bool     // whether the latest request carried several writes or overlapped with another
 }
 
 // pipelineEnv holds the pipeline's dependencies. Tests replace them to run without etcd.
@@ -56,7 +56,7 @@ type queue struct {
 
 func newPipeline(env pipelineEnv) *pipeline {
 	p := &pipeline{env: env}
-	p.lives, p.end = context.WithCancelCause(context.Background())
+	p.lifetime, p.end = context.WithCancelCause(context.Background())
 	return p
 }
 
@@ -65,7 +65,7 @@ func (p *pipeline) enqueue(w *write) bool {
 	w.done = make(chan error, 1)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.lives.Err() != nil {
+	if p.lifetime.Err() != nil {
 		return false
 	}
 	q := w.queue
@@ -83,7 +83,7 @@ func (p *pipeline) enqueue(w *write) bool {
 func (p *pipeline) begin(w *write) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.together || p.active > 0 || p.inFlight > 0 || p.lives.Err() != nil || !w.isPlain() || w.release {
+	if p.contended || p.active > 0 || p.inFlight > 0 || p.lifetime.Err() != nil || !w.isPlain() || w.release {
 		return false
 	}
 	p.active, p.inFlight, w.queue.busy = 1, 1, true
@@ -146,7 +146,7 @@ func (p *pipeline) sendAll() {
 		if batch == nil {
 			return
 		}
-		outcomes := p.env.commit(p.lives, batch)
+		outcomes := p.env.commit(p.lifetime, batch)
 		p.unblock(batch)
 		for i, w := range batch {
 			for _, earlier := range w.superseded {
@@ -166,7 +166,7 @@ func (p *pipeline) take() []*write {
 	var batch []*write
 	superseded := 0
 	evenPart := (p.active + writesInFlight - 1) / writesInFlight // Keeps the requests similar in size.
-	for len(p.ready) > 0 && len(batch) < max(fewWrites, evenPart) {
+	for len(p.ready) > 0 && len(batch) < max(minBatchLimit, evenPart) {
 		q := p.ready[0]
 		w := q.next()
 		alone := !w.isPlain() // etcd may reject user operations, which must not fail other callers' writes.
@@ -184,7 +184,7 @@ func (p *pipeline) take() []*write {
 	if batch == nil {
 		p.inFlight--
 	} else {
-		p.together = len(batch)+superseded > 1 || p.inFlight > 1
+		p.contended = len(batch)+superseded > 1 || p.inFlight > 1
 		p.env.sent(len(batch), superseded)
 	}
 	p.dispatch() // for the remaining writes

@@ -75,7 +75,7 @@ func (s *Store) newReclaims(term *lease.Term) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var claims []*attempt
-	for key, k := range s.known {
+	for key, k := range s.entries {
 		if o := k.owner; k.mustStay() && k.term != term {
 			claims = append(claims, &attempt{
 				wanted: o.record, key: key, checkpoint: o.checkpoint, id: s.session.NewID(), replaces: k.revision, orNone: true,
@@ -92,7 +92,7 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
-	k, o := s.known[c.key], c.continues
+	k, o := s.entries[c.key], c.continues
 	a, err := s.answerOf(c, term, result)
 	switch {
 	case err != nil:
@@ -117,7 +117,7 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 func (s *Store) forgetBefore(term *lease.Term) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for key, k := range s.known {
+	for key, k := range s.entries {
 		if k.late != term {
 			k.late = nil // etcd rejects any copies that are still in flight.
 		}
@@ -134,7 +134,7 @@ func (s *Store) forgetBefore(term *lease.Term) {
 func (s *Store) forgetAll(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for key, k := range s.known {
+	for key, k := range s.entries {
 		if k.owner != nil {
 			s.log(k.owner, zap.WarnLevel, "partition lost", why)
 			k.owner.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
@@ -156,7 +156,7 @@ func (s *Store) releaseUnclaimed(term *lease.Term) {
 	}
 	var unclaimed []*Claim
 	s.mu.Lock()
-	for _, k := range s.known {
+	for _, k := range s.entries {
 		if k.mustStay() && k.term == term && k.revision != k.owner.revision {
 			unclaimed = append(unclaimed, k.owner)
 		}

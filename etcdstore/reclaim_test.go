@@ -398,7 +398,7 @@ func TestFailedReclaimsLeaveNothingBehind(t *testing.T) {
 		require.ErrorIs(t, d.reclaim(harness.Context(t), term, tenure.ErrUnreachable), tenure.ErrLeaseGone)
 	}
 	d.mu.Lock()
-	for key, k := range d.known {
+	for key, k := range d.entries {
 		require.Nil(t, k.late, "no copy of the claim of %s can be won", key)
 	}
 	d.mu.Unlock()

@@ -24,7 +24,7 @@ func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	var released []*Claim
 	s.mu.Lock()
 	for _, o := range owned {
-		if k := s.known[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
+		if k := s.entries[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
 			o.giveUp()
 			s.beginRequest(o.key)
 			conds, released = append(conds, txn.DeleteIf(o.key, k.revision)), append(released, o)
@@ -69,7 +69,7 @@ func (s *Store) endLastWrite(o *Claim, failed bool) {
 
 // releaseCompleted handles the result of a release. The caller must hold Store.mu.
 func (s *Store) releaseCompleted(o *Claim, failed bool) {
-	k := s.known[o.key]
+	k := s.entries[o.key]
 	switch {
 	case k.owner != o: // The owner claimed the partition again, which replaced the record.
 	case failed: // The record may still exist, and nothing else would delete it.

@@ -56,8 +56,8 @@ type Store struct {
 	writing *semaphore.Weighted
 
 	mu      sync.Mutex
-	known   map[string]*known // by ownership key
-	period  period
+	entries map[string]*entry // by ownership key
+	scope   termScope
 	audited *lease.Term // see auditOn
 }
 
@@ -142,7 +142,7 @@ func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 // open initializes the state that stores do not share, and attaches the store to its keeper.
 func (s *Store) open() error {
 	s.storeHandle = storeaccess.NewStoreHandle(s.session)
-	s.writing, s.known = semaphore.NewWeighted(math.MaxInt64), make(map[string]*known)
+	s.writing, s.entries = semaphore.NewWeighted(math.MaxInt64), make(map[string]*entry)
 	if s.session.Keeper == nil {
 		return nil
 	}
@@ -226,7 +226,7 @@ func (s *Store) countOwned() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 0
-	for _, k := range s.known {
+	for _, k := range s.entries {
 		if k.mustStay() {
 			n++
 		}

@@ -50,7 +50,7 @@ func (c *cluster) forget() {
 }
 
 // forgetRaftTerm resets the Raft term, because a restored cluster can have a lower one despite having the same ID.
-func (c *cluster) forgetTerm() {
+func (c *cluster) forgetRaftTerm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.raftTerm = 0
@@ -64,7 +64,7 @@ func (c *cluster) latest() (revision int64, raftTerm uint64) {
 }
 
 // nodeRaftTerms returns the highest Raft term received from each etcd node, by ID.
-func (c *cluster) memberTerms() map[uint64]uint64 {
+func (c *cluster) nodeRaftTerms() map[uint64]uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.raftTerms)

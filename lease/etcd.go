@@ -55,13 +55,14 @@ type requests struct {
 	leases pb.LeaseClient
 	keys   clientv3.KV
 
-	logsIn bool // the client has a password, and would authenticate for each gRPC stream
+	hasPassword bool // if so, the client would authenticate for each gRPC stream
 }
 
 func newRequests(client *clientv3.Client) *requests {
 	s := share(client)
 	return &requests{
-		shared: s, leases: pb.NewLeaseClient(s.conn), keys: etcdauth.KV(client, s.conn), logsIn: etcdauth.HasPassword(client),
+		shared: s, leases: pb.NewLeaseClient(s.conn), keys: etcdauth.KV(client, s.conn),
+		hasPassword: etcdauth.HasPassword(client),
 	}
 }
 
@@ -76,8 +77,8 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.Txn
 	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
 	}
-	if r.logsIn {
-		answer, err := spread(ctx, send)
+	if r.hasPassword {
+		answer, err := hedge(ctx, send)
 		return answer, r.failure(ctx, err)
 	}
 	answer, err := send(ctx)
@@ -108,7 +109,7 @@ func (r *requests) failure(ctx context.Context, err error) error {
 func (r *requests) keepAlive(
 	ctx context.Context, id clientv3.LeaseID,
 ) (answer *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
-	if r.logsIn && !r.viaProxy.Load() {
+	if r.hasPassword && !r.viaProxy.Load() {
 		answer, err := r.keepAliveWithoutStream(ctx, id)
 		return answer, false, err
 	}
@@ -117,7 +118,7 @@ func (r *requests) keepAlive(
 		reused := s != nil
 		var opening context.Context
 		if !reused {
-			s = &stream{}
+			s = &keepAliveStream{}
 			// The keepalive stream is reused and must outlive this call.
 			opening, s.cancel = context.WithCancel(clientv3.WithRequireLeader(context.WithoutCancel(ctx)))
 		}
@@ -148,7 +149,9 @@ func (r *requests) keepAlive(
 //
 // On a new keepalive stream, it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of
 // 0. The gRPC proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
-func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+func (r *requests) send(
+	opening context.Context, s *keepAliveStream, id clientv3.LeaseID,
+) (*pb.LeaseKeepAliveResponse, error) {
 	ids := []clientv3.LeaseID{id}
 	if opening != nil {
 		opened, err := r.leases.LeaseKeepAlive(opening)
@@ -174,7 +177,7 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 			return renewed, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("receive a keepalive's answer: %w", err)
+			return nil, fmt.Errorf("receive a keepalive response: %w", err)
 		}
 		if clientv3.LeaseID(answer.GetID()) != clientv3.NoLease {
 			renewed = answer
@@ -192,7 +195,7 @@ func (r *requests) send(opening context.Context, s *stream, id clientv3.LeaseID)
 func (r *requests) keepAliveWithoutStream(
 	ctx context.Context, id clientv3.LeaseID,
 ) (*pb.LeaseKeepAliveResponse, error) {
-	answer, err := spread(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
+	answer, err := hedge(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		answer := &pb.LeaseKeepAliveResponse{}
 		err := r.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, answer)
 		return answer, err //nolint:wrapcheck // It is wrapped below.
@@ -206,7 +209,7 @@ func (r *requests) keepAliveWithoutStream(
 // hedge sends a request, followed by copies until a response arrives, and returns the first response. The client uses
 // its connections round-robin, so a copy avoids an unresponsive one. Without hedging, if one of two connections is
 // unresponsive, each renewal on the healthy one would be followed by a read on the other.
-func spread[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
+func hedge[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {

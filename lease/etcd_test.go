@@ -26,11 +26,11 @@ import (
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }
 
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
 func soon(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -40,7 +40,7 @@ func startKeeper(t *testing.T, client *clientv3.Client, ttl time.Duration) *Keep
 	k, err := NewKeeper(soon(t), client, &Options{TTL: ttl, Logger: zaptest.NewLogger(t)})
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, k.Close(ctx))
 	})

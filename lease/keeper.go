@@ -358,7 +358,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.log.Info("a lease was granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now)
 	t.grantDuration = took
-	k.cluster.forgetTerm() // Only the Raft term of this response and later ones matter for the new lease.
+	k.cluster.forgetRaftTerm() // Only the Raft term of this response and later ones matter for the new lease.
 	if t.clusterErr = k.cluster.observe(granted.GetHeader(), true, before); t.clusterErr != nil {
 		k.cluster.forget()
 		return t, k.cluster.observe(granted.GetHeader(), true, 0)

@@ -114,7 +114,7 @@ func TestLeadSurvivesRejectedCredentials(t *testing.T) {
 			require.ErrorIs(t, await(t, e.ended), lease.ErrLockLost)
 			require.Eventually(t, func() bool {
 				return logs.FilterMessageSnippet("campaign failed").Len()+logs.FilterMessageSnippet("not granted").Len() > 0
-			}, patience, 10*time.Millisecond, "the next campaign is rejected")
+			}, testTimeout, 10*time.Millisecond, "the next campaign is rejected")
 			require.NoError(t, set(soon(t), root, true))
 			await(t, e.began)
 			e.stop(t, cancel)

@@ -49,10 +49,10 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	if o != nil {
 		filled = *o
 	}
-	presets := clientdefaults.Of(client)
-	filled.TTL = cmp.Or(filled.TTL, presets.LeaseTTL)
-	if filled.ReadKey == "" && presets.Prefix != "" {
-		filled.ReadKey = presets.Prefix + "/"
+	defaults := clientdefaults.Of(client)
+	filled.TTL = cmp.Or(filled.TTL, defaults.LeaseTTL)
+	if filled.ReadKey == "" && defaults.Prefix != "" {
+		filled.ReadKey = defaults.Prefix + "/"
 	}
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)

@@ -22,7 +22,7 @@ const (
 	// Renewals are aligned to multiples of TTL/alignDivisor on the wall clock. Renewals of many processes then arrive
 	// together, and etcd wakes up and contacts its leader once for all of them. Only this optimization uses the wall
 	// clock.
-	momentDivisor = 100
+	alignDivisor = 100
 
 	// TTL/minRenewDivisor is the shortest interval between renewals on a slow link.
 	minRenewDivisor = 12
@@ -143,7 +143,7 @@ func (r *renewer) interval() time.Duration {
 	every = max(min(every, spare*4/5), r.term.ttl/minRenewDivisor)
 	every += backoff.Jitter(2*every/jitterDivisor) - every/jitterDivisor
 	now := time.Now().Round(0)
-	return now.Add(every).Round(r.term.ttl / momentDivisor).Sub(now)
+	return now.Add(every).Round(r.term.ttl / alignDivisor).Sub(now)
 }
 
 // hedgeDelay returns how long to wait for a renewal before sending another one concurrently. The client balances
@@ -224,7 +224,7 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 // counts only if an earlier response from this node had the same Raft term. Otherwise the request is repeated.
 func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duration, raftTerm uint64, err error) {
 	for range maxTTLQueries {
-		knownTerms := k.cluster.memberTerms()
+		knownRaftTerms := k.cluster.nodeRaftTerms()
 		sent := k.now()
 		answer, err := k.etcd.timeToLive(ctx, t.id)
 		if err != nil {
@@ -237,7 +237,7 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 		if answer.GetTTL() < 0 {
 			return 0, 0, tenure.ErrLeaseGone
 		}
-		if knownTerms[header.GetMemberId()] == header.GetRaftTerm() {
+		if knownRaftTerms[header.GetMemberId()] == header.GetRaftTerm() {
 			// A new leader reports more than the granted TTL, and a leader that is being promoted an unlimited one.
 			left := time.Duration(min(answer.GetTTL(), answer.GetGrantedTTL())) * time.Second
 			return sent + left - t.ttl, header.GetRaftTerm(), nil

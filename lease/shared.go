@@ -30,12 +30,11 @@ type shared struct {
 	probing *semaphore.Weighted // held while a keeper asks etcd for its shortest TTL
 
 	mu   sync.Mutex
-	idle []*stream
+	idle []*keepAliveStream
 }
 
-// stream is a keepalive stream. It carries one renewal at a time, of any lease, so that a slow renewal does not block
-// others.
-type stream struct {
+// keepAliveStream carries one renewal at a time, of any lease, so that a slow renewal does not block others.
+type keepAliveStream struct {
 	pb.Lease_LeaseKeepAliveClient
 
 	cancel context.CancelFunc
@@ -74,7 +73,7 @@ func (s *shared) release() {
 	}
 }
 
-func (s *shared) takeIdle() *stream {
+func (s *shared) takeIdle() *keepAliveStream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.idle) == 0 {
@@ -86,7 +85,7 @@ func (s *shared) takeIdle() *stream {
 	return taken
 }
 
-func (s *shared) putIdle(idle *stream) {
+func (s *shared) putIdle(idle *keepAliveStream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.idle) == maxIdleStreams {

@@ -42,7 +42,7 @@ func TestStreamsDoNotDelayARestartOfEtcd(t *testing.T) {
 
 	// This is the first step of etcd's shutdown, without its timeout.
 	server := <-servers
-	timeout := time.AfterFunc(patience, server.Stop)
+	timeout := time.AfterFunc(testTimeout, server.Stop)
 	server.GracefulStop()
 	require.True(t, timeout.Stop(), "a stream has stayed open")
 	cluster.Member(0).Restart()

@@ -89,7 +89,7 @@ func TestAbandonedWaitsLeaveNoStreams(t *testing.T) {
 		// On a machine that stalls, a canceled watch may not be confirmed in time. Its stream ends with the next one.
 		require.ErrorIs(t, lease.WithLock(soon(t), client, lockKey, nothing, &lease.LockOptions{MaxWait: time.Second}),
 			lease.ErrLocked)
-		require.Eventually(t, func() bool { return streams.Load() == 0 }, patience, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return streams.Load() == 0 }, testTimeout, 10*time.Millisecond)
 		awaitWaiters(t, client, 1)
 	})
 }

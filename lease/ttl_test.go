@@ -69,5 +69,5 @@ func TestAClientAsksForTheShortestTTLOnce(t *testing.T) {
 		clients.Lock()
 		defer clients.Unlock()
 		return clients.shortestTTLs[client] == 0
-	}, patience, time.Millisecond, "a closed client is forgotten")
+	}, testTimeout, time.Millisecond, "a closed client is forgotten")
 }

@@ -46,7 +46,7 @@ func (e *environment) connection() connect.Settings {
 }
 
 // defaults returns the defaults that the client carries.
-func (e *environment) presets() clientdefaults.Values {
+func (e *environment) defaults() clientdefaults.Values {
 	prefix := e.text("prefix")
 	keys, err := record.NewKeys(prefix)
 	e.problems.Check(err == nil, "", prefix, "a prefix such as "+record.DefaultPrefix)

@@ -50,13 +50,13 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 		filled.LookupEnv = os.LookupEnv
 	}
 	env := &environment{lookup: filled.LookupEnv}
-	presets, settings := env.presets(), env.connection()
+	defaults, settings := env.defaults(), env.connection()
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
 	failures := new(authfail.Log) // Written by the connection's monitor, and read by the members' liveness checks.
-	settings.Prefix = presets.Prefix
-	settings.Values = authfail.With(clientdefaults.With(context.Background(), presets), failures)
+	settings.Prefix = defaults.Prefix
+	settings.Values = authfail.With(clientdefaults.With(context.Background(), defaults), failures)
 	connection, err := connect.Open(authfail.With(ctx, failures), settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil

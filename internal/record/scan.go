@@ -12,19 +12,19 @@ import (
 // Each method consumes the next field if it has the given name, and otherwise returns the zero value. The names include
 // the quotation marks and the colon.
 type scanner struct {
-	rest    []byte
-	ended   bool // the object is complete
-	unusual bool // the record needs the general decoder
+	rest     []byte
+	ended    bool // the object is complete
+	fallback bool // the record needs the general decoder
 }
 
 // scan returns a scanner for a record.
 func scan(value []byte) scanner {
 	rest, ok := bytes.CutPrefix(value, []byte("{"))
-	return scanner{rest: rest, unusual: !ok}
+	return scanner{rest: rest, fallback: !ok}
 }
 
 // isComplete reports whether the whole record was decoded.
-func (s *scanner) isComplete() bool { return s.ended && !s.unusual }
+func (s *scanner) isComplete() bool { return s.ended && !s.fallback }
 
 // value consumes the next field if it has this name, and returns its value: a string with its quotation marks, or
 // another scalar. It returns nil if there is no such field.
@@ -36,7 +36,7 @@ func (s *scanner) value(name string) []byte {
 	if value[0] == '"' {
 		for i = 1; i < len(value) && value[i] != '"'; i++ {
 			if c := value[i]; c < ' ' || c > '~' || c == '\\' {
-				s.unusual = true
+				s.fallback = true
 				return nil
 			}
 		}
@@ -47,12 +47,12 @@ func (s *scanner) value(name string) []byte {
 		}
 	}
 	if i == 0 || i >= len(value) || value[i] != ',' && value[i] != '}' {
-		s.unusual = true
+		s.fallback = true
 		return nil
 	}
 	s.ended, s.rest = value[i] == '}', value[i+1:]
 	if s.ended == (len(s.rest) > 0) { // Trailing data, or an unterminated object.
-		s.unusual = true
+		s.fallback = true
 	}
 	return value[:i]
 }
@@ -63,7 +63,7 @@ func (s *scanner) text(name string) string {
 		return ""
 	}
 	if value[0] != '"' {
-		s.unusual = true
+		s.fallback = true
 		return ""
 	}
 	return string(value[1 : len(value)-1])
@@ -78,17 +78,17 @@ func (s *scanner) time(name string) time.Time {
 	// time.Parse also accepts other zones, an hour with one digit, and a comma as the decimal point.
 	if len(value) != len(layout) || value[0] != '"' || value[len(layout)-len(`Z"`)] != 'Z' ||
 		value[len(`"2006-01-02T15`)] != ':' || value[len(`"2006-01-02T15:04:05`)] != '.' {
-		s.unusual = true
+		s.fallback = true
 		return time.Time{}
 	}
 	t, err := time.Parse(time.RFC3339, string(value[1:len(value)-1]))
-	s.unusual = s.unusual || err != nil
+	s.fallback = s.fallback || err != nil
 	return t
 }
 
 func (s *scanner) flag(name string) bool {
 	value := s.value(name)
-	s.unusual = s.unusual || value != nil && string(value) != "true"
+	s.fallback = s.fallback || value != nil && string(value) != "true"
 	return value != nil
 }
 
@@ -99,7 +99,7 @@ func (s *scanner) integer(name string) *int64 {
 		return nil
 	}
 	n, ok := ParseInteger(string(value))
-	s.unusual = s.unusual || !ok || !IsSafe(n)
+	s.fallback = s.fallback || !ok || !IsSafe(n)
 	return &n
 }
 
@@ -112,7 +112,7 @@ func (s *scanner) offset(name string) *Offset {
 	if value[0] == '"' {
 		offset = offset[1 : len(offset)-1]
 	} else if !offset.isNumber() {
-		s.unusual = true
+		s.fallback = true
 	}
 	return &offset
 }

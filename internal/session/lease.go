@@ -37,8 +37,8 @@ type renewalRead struct {
 
 // Weights for leaseState.held.
 const (
-	onePart  = 1
-	allParts = math.MaxInt64
+	sharedWeight    = 1
+	exclusiveWeight = math.MaxInt64
 )
 
 // Leased is a record, other than an ownership, that must exist on the store's lease.
@@ -132,10 +132,10 @@ func (s *Session) HoldTerm(ctx context.Context) (*lease.Term, func(), error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if s.lease.held.Acquire(ctx, onePart) != nil {
+		if s.lease.held.Acquire(ctx, sharedWeight) != nil {
 			return nil, nil, context.Cause(ctx)
 		}
-		release := func() { s.lease.held.Release(onePart) }
+		release := func() { s.lease.held.Release(sharedWeight) }
 		if term.Err() == nil {
 			return term, release, nil
 		}
@@ -145,16 +145,16 @@ func (s *Session) HoldTerm(ctx context.Context) (*lease.Term, func(), error) {
 
 // BeginReclaim waits until no term is held, and blocks [Session.HoldTerm] until the returned function is called.
 func (s *Session) BeginReclaim(ctx context.Context) (done func(), err error) {
-	if s.lease.held.Acquire(ctx, allParts) != nil {
+	if s.lease.held.Acquire(ctx, exclusiveWeight) != nil {
 		return nil, context.Cause(ctx)
 	}
-	return func() { s.lease.held.Release(allParts) }, nil
+	return func() { s.lease.held.Release(exclusiveWeight) }, nil
 }
 
 // IsReclaiming reports whether a reclaim is running, or is waiting for requests under the previous lease.
 func (s *Session) IsReclaiming() bool {
-	if s.lease.held.TryAcquire(onePart) {
-		s.lease.held.Release(onePart)
+	if s.lease.held.TryAcquire(sharedWeight) {
+		s.lease.held.Release(sharedWeight)
 		return false
 	}
 	return true

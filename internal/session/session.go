@@ -52,7 +52,7 @@ type Session struct {
 
 	mu         sync.Mutex
 	refusing   bool
-	lives      context.Context // canceled when the session ends
+	lifetime   context.Context // canceled when the session ends
 	end        context.CancelCauseFunc
 	watches    context.Context // see Resync
 	endWatches context.CancelCauseFunc
@@ -86,14 +86,14 @@ func (s *Session) WithKeeper(keeper *lease.Keeper) *Session {
 }
 
 func open(s *Session) *Session {
-	s.nonce, s.lease.held = rand.Text()+"-", semaphore.NewWeighted(allParts)
-	s.lives, s.end = context.WithCancelCause(context.Background())
+	s.nonce, s.lease.held = rand.Text()+"-", semaphore.NewWeighted(exclusiveWeight)
+	s.lifetime, s.end = context.WithCancelCause(context.Background())
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 	return s
 }
 
 // Context returns a context that is canceled with the cause [tenure.ErrClosed] when the session ends.
-func (s *Session) Context() context.Context { return s.lives }
+func (s *Session) Context() context.Context { return s.lifetime }
 
 // Refuse makes calls of [Session.Begin] and [Session.Enter] return [tenure.ErrClosed] from now on.
 func (s *Session) Refuse() {
@@ -117,7 +117,7 @@ func (s *Session) Wait() { s.running.Wait() }
 func (s *Session) Go(run func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lives.Err() != nil {
+	if s.lifetime.Err() != nil {
 		return false
 	}
 	s.running.Go(run)
@@ -150,7 +150,7 @@ func (s *Session) Enter(ctx context.Context, invalid error) (context.Context, fu
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(s.lives, func() { cancel(tenure.ErrClosed) })
+	stop := context.AfterFunc(s.lifetime, func() { cancel(tenure.ErrClosed) })
 	return ctx, func() {
 		stop()
 		cancel(nil)

@@ -82,8 +82,8 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 		otherwise = []clientv3.Op{clientv3.OpGet(string(compares[0].KeyBytes()), clientv3.WithCountOnly())}
 	}
 	repeated := false
-	patience := time.Duration(countOps(then)) * timeoutPerOp
-	response, err := retry(ctx, c, patience, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	extraTimeout := time.Duration(countOps(then)) * timeoutPerOp
+	response, err := retry(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		// Client.Do would copy each compare twice, by reflection.
 		response, err := c.keys.Txn(ctx).If(compares...).Then(then...).Else(otherwise...).Commit()
 		if err != nil && !etcderr.NotApplied(err) {
@@ -154,14 +154,14 @@ func Retry[T any](ctx context.Context, c *Client, request func(context.Context) 
 
 // retry is like Retry, but adds extraTimeout to the timeout of the first attempt.
 func retry[T any](
-	ctx context.Context, c *Client, patience time.Duration, request func(context.Context) (T, error),
+	ctx context.Context, c *Client, extraTimeout time.Duration, request func(context.Context) (T, error),
 ) (T, error) {
 	var zero T
 	if ctx.Err() != nil {
 		return zero, context.Cause(ctx)
 	}
 	wait, first := NewBackoff(), time.Now()
-	for timeout := c.timeout() + patience; ; timeout += timeout / 2 {
+	for timeout := c.timeout() + extraTimeout; ; timeout += timeout / 2 {
 		response, err := attempt(ctx, c, min(timeout, MaxAttemptTimeout), request)
 		if err == nil && time.Since(first) >= warnInterval {
 			c.recovered()

@@ -22,7 +22,7 @@ import (
 //	                    lease or a conflict, in which case its owner can claim the partition again
 //	a given-up Claim    may still exist. A release or an audit deletes it
 //	an ownerless Claim  has no owner ID, and remains until the partition is claimed or the lease is gone
-type known struct {
+type entry struct {
 	owner *Claim // returned by the latest successful claim
 
 	revision int64       // the record's ModRevision or, without an owner, the revision at which it was last seen
@@ -37,7 +37,7 @@ type known struct {
 
 // replace stores the result of a successful claim. It ends the store's previous claim, because nothing else would. The
 // caller must hold Store.mu.
-func (k *known) replace(o *Claim, revision int64, term *lease.Term) {
+func (k *entry) replace(o *Claim, revision int64, term *lease.Term) {
 	if k.owner != nil {
 		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
 			o.record.PartitionID, o.record.OwnerID))
@@ -46,12 +46,12 @@ func (k *known) replace(o *Claim, revision int64, term *lease.Term) {
 }
 
 // mustStay reports whether the store must keep the record for its owner. k may be nil.
-func (k *known) mustStay() bool {
+func (k *entry) mustStay() bool {
 	return k != nil && k.owner != nil && !k.owner.givenUp && k.owner.record.OwnerID != ""
 }
 
 // revisionOnLease returns the ModRevision of the store's record, or 0 if there is none. k may be nil.
-func (k *known) revisionOnLease() int64 {
+func (k *entry) revisionOnLease() int64 {
 	if k == nil || k.owner == nil {
 		return 0
 	}
@@ -61,32 +61,32 @@ func (k *known) revisionOnLease() int64 {
 // beginRequest registers a request that may change the record at key. The caller must hold Store.mu, and call
 // endRequest afterwards.
 func (s *Store) beginRequest(key string) {
-	k := s.known[key]
+	k := s.entries[key]
 	if k == nil {
-		k = &known{}
-		s.known[key] = k
+		k = &entry{}
+		s.entries[key] = k
 	}
 	k.requests++
 }
 
 // endRequest undoes beginRequest. The caller must hold Store.mu.
 func (s *Store) endRequest(key string) {
-	s.known[key].requests--
+	s.entries[key].requests--
 	s.forget(key)
 }
 
 // forget deletes an entry that is no longer needed. Partitions, such as files, may come and go for the lifetime of the
 // process. The caller must hold Store.mu.
 func (s *Store) forget(key string) {
-	if k := s.known[key]; k != nil && k.owner == nil && k.requests == 0 && k.late == nil {
-		delete(s.known, key)
+	if k := s.entries[key]; k != nil && k.owner == nil && k.requests == 0 && k.late == nil {
+		delete(s.entries, key)
 	}
 }
 
 // observe updates the store with the ownership record and the checkpoint that were read at revision at. If the record
 // no longer belongs to the store's claim, the claim ends. The caller must hold Store.mu.
 func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64) {
-	k := s.known[key]
+	k := s.entries[key]
 	switch {
 	case k == nil || k.owner == nil || found.GetModRevision() == k.revision:
 	case k.revision > at: // The store has more recent information.

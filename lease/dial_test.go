@@ -25,11 +25,11 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-const patience = time.Minute
+const testTimeout = time.Minute
 
 func soon(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
