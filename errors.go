@@ -54,7 +54,7 @@ var (
 
 	// ErrPermissionDenied means that etcd denied access to the client's user. To renew a lease, the user must be allowed
 	// to write all keys on the lease, and to read the key that confirms renewals.
-	ErrPermissionDenied = errors.New("etcd denies permission")
+	ErrPermissionDenied = errors.New("etcd denied permission")
 
 	// ErrUnsupported means that the endpoint cannot keep leases alive. It is etcd older than 3.5, kine (k3s's replacement
 	// for etcd), or etcd's gRPC proxy with authentication enabled or a TTL below 5 s.

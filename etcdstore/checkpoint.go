@@ -226,7 +226,7 @@ func (s *Store) await(ctx context.Context, w *write) error {
 		select {
 		case err := <-w.done:
 			s.endWrite(w, err)
-			s.session.Log.Debug("checkpoint answered after its call", zap.Stringer("of", w.owner.record), zap.Error(err))
+			s.session.Log.Debug("late checkpoint response", zap.Stringer("of", w.owner.record), zap.Error(err))
 		case <-closed.Done(): // A shared pipeline outlives the store.
 			s.endWrite(w, tenure.ErrClosed)
 		}

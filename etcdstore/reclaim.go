@@ -42,7 +42,7 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 		}
 	}
 	if errors.Is(cause, lease.ErrClusterChanged) {
-		s.forgetAll("etcd is another cluster or was restored from a snapshot")
+		s.forgetAll("etcd cluster was replaced or restored from a snapshot")
 		s.session.Resync(cause) // In another cluster, the revisions that it watches from are meaningless.
 		return nil
 	}

@@ -98,8 +98,8 @@ func checkWritable(ctx context.Context, s *session.Session, key string) error {
 			Then(clientv3.OpPut(key, "")).Commit()
 	})
 	if errors.Is(err, tenure.ErrPermissionDenied) {
-		return fmt.Errorf("etcdstore: this user of etcd may not write %s: grant it the permission \"readwrite\" for this "+
-			"prefix, or set Options.Prefix to another one: %w", key, err)
+		return fmt.Errorf("etcdstore: this etcd user may not write %s: grant it the permission \"readwrite\" for this "+
+			"prefix, or change Options.Prefix: %w", key, err)
 	}
 	return err
 }

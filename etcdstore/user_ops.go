@@ -39,7 +39,7 @@ func (u *userOps) add(ops []clientv3.Op) error {
 			if len(inner.compares) > 0 { // Their failure would only be known after the checkpoint is written.
 				return &tenure.ArgumentError{
 					Field: "ops", Value: "a nested transaction that writes nothing if its compares fail",
-					Want: "one that is not inside of a transaction with an Else",
+					Want: "one that is not inside a transaction with an Else",
 				}
 			}
 		}

@@ -26,10 +26,10 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.id != 0 && header.GetClusterId() != c.id {
-		return fmt.Errorf("%w: its id is %x, it was %x", ErrClusterChanged, header.GetClusterId(), c.id)
+		return fmt.Errorf("%w: cluster ID is %x, expected %x", ErrClusterChanged, header.GetClusterId(), c.id)
 	}
 	if linearizable && header.GetRevision() < minRevision {
-		return fmt.Errorf("%w: its revision is %d, it was %d", ErrClusterChanged, header.GetRevision(), minRevision)
+		return fmt.Errorf("%w: revision is %d, expected at least %d", ErrClusterChanged, header.GetRevision(), minRevision)
 	}
 	c.id, c.revision = header.GetClusterId(), max(c.revision, header.GetRevision())
 	if linearizable {

@@ -18,7 +18,7 @@ var (
 		tenure.ErrUnsupported)
 
 	errProxyWithUsers = fmt.Errorf("%w: it is etcd's gRPC proxy, which renews leases without the user's token, and this "+
-		"etcd has authentication enabled; name the endpoints of etcd itself, or of an etcd gateway", tenure.ErrUnsupported)
+		"etcd has authentication enabled; connect to etcd directly, or through an etcd gateway", tenure.ErrUnsupported)
 )
 
 // minProxyTTL is the shortest TTL that can be kept alive through etcd's gRPC proxy. The proxy takes up to half a second
@@ -38,7 +38,7 @@ func checkVersion(ctx context.Context, client *clientv3.Client) error {
 		return nil
 	}
 	if major < oldestMajor || major == oldestMajor && minor < oldestMinor {
-		return fmt.Errorf("%w: its etcd is version %s, and Tenure needs %d.%d or newer",
+		return fmt.Errorf("%w: it runs etcd %s, and Tenure needs %d.%d or newer",
 			tenure.ErrUnsupported, status.GetVersion(),
 			oldestMajor, oldestMinor)
 	}
@@ -59,7 +59,7 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 		return nil // The first renewal shows whether it works.
 	}
 	if ttl < minProxyTTL {
-		return fmt.Errorf("%w: it is etcd's gRPC proxy, behind which leases need a TTL of at least %v, and this one is %v",
+		return fmt.Errorf("%w: it is etcd's gRPC proxy, where leases need a TTL of at least %v, and this one is %v",
 			tenure.ErrUnsupported, minProxyTTL, ttl)
 	}
 	if client.Username == "" {

@@ -6,7 +6,7 @@ import "errors"
 var (
 	// ErrClusterChanged means that the endpoints lead to another cluster, or to one restored from an older state. Keys
 	// and revisions read earlier are no longer valid.
-	ErrClusterChanged = errors.New("the etcd cluster is another one, or was restored from an older state")
+	ErrClusterChanged = errors.New("etcd cluster was replaced or restored from a snapshot")
 
 	// ErrKeeperClosed means that the keeper was closed.
 	ErrKeeperClosed = errors.New("the lease keeper is closed")

@@ -405,6 +405,6 @@ func TestAnOldServerIsRefused(t *testing.T) {
 		}
 		_, err = NewKeeper(soon(t), client, nil)
 		require.ErrorIs(t, err, tenure.ErrUnsupported)
-		require.ErrorContains(t, err, "its etcd is version "+version+", and Tenure needs 3.5 or newer")
+		require.ErrorContains(t, err, "it runs etcd "+version+", and Tenure needs 3.5 or newer")
 	}
 }

@@ -52,7 +52,7 @@ func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 	}
 	k.publish(t)
 	if err := k.revokeAll(ctx, t.id); err != nil {
-		k.log.Warn("an old lease was not revoked", zap.Error(err))
+		k.log.Warn("old lease not revoked", zap.Error(err))
 	}
 	return true
 }
@@ -70,7 +70,7 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 		if err == nil {
 			return t.Err() == nil && ctx.Err() == nil
 		}
-		k.log.Warn("the dependent could not reclaim what it held; trying again", leaseID(t.id), zap.Error(err))
+		k.log.Warn("reclaim failed (will retry)", leaseID(t.id), zap.Error(err))
 		k.setTermErr(err)
 		_ = wait.Wait(ctx) // The loop checks ctx.
 	}
@@ -85,7 +85,7 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 	var problems []error
 	for _, id := range ids { // There is rarely more than one.
 		if err := k.revoke(ctx, id); err != nil {
-			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it runs out: %w", int64(id), err))
+			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
 		}
 	}
 	return errors.Join(problems...)
@@ -98,7 +98,7 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			return err
 		}
-		k.log.Info("a lease was revoked", leaseID(id), zap.Bool("was_gone", err != nil))
+		k.log.Info("lease revoked", leaseID(id), zap.Bool("was_gone", err != nil))
 		k.removeLease(id)
 		return nil
 	}, etcderr.Transient)

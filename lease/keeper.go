@@ -89,8 +89,8 @@ func (k *Keeper) checkReadable(ctx context.Context) error {
 		return err
 	}, retriableAtStart)
 	if errors.Is(err, tenure.ErrPermissionDenied) && !etcderr.PasswordRefused(err) {
-		return fmt.Errorf("each renewal reads %s, which this user of etcd may not: set Options.ReadKey to a key that it may "+
-			"read, or grant it the permission: %w", k.readKey, err)
+		return fmt.Errorf("this etcd user may not read %s, which each renewal reads: grant it read permission, or set "+
+			"Options.ReadKey to a key that it may read: %w", k.readKey, err)
 	}
 	return err
 }
@@ -261,7 +261,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	if errors.Is(ended, ErrKeeperClosed) {
 		return ended
 	}
-	k.log.Warn("a lease can no longer be trusted", leaseID(t.id), zap.Error(ended))
+	k.log.Warn("lease no longer trusted", leaseID(t.id), zap.Error(ended))
 	if t.wasActive() {
 		k.meters.countLoss(ended)
 	}
@@ -287,7 +287,7 @@ func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
 	if err != nil {
 		return nil
 	}
-	k.log.Info("a lost lease is replaced", leaseID(next.id), zap.NamedError("cause", cause))
+	k.log.Info("lost lease replaced", leaseID(next.id), zap.NamedError("cause", cause))
 	return next
 }
 
@@ -303,7 +303,7 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 			return false
 		}
 		if err.Error() != last.Error() { // Log each reason once, not each attempt.
-			k.log.Warn("a lease is not granted; trying again", zap.Error(err))
+			k.log.Warn("lease not granted (will retry)", zap.Error(err))
 		}
 		last = err
 		return true
@@ -355,7 +355,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.leases = append(k.leases, id)
 	k.mu.Unlock()
 	k.meters.Granted.Inc()
-	k.log.Info("a lease was granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
+	k.log.Info("lease granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now)
 	t.grantDuration = took
 	k.cluster.forgetRaftTerm() // Only the Raft term of this response and later ones matter for the new lease.

@@ -85,7 +85,7 @@ func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
 	stalled := worst()
 	t.Logf("timers were up to %v late", stalled)
 	t.Logf("paused leader: %v", &result)
-	t.Logf("%d renewals were refused because the leader had changed", logs.FilterMessage("a lease renewal failed").
+	t.Logf("%d renewals were refused because the leader had changed", logs.FilterMessage("lease renewal failed").
 		Filter(func(entry observer.LoggedEntry) bool {
 			err, _ := entry.ContextMap()["error"].(string)
 			return err == errLeaderMoved.Error()

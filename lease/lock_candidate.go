@@ -37,7 +37,7 @@ const (
 
 var (
 	errRecordLost   = errors.New("the lock's record was deleted or overwritten, or its lease was revoked")
-	errNotConfirmed = errors.New("etcd did not confirm the lock after the function had failed")
+	errNotConfirmed = errors.New("etcd did not confirm the lock after the function failed")
 	errClientClosed = errors.New("the etcd client is closed")
 )
 
@@ -333,7 +333,7 @@ func (c *candidate) close(ctx context.Context) {
 		cancel()
 	}
 	if err := c.keeper.Close(ctx); err != nil {
-		c.log.Warn("lock record not deleted, others wait until its lease expires", zap.Error(err))
+		c.log.Warn("lock record not deleted (will expire with its lease)", zap.Error(err))
 		_ = c.process.File().Close() // The next call with this Holder revokes the lease, as if this process were dead.
 		return
 	}

@@ -278,7 +278,7 @@ func (r *renewer) handleNewLeader(raftTerm uint64) {
 	if r.raftTerm >= raftTerm {
 		return // A renewal has been sent in this Raft term.
 	}
-	r.k.log.Info("etcd has elected a leader; renewing the lease again", leaseID(r.term.id),
+	r.k.log.Info("new etcd leader, renewing the lease again", leaseID(r.term.id),
 		zap.Duration("trusted_for", r.term.Remaining()))
 	r.retry.Reset()
 	r.next = r.k.now()
@@ -289,7 +289,7 @@ func (r *renewer) handleNewLeader(raftTerm uint64) {
 func (r *renewer) handleFailure(a attempt) {
 	r.k.meters.Failures.Inc()
 	if r.term.recordFailure(a.err) {
-		r.k.log.Warn("a lease renewal failed", leaseID(r.term.id), zap.Error(a.err),
+		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(a.err),
 			zap.Duration("trusted_for", r.term.Remaining()))
 	}
 	if a.sent < r.failed {

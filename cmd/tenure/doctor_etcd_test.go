@@ -72,7 +72,7 @@ func TestTheDoctorFindsALongElectionTimeout(t *testing.T) {
 
 	f := &fleet{t: t, endpoints: etcd.Endpoints()[0], beats: t.TempDir(), pause: "1", ids: []string{"0"}}
 	member := f.start("run", "--group", "orders/billing", "--partitions", "1", "--", "sh", "-c", beater)
-	require.Eventually(t, func() bool { return strings.Contains(member.stderr.String(), "a lease was granted") },
+	require.Eventually(t, func() bool { return strings.Contains(member.stderr.String(), "lease granted") },
 		time.Minute, 10*time.Millisecond)
 	require.Regexp(t, `using the default lease TTL.*35`, member.stderr.String())
 }

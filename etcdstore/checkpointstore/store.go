@@ -90,7 +90,7 @@ func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 		if released == 0 {
 			return
 		}
-		log.Error("the consumer no longer uses its store, so its partitions were released",
+		log.Error("consumer is idle, partitions released",
 			zap.Duration("idle", idle), zap.Int("partitions", released), zap.Error(err))
 	})
 	return c

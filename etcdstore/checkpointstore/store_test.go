@@ -334,7 +334,7 @@ func TestDeadConsumerIsReleased(t *testing.T) {
 
 	entries := logged.FilterField(zap.Int("partitions", 2)).All()
 	require.Len(t, entries, 1)
-	require.Contains(t, entries[0].Message, "no longer uses its store")
+	require.Contains(t, entries[0].Message, "consumer is idle")
 }
 
 // TestCorruptRecordsAreNoErrors mixes good and bad records in one group.

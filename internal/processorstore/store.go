@@ -244,7 +244,7 @@ func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bo
 		if start.Position.SequenceNumber() >= 0 {
 			to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
 		}
-		p.session.Log.Error("checkpoint has no offset, where this client starts: the partition cannot be claimed",
+		p.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
 			zap.String("partition", start.PartitionID),
 			zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
 				fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))

@@ -145,7 +145,7 @@ func readText(from *jsontext.Decoder) (string, error) {
 		case !ok:
 			return "", errors.New("not a 64-bit integer")
 		case !IsSafe(n):
-			return "", errors.New("an integer beyond 2^53-1 must be a string: some languages have no such numbers")
+			return "", errors.New("an integer beyond 2^53-1 must be a string: some languages cannot represent it as a number")
 		}
 		return string(value), nil
 	}
