@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Programs cannot name an internal type, and its documentation is hidden from them.
+// The public API must not expose internal types: programs can neither name them nor see their documentation.
 func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
 	t.Parallel()
 	fset, checked := token.NewFileSet(), 0
@@ -40,7 +40,7 @@ func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
 	require.Greater(t, checked, 50)
 }
 
-// internalTypesOf returns where a file's exported declarations name the types of internal packages.
+// internalTypesOf returns the places where a file's exported declarations refer to types of internal packages.
 func internalTypesOf(file *ast.File) (found []*ast.SelectorExpr) {
 	internal := make(map[string]bool)
 	for _, spec := range file.Imports {

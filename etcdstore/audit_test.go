@@ -23,8 +23,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// TestUnansweredReleaseIsDoneLater gives a release up that never reaches etcd. The lease is renewed for as long as the
-// process lives, so somebody has to go on trying.
+// TestUnansweredReleaseIsDoneLater abandons a release that never reaches etcd. The lease is renewed for as long as the
+// process lives, so the store must keep retrying.
 func TestUnansweredReleaseIsDoneLater(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -48,8 +48,8 @@ func TestUnansweredReleaseIsDoneLater(t *testing.T) {
 	requireKept(t, d.Store, d.group)
 }
 
-// TestUnansweredRestartIsReleased has the record of a restart stand that its caller knows nothing of. The owner's next
-// claim replaces it, or an audit deletes it.
+// TestUnansweredRestartIsReleased leaves behind the record of a restart whose response was lost. The owner's next claim
+// replaces it, or an audit deletes it.
 func TestUnansweredRestartIsReleased(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -72,7 +72,7 @@ func TestUnansweredRestartIsReleased(t *testing.T) {
 	require.NoError(t, again[0].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
-// requireLost demands that ownerships have ended, and that their checkpoints are rejected.
+// requireLost requires that the claims have ended, and that their checkpoints are rejected.
 func requireLost(t *testing.T, owned ...*Claim) {
 	t.Helper()
 	for _, o := range owned {
@@ -82,7 +82,7 @@ func requireLost(t *testing.T, owned ...*Claim) {
 	}
 }
 
-// TestAuditsLeaveUsedClaimsAlone audits the lease of a store that has what it claimed, some of it without an answer.
+// TestAuditsLeaveUsedClaimsAlone audits a store whose claims are all valid, although some responses were lost.
 func TestAuditsLeaveUsedClaimsAlone(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -104,7 +104,7 @@ func TestAuditsLeaveUsedClaimsAlone(t *testing.T) {
 	requireKept(t, d.Store, d.group, ids...)
 }
 
-// putLate has etcd apply copies of claims for which nobody waits any more.
+// putLate makes etcd apply delayed copies of abandoned claims.
 func putLate(t *testing.T, s *Store, client *clientv3.Client, group tenure.Group, ids ...string) {
 	t.Helper()
 	term, err := s.session.Keeper.Term(harness.Context(t))
@@ -119,7 +119,7 @@ func putLate(t *testing.T, s *Store, client *clientv3.Client, group tenure.Group
 	}
 }
 
-// TestLateClaimsAreDeleted has copies of claims arrive for which nobody waits any more.
+// TestLateClaimsAreDeleted delivers delayed copies of abandoned claims.
 func TestLateClaimsAreDeleted(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -156,7 +156,7 @@ func TestAnAuditHoldsNothingUpForItsLog(t *testing.T) {
 	})
 }
 
-// TestAnAuditFindsWhatWasDeleted deletes an ownership. The store then no longer has the partition.
+// TestAnAuditFindsWhatWasDeleted deletes an ownership record. The audit ends the store's claim.
 func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -169,8 +169,8 @@ func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 	require.NoError(t, won[0].Err())
 }
 
-// An owner releases its partition while an earlier checkpoint is in flight, and its context is canceled before the last
-// one is sent. The store releases the partition all the same.
+// An owner releases its partition while an earlier checkpoint is in flight, and its context is canceled before the
+// final checkpoint is sent. The store still releases the partition.
 func TestAReleaseOutlivesItsContext(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
@@ -191,7 +191,7 @@ func TestAReleaseOutlivesItsContext(t *testing.T) {
 	})
 }
 
-// An owner releases a partition while its restart is on its way. The restart does not bring the partition back.
+// An owner releases a partition while its restart is in flight. The restart does not bring the partition back.
 func TestARestartDoesNotUndoARelease(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before", "after"} {
@@ -246,8 +246,8 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	require.EqualValues(t, 1, start.Position.SequenceNumber())
 }
 
-// Another server takes a partition that writes no checkpoints, and an operator deletes the record of another one. Their
-// owner learns that from its store alone.
+// Another server steals an idle partition, and an operator deletes the record of another one. The store detects both
+// without any call from the owner.
 func TestAnOwnerLearnsThatItHasLost(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.NewClient(t, etcdtest.Shared()), harness.Group(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// requirePuts demands that a key was put this many times.
+// requirePuts requires that a key was put this many times.
 func (t *simulation) requirePuts(key string, want int64) {
 	t.Helper()
 	found, err := t.direct.Get(t.Context(), key)
@@ -152,8 +152,8 @@ func TestOperationsAreNotReadAfterTheirCall(t *testing.T) {
 	})
 }
 
-// A store's lease expires in an outage. Its records are gone then, and the checkpoint may be another owner's. It looks
-// the same as after an operator's command.
+// A store's lease expires in an outage. Its records are gone, and the checkpoint may be another owner's, which is
+// indistinguishable from an operator's command.
 func TestAnExpiredLeaseIsNotBlamedOnAnOperator(t *testing.T) {
 	t.Parallel()
 	for name, meanwhile := range map[string]func(*simulation){

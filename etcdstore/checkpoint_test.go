@@ -55,7 +55,7 @@ func TestLoneCallerUsesOneRequestEach(t *testing.T) {
 	}
 }
 
-// TestWaitingWritesAreFolded has many writes of one partition wait behind one that gets no answer.
+// TestWaitingWritesAreFolded queues many writes of one partition behind one that gets no response.
 func TestWaitingWritesAreFolded(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -85,8 +85,8 @@ func TestWaitingWritesAreFolded(t *testing.T) {
 	requireAtRest(t, d.Store)
 }
 
-// TestConcurrentWritersShareFewRequests counts what many callers send. On a busy machine a request may be given up, and
-// its writes then go in parts. That is played again.
+// TestConcurrentWritersShareFewRequests counts the requests of many concurrent callers. On a busy machine, a request
+// may time out and be resent in parts. The test then starts over.
 func TestConcurrentWritersShareFewRequests(t *testing.T) {
 	t.Parallel()
 	const tries = 5
@@ -97,7 +97,7 @@ func TestConcurrentWritersShareFewRequests(t *testing.T) {
 	require.LessOrEqual(t, peak, writesInFlight)
 }
 
-// writeTogether returns how many requests are under way at a time, and whether one was given up.
+// writeTogether returns how many requests are in flight at a time, and whether one timed out.
 func writeTogether(t *testing.T) (peak int, givenUp bool) {
 	t.Helper()
 	sent := network.NewTxnCounter()
@@ -122,8 +122,8 @@ func writeTogether(t *testing.T) (peak int, givenUp bool) {
 	return peak, sent.HasRepeated()
 }
 
-// TestNoWriteWaitsWhileATransactionMayGo has the only transaction under way land with two partitions whose next writes
-// travel alone.
+// TestNoWriteWaitsWhileATransactionMayGo completes the only transaction in flight, with two partitions whose next
+// writes each need their own request.
 func TestNoWriteWaitsWhileATransactionMayGo(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
@@ -169,7 +169,7 @@ func TestNoWriteWaitsWhileATransactionMayGo(t *testing.T) {
 	requireAtRest(t, s)
 }
 
-// TestNothingIsGivenUpWhereNothingIsLeft closes stores that have nothing to do, with a context that has ended.
+// TestNothingIsGivenUpWhereNothingIsLeft closes idle stores with a canceled context.
 func TestNothingIsGivenUpWhereNothingIsLeft(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
@@ -182,12 +182,12 @@ func TestNothingIsGivenUpWhereNothingIsLeft(t *testing.T) {
 	}
 }
 
-// TestWritesUnderFaults writes from many callers who give up at random, over a network that loses answers and
-// connections at random, while partitions are renewed and read elsewhere.
-func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // one story, told in order
+// TestWritesUnderFaults writes from many callers that cancel at random, over a network that drops responses and
+// connections, while partitions are restarted and read elsewhere.
+func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	const (
-		owned  = 12 // partitions; the owner of every other one starts again now and then
+		owned  = 12 // partitions; the owner of every second one restarts occasionally
 		rounds = 25
 		width  = 6 // callers of one partition at a time
 	)
@@ -258,7 +258,7 @@ func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // one story, told 
 	close(stop)
 	faults.Wait()
 	proxy.Heal(faultproxy.DropHeld)
-	s.stop(harness.Context(t)) // It waits for writes whose callers have given up, and keeps the ownerships.
+	s.stop(harness.Context(t)) // It waits for abandoned writes, and keeps the ownerships.
 	fmt.Printf("%s: %d writes acknowledged, %d unknown, %d taken back, %d attempts\n",
 		t.Name(), folded, unknown, given, ordered.attempts)
 	require.Positive(t, unknown)
@@ -275,7 +275,7 @@ func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // one story, told 
 		require.GreaterOrEqual(t, numbers[id]/width, acknowledged[i], "partition %s", id)
 		last[id] = -1
 	}
-	// And at no revision did a checkpoint go back behind its round, nor did operations go without their checkpoint.
+	// At no revision did a checkpoint fall behind its round, nor were operations applied without their checkpoint.
 	final := int64(0)
 	for _, revision := range revisions {
 		final = max(final, revision)
@@ -316,7 +316,7 @@ func note(m map[int64]map[string]int64, revision int64, id string, n int64) {
 	m[revision][id] = n
 }
 
-// A program gives its etcd client the context that SIGTERM ends. The client still works then.
+// A program gives its etcd client the context that SIGTERM cancels. The client keeps working afterwards.
 func TestTheClientsContextEndsFirst(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -329,7 +329,7 @@ func TestTheClientsContextEndsFirst(t *testing.T) {
 	require.NoError(t, storeaccess.Claim(o).Release(harness.Context(t), &last))
 }
 
-// A program closes its etcd client before the store. What is under way is answered, and Close does not wait for more.
+// A program closes its etcd client before the store. Calls in flight return, and Close does not hang.
 func TestTheClientIsClosedFirst(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -351,7 +351,7 @@ func TestTheClientIsClosedFirst(t *testing.T) {
 	require.NoError(t, s.Close(harness.Context(t)))
 }
 
-// onePerKey watches that no two writes of one checkpoint are under way at a time.
+// onePerKey checks that no two writes of one checkpoint are in flight at the same time.
 type onePerKey struct {
 	mu         sync.Mutex
 	underWay   map[string]map[string]int // by key: write_ids and how many copies of each

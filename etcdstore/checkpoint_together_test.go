@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// together has a store write a checkpoint of each partition, in as few requests as possible. wait returns the errors by
+// together writes a checkpoint for each partition, in as few requests as possible. wait returns the errors by
 // partition.
 func together(t *testing.T, s *Store, owned []*Claim, sequence int64) (wait func() map[string]error) {
 	t.Helper()
@@ -58,7 +58,7 @@ func together(t *testing.T, s *Store, owned []*Claim, sequence int64) (wait func
 // A request with many checkpoints is held back until newer ones are acknowledged. It changes nothing when it arrives.
 func TestLateCheckpointsThatTravelTogether(t *testing.T) {
 	t.Parallel()
-	const n = 16 // Of more, some identifier would be cut in two by HTTP/2's frames, and not be found.
+	const n = 16 // With more, an HTTP/2 frame boundary would split an ID, which would then be missed.
 	cluster, reached := network.StartEtcd(t)
 	sent, direct, group := network.NewTxnCounter(), cluster.Client(t), harness.Group(t)
 	road := network.NewRoute(t, cluster, sent.OnClient)
@@ -89,7 +89,7 @@ func TestLateCheckpointsThatTravelTogether(t *testing.T) {
 	require.Equal(t, was, is)
 }
 
-// Somebody writes one of many checkpoints without a fence. Its owner is told, and the others write on.
+// Another client writes one of many checkpoints without a fence. Its owner gets a conflict, and the others continue.
 func TestAWriteWithoutAFenceIsFoundAmongMany(t *testing.T) {
 	t.Parallel()
 	const n, touched = 60, "7"
@@ -109,8 +109,8 @@ func TestAWriteWithoutAFenceIsFoundAmongMany(t *testing.T) {
 	require.Equal(t, int64(1000), numbers[touched])
 }
 
-// Somebody has written a checkpoint without a fence, or etcd was restored from an older snapshot. Its owner was told so
-// once, and is refused later too, whatever its checkpoints travel with.
+// Another client wrote a checkpoint without a fence, or etcd was restored from an older snapshot. After the first
+// conflict, the owner's later checkpoints are rejected too, regardless of how they are batched.
 func TestARejectedCheckpointIsRejectedAmongManyToo(t *testing.T) {
 	t.Parallel()
 	const n, touched = 10, 7
@@ -132,8 +132,8 @@ func TestARejectedCheckpointIsRejectedAmongManyToo(t *testing.T) {
 	require.Len(t, failed, 1)
 }
 
-// The same while the owner restarts, and the answer to its claim comes before that to the checkpoint. The new ownership
-// is not affected.
+// The same happens while the owner restarts, and the response to its claim arrives before the checkpoint's. The new
+// claim is not affected.
 func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
 	t.Parallel()
 	const n, touched = 10, 7
@@ -150,7 +150,7 @@ func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
 
 	rejected, goOn := make(chan struct{}), make(chan struct{})
 	sent.SetHooks(nil, func(req *pb.TxnRequest) {
-		if len(req.GetFailure()) > 0 { // what stands there is read
+		if len(req.GetFailure()) > 0 { // reads the stored checkpoint
 			close(rejected)
 			<-goOn
 		}
@@ -164,7 +164,7 @@ func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
 	require.Empty(t, together(t, s, owned, sequence+2)())
 }
 
-// An answer is lost, and then this user may write no more. Whoever waits for a checkpoint is told.
+// A response is lost, and then the user loses write permission. All callers that wait for a checkpoint get the error.
 func TestCheckpointsThatAreDeniedAreAnswered(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)

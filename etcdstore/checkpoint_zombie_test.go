@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// TestZombieAfterABA lets a partition go from A to B and back to A, and the reader of A's first ownership write then.
+// TestZombieAfterABA moves a partition from A to B and back to A, and then writes under A's first claim.
 func TestZombieAfterABA(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -27,7 +27,7 @@ func TestZombieAfterABA(t *testing.T) {
 	require.NoError(t, taken.Checkpoint(harness.Context(t), tenure.At(20)))
 	again := take(t, a, "a", taken)[0]
 
-	// Every fence but the record's ModRevision takes the zombie for the owner.
+	// Any fence other than the record's ModRevision would mistake the zombie for the owner.
 	for _, fence := range []struct {
 		name  string
 		cmp   clientv3.Cmp

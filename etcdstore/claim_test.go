@@ -12,8 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// An owner claims its partitions again through a member of etcd that has been cut off, and does not know that they were
-// taken.
+// An owner claims its partitions again through an isolated etcd node, which does not know that they were taken.
 func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
 	t.Parallel()
 	etcd, group := etcdtest.StartProcesses(t, 3), harness.Group(t)

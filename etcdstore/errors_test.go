@@ -79,7 +79,7 @@ func TestMessagesAreClipped(t *testing.T) {
 	}
 }
 
-// TestAContextThatHasEndedIsToldByItsCause makes each kind of call with one, except for those that release.
+// TestAContextThatHasEndedIsToldByItsCause makes each kind of call, except releases, with a canceled context.
 func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)

@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 )
 
-// Three servers share twelve cameras. Each one runs this balancer, which watches its share of them until ctx ends.
+// Three servers share twelve cameras. Each runs this balancer, which watches its share of them until ctx is canceled.
 func balance(
 	ctx context.Context, store *etcdstore.Store, server string, cameras []string,
 	watch func(context.Context, *etcdstore.Claim),
@@ -30,9 +30,9 @@ func balance(
 		}
 		for _, o := range owned {
 			if stops[o] != nil {
-				continue // It is watched already.
+				continue // It is already being watched.
 			}
-			watching, cancel := context.WithCancel(o.Context()) // It also ends when the camera is lost.
+			watching, cancel := context.WithCancel(o.Context()) // Also canceled when the camera is lost.
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
@@ -57,11 +57,11 @@ func balance(
 	}
 }
 
-// shareOf returns the cameras that a server should have: its own and unowned ones, up to an even share.
+// shareOf returns the cameras that a server should own: its current ones and unowned ones, up to an even share.
 func shareOf(
 	ctx context.Context, store *etcdstore.Store, group tenure.Group, server string, cameras []string,
 ) ([]string, error) {
-	// Each server owns a partition with its own name, in a group for that. So the owners there are the servers that run.
+	// Each server claims a partition named after itself in a separate group, whose owners are thus the live servers.
 	servers := tenure.NewGroup("cameras", "servers")
 	_, err := store.Claim(ctx, servers, server, []string{server}, &etcdstore.ClaimOptions{Keep: true})
 	if err != nil {

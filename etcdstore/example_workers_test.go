@@ -11,8 +11,8 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 )
 
-// Three workers of a server convert videos, in the order of the list. Any number of servers can run this, and the
-// others convert the videos of one that dies.
+// Three goroutines of a server convert videos in list order. Any number of servers can run this. If one dies, the
+// others convert its videos.
 func ExampleStore_ClaimNext() {
 	ctx := context.Background()
 	store, closeStore := open(ctx)
@@ -33,7 +33,7 @@ func ExampleStore_ClaimNext() {
 				} else if err != nil {
 					log.Panic(err)
 				}
-				// The claim's context is canceled before another server can have the video.
+				// The claim's context is canceled before another server can claim the video.
 				if err = convert(claim.Context(), claim.Record().PartitionID); err == nil {
 					err = claim.Finish(ctx)
 				} else {

@@ -19,8 +19,8 @@ func TestMain(m *testing.M) {
 	etcdtest.Main(m)
 }
 
-// startStore starts a store whose requests travel by client. Its lease is renewed by the keeper's client, which is
-// another where the store's is to fail.
+// startStore starts a store that sends its requests through client. The keeper renews the lease through its own client,
+// so that a test can break only the store's.
 func startStore(t *testing.T, client *clientv3.Client, keeper *lease.Keeper, options ...*Options) *Store {
 	t.Helper()
 	s, err := NewWithKeeper(client, keeper, append(options, nil)[0])
@@ -42,7 +42,7 @@ func startWithKeeper(t *testing.T, client *clientv3.Client) *Store {
 // keep returns the options of an owner that claims its partitions again and again.
 func keep() *ClaimOptions { return &ClaimOptions{Keep: true} }
 
-// claimAll claims partitions and demands that the owner has all of them.
+// claimAll claims partitions and requires that the owner wins all of them.
 func claimAll(
 	t *testing.T, s *Store, group tenure.Group, owner string, partitions []string, options ...*ClaimOptions,
 ) []*Claim {
@@ -53,7 +53,7 @@ func claimAll(
 	return owned
 }
 
-// take has an owner take partitions from others.
+// take steals partitions for an owner.
 func take(t *testing.T, s *Store, owner string, from ...*Claim) []*Claim {
 	t.Helper()
 	options := &ClaimOptions{}
@@ -79,8 +79,7 @@ func idsOf(owned []*Claim) []string {
 	return ids
 }
 
-// kept returns the group's partitions whose records the store keeps for their owners, with the ModRevisions that it
-// knows.
+// kept returns the group's partitions whose records the store keeps for their owners, with their cached ModRevisions.
 func kept(s *Store, group tenure.Group) map[string]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +92,7 @@ func kept(s *Store, group tenure.Group) map[string]int64 {
 	return kept
 }
 
-// requireKept demands that the store keeps the records of exactly these partitions, and that they stand in etcd.
+// requireKept requires that the store keeps the records of exactly these partitions, and that they exist in etcd.
 func requireKept(t *testing.T, s *Store, group tenure.Group, partitions ...string) {
 	t.Helper()
 	all := kept(s, group)
@@ -104,7 +103,7 @@ func requireKept(t *testing.T, s *Store, group tenure.Group, partitions ...strin
 	requireNobodyIdle(t, s, group)
 }
 
-// requireNobodyIdle demands that the store keeps every ownership of the group that is in etcd, and the other way round.
+// requireNobodyIdle requires that the store and etcd agree on the group's ownerships.
 func requireNobodyIdle(t *testing.T, s *Store, group tenure.Group) {
 	t.Helper()
 	listed, err := s.ListOwnership(harness.Context(t), group)
@@ -144,7 +143,7 @@ func sequences(
 	return numbers, revisions
 }
 
-// awaitPipeline waits until done says so of the store's pipeline, which tells nobody how many writes wait.
+// awaitPipeline polls the store's pipeline until done returns true. The pipeline has no signal for queued writes.
 func awaitPipeline(t *testing.T, s *Store, done func(*pipeline) bool) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -154,13 +153,13 @@ func awaitPipeline(t *testing.T, s *Store, done func(*pipeline) bool) {
 	}, harness.Timeout, time.Millisecond)
 }
 
-// awaitSent waits until a checkpoint of the ownership is in flight, and so many others wait.
+// awaitSent waits until a checkpoint of the claim is in flight and the given number of others are queued.
 func (o *Claim) awaitSent(t *testing.T, waiting int) {
 	t.Helper()
 	awaitPipeline(t, o.store, func(*pipeline) bool { return o.queue.busy && len(o.queue.waiting) == waiting })
 }
 
-// requireAtRest demands that the pipeline has nothing to do and nothing that would do it.
+// requireAtRest requires that the pipeline has no writes and no senders.
 func requireAtRest(t *testing.T, s *Store) {
 	t.Helper()
 	awaitPipeline(t, s, func(p *pipeline) bool { return p.inFlight == 0 })

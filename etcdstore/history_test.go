@@ -52,7 +52,7 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
-// history is the calls of one seed.
+// history records the calls of one seed.
 type history struct {
 	*simulation
 
@@ -173,7 +173,7 @@ func (h *history) call(s simulatedStore, owner string) {
 	}
 }
 
-// recent returns one of an owner's last three ownerships, or nil if it has had none.
+// recent returns one of an owner's last three claims, or nil if there are none.
 func (h *history) recent(owner string) (o *Claim) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -225,7 +225,7 @@ func (h *history) write(ctx context.Context, o *Claim, release bool) {
 	c.ended = h.clock.Add(1)
 }
 
-// requireSettled demands that the stores know the records in etcd, and that releasing leaves none.
+// requireSettled requires that the stores agree with the records in etcd, and that releasing leaves none.
 func (h *history) requireSettled(stores ...simulatedStore) {
 	stored, known := map[string]int64{}, map[string]int64{}
 	listed, err := h.tool.ListOwnership(h.Context(), h.group)
@@ -252,7 +252,7 @@ func (h *history) requireSettled(stores ...simulatedStore) {
 	require.Empty(h, listed, "orphaned claims")
 }
 
-// readWrites returns the calls that etcd has applied, in its order. It demands that each was fenced and applied once.
+// readWrites returns the calls that etcd applied, in revision order. It requires that each was fenced and applied once.
 func (h *history) readWrites() (written []*checkpointCall) {
 	keys := h.tool.session.Keys
 	last, err := h.direct.Put(h.Context(), keys.Prefix+"/end", "")
@@ -282,7 +282,7 @@ func (h *history) readWrites() (written []*checkpointCall) {
 	return nil
 }
 
-// checkCalls demands that checkpoints were applied in the order of their calls, and as these have reported.
+// checkCalls requires that checkpoints were applied in call order, and consistently with what the calls returned.
 func (h *history) checkCalls() {
 	for _, c := range h.calls {
 		require.NotErrorIs(h, c.err, tenure.ErrCheckpointConflict, "only owners have written")
@@ -302,7 +302,7 @@ func (h *history) checkCalls() {
 	}
 }
 
-// checkStarts demands that each ownership starts at the last checkpoint before its claim.
+// checkStarts requires that each claim starts at the last checkpoint before it.
 func (h *history) checkStarts(written []*checkpointCall) {
 	require.NotEmpty(h, written)
 	for _, o := range h.owned {

@@ -34,14 +34,14 @@ func lateCopies(t *testing.T) int {
 	return n
 }
 
-// TestLateClaims holds the first copy of each claim back in the network until the claim is over for its caller:
-// given up, or won by a second copy. Whatever the first one still does, no owner may be left that nobody runs.
+// TestLateClaims delays the first copy of each claim in the network until the call has returned, either canceled or won
+// by a second copy. Whatever the first copy then does, it must not leave an orphaned claim.
 func TestLateClaims(t *testing.T) {
 	t.Parallel()
 	cluster, reached := network.StartEtcd(t)
 	for _, kind := range []struct {
 		name string
-		free bool // the claim asks for no record, which comes true again
+		free bool // the claim requires that there is no record, which can become true again
 	}{
 		{name: "of unowned partitions", free: true},
 		{name: "of partitions with another owner"},
@@ -101,7 +101,7 @@ func TestLateClaims(t *testing.T) {
 	}
 }
 
-// lateClaims is claims of which the network holds the first copies.
+// lateClaims is a set of claims whose first copies the network delays.
 type lateClaims struct {
 	road    *network.Route
 	sent    *network.TxnCounter
@@ -133,7 +133,7 @@ func newLateClaims(t *testing.T, cluster *etcdtest.Cluster, reached *network.Txn
 	return l
 }
 
-// begin makes each claim in a call of its own and returns when all of them are held.
+// begin makes each claim in a separate call, and returns when all of them are held.
 func (l *lateClaims) begin(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(harness.Context(t))
@@ -215,9 +215,9 @@ func (l *lateClaims) awaitReleased(t *testing.T, landed int) {
 	require.Empty(t, listed)
 }
 
-// TestLateCheckpoints holds the first copy of each checkpoint back until a newer one is acknowledged. Beside it,
-// what is written with neither fence nor chain goes back, each time.
-func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in order
+// TestLateCheckpoints delays the first copy of each checkpoint until a newer one is acknowledged. As a control, a key
+// that is written without any compare regresses every time.
+func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	cluster, reached := network.StartEtcd(t)
 	for _, kind := range []struct {
@@ -228,7 +228,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // one story, told in
 			t.Parallel()
 			sent, direct, group := network.NewTxnCounter(), cluster.Client(t), harness.Group(t)
 			road := network.NewRoute(t, cluster, sent.OnClient)
-			// A store has few requests under way at a time: there have to be several.
+			// A store has only a few requests in flight at a time, so the test needs several stores.
 			var stores []*Store
 			var clients []*txn.Client
 			var owned [][]*Claim

@@ -35,9 +35,9 @@ func bytesLimit(s *Store) int {
 	return bytes
 }
 
-// TestLowerServerLimits does everything with 1,000 partitions on servers that take less in one request than etcd
-// does by itself. The first requests are refused, later ones fit.
-func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told in order
+// TestLowerServerLimits runs every operation with 1,000 partitions on servers whose request limits are below etcd's
+// defaults. The first requests are rejected, and later ones fit.
+func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	for _, test := range []struct {
 		ops, bytes uint
@@ -110,7 +110,7 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // one story, told 
 	}
 }
 
-// TestOversizeOperationsTeachNothing has a caller's own operations refused. That is no limit of batches.
+// TestOversizeOperationsTeachNothing makes etcd reject a caller's own operations. That must not lower the batch limits.
 func TestOversizeOperationsTeachNothing(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
@@ -136,7 +136,7 @@ func TestOversizeOperationsTeachNothing(t *testing.T) {
 	require.Equal(t, txn.DefaultMaxBytes, bytesLimit(s))
 }
 
-// TestDeniedPartitionFailsAlone gives a user every partition but one.
+// TestDeniedPartitionFailsAlone gives a user access to every partition but one.
 func TestDeniedPartitionFailsAlone(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -194,7 +194,7 @@ func TestDeniedPartitionFailsAlone(t *testing.T) {
 	require.NoError(t, s.Release(harness.Context(t), won...))
 }
 
-// TestLeaseGoneMidClaim takes the lease away while claims are on their way.
+// TestLeaseGoneMidClaim revokes the lease while claims are in flight.
 func TestLeaseGoneMidClaim(t *testing.T) {
 	t.Parallel()
 	d := startDistantFor(t, 3*time.Second)
@@ -221,7 +221,7 @@ func TestLeaseGoneMidClaim(t *testing.T) {
 	requireKept(t, d.Store, d.group, ids...)
 }
 
-// TestLimitsAreLearntDownwardsOnly teaches limits from many at once.
+// TestLimitsAreLearntDownwardsOnly reduces the limits from many goroutines concurrently.
 func TestLimitsAreLearntDownwardsOnly(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t, func(cfg *embed.Config) { cfg.MaxTxnOps = 5 }).Client(t)
@@ -245,7 +245,8 @@ func TestLimitsAreLearntDownwardsOnly(t *testing.T) {
 	requireNobodyIdle(t, s, group)
 }
 
-// TestReasonsDoNotSplitTransactions has claims with many reasons travel like claims with one.
+// TestReasonsDoNotSplitTransactions checks that claims with different reasons are batched like claims with the same
+// one.
 func TestReasonsDoNotSplitTransactions(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()

@@ -48,7 +48,7 @@ func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
 	require.Equal(t, 1, read["tenure_lease_grants_total"], "the keeper's are there, too")
 }
 
-// TestMetricsTellOfFolds has many writes of one partition wait behind one that gets no answer.
+// TestMetricsTellOfFolds queues many writes of one partition behind one that gets no response.
 func TestMetricsTellOfFolds(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -68,7 +68,7 @@ func TestMetricsTellOfFolds(t *testing.T) {
 	require.Equal(t, 2, read["tenure_checkpoint_batch_partitions"])
 }
 
-// CountNothing has a store that nobody uses count nothing, for benchmarks, and returns what has it count again.
+// CountNothing disables the metrics of an idle store, for benchmarks, and returns a function that restores them.
 func (s *Store) CountNothing() (again func()) {
 	before := s.meters
 	count := func(m *meters) { s.meters, s.pipeline.env.sent = m, m.countBatch }

@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// distant is a store behind a bad network.
+// distant is a store behind a faulty network.
 type distant struct {
 	*Store
 
@@ -52,7 +52,7 @@ func startDistantFor(t *testing.T, ttl time.Duration) *distant {
 // cut has the network hold what the store sends.
 func (d *distant) cut() { d.road.Hold(d.session.Txn) }
 
-// dropAnswers has call send transactions of which etcd applies n records and no answer comes back.
+// dropAnswers runs call and drops the responses, while etcd applies n records.
 func (d *distant) dropAnswers(t *testing.T, n int, call func()) (returned *sync.WaitGroup) {
 	t.Helper()
 	before := d.server.Sum(d.server.IDs()).Applied
@@ -108,7 +108,7 @@ func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
 	requireNobodyIdle(t, d.Store, d.group)
 }
 
-// TestPartialSuccessReturnsWinnersAndError ends a call between its first transactions and its last.
+// TestPartialSuccessReturnsWinnersAndError cancels a call between its first transactions and its last.
 func TestPartialSuccessReturnsWinnersAndError(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -235,7 +235,7 @@ func TestUnansweredCheckpointIsSettledBeforeTheNext(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 3}, numbers)
 }
 
-// TestLostOrUnknown takes a partition away while a checkpoint of it is under way. Whether that was written is
+// TestLostOrUnknown steals a partition while one of its checkpoints is in flight. The outcome of that checkpoint is
 // known only if nothing was written since.
 func TestLostOrUnknown(t *testing.T) {
 	t.Parallel()
@@ -280,7 +280,7 @@ func TestLostOrUnknown(t *testing.T) {
 	})
 }
 
-// TestCloseWithWritesUnderWay closes a store whose writes get no answers, after its context has ended. The store still
+// TestCloseWithWritesUnderWay closes a store with a canceled context while its writes get no responses. The store still
 // revokes its lease.
 func TestCloseWithWritesUnderWay(t *testing.T) {
 	t.Parallel()
@@ -343,7 +343,7 @@ func TestCloseLetsWritesFinish(t *testing.T) {
 	require.Len(t, numbers, len(won))
 }
 
-// TestCloseWaitsForWritesThatWereGivenUp closes a store while a checkpoint is under way for which nobody waits.
+// TestCloseWaitsForWritesThatWereGivenUp closes a store while an abandoned checkpoint is in flight.
 func TestCloseWaitsForWritesThatWereGivenUp(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
@@ -364,8 +364,8 @@ func TestCloseWaitsForWritesThatWereGivenUp(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 1}, numbers)
 }
 
-// TestNothingIsWrittenOnceCloseHasWaited has a call that began before Close write after Close has waited for all
-// writes. The pipeline is another store's and goes on.
+// In TestNothingIsWrittenOnceCloseHasWaited, a call that started before Close tries to write after Close has waited for
+// all writes. The pipeline belongs to another store and keeps running.
 func TestNothingIsWrittenOnceCloseHasWaited(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -384,7 +384,7 @@ func TestNothingIsWrittenOnceCloseHasWaited(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
-// TestClaimWaitingForALeaseEndsWithItsStore closes a store whose keeper has no term to give.
+// TestClaimWaitingForALeaseEndsWithItsStore closes a store whose keeper has no trusted term.
 func TestClaimWaitingForALeaseEndsWithItsStore(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)

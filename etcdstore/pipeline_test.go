@@ -47,7 +47,7 @@ func startPipeline(t *testing.T) *pipelineTest {
 	return p
 }
 
-// fill has as many requests in flight as there may be, each with a write of its own owner.
+// fill saturates the pipeline with requests in flight, each with a write of a different owner.
 func (p *pipelineTest) fill(t *testing.T) (owners []queue, requests []request) {
 	t.Helper()
 	owners = make([]queue, writesInFlight)
@@ -113,7 +113,7 @@ func TestThePipelineGathersWhatWaits(t *testing.T) {
 	})
 }
 
-// etcd may reject the caller's operations. So such a write travels alone, and neither supersedes others nor is
+// etcd may reject the caller's operations, so such a write is sent alone, and neither supersedes others nor is
 // superseded.
 func TestThePipelineSendsOperationsAlone(t *testing.T) {
 	t.Parallel()

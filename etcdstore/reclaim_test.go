@@ -27,8 +27,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// TestReclaimAfterEtcdWasDown stops etcd for longer than the lease and starts it again, which gives the lease its
-// full time anew: the records still stand.
+// TestReclaimAfterEtcdWasDown stops etcd for longer than the TTL. The restart resets the lease to its full TTL, so the
+// records still exist.
 func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -39,7 +39,7 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	require.NoError(t, won[0].Checkpoint(harness.Context(t), tenure.At(1)))
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
-	// On the old lease and nobody's: it goes when that is revoked.
+	// This key is on the old lease but not claimed, so it is deleted when that lease is revoked.
 	canary, err := client.Put(harness.Context(t), "/canary", "", clientv3.WithLease(old.ID()))
 	require.NoError(t, err)
 
@@ -52,7 +52,7 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	require.NotEqual(t, old.ID(), next.ID())
 	requireKept(t, s, group, idsOf(won)...)
 
-	// In etcd's own order: each partition is put once, on the new lease, and only then does the old one go.
+	// In revision order, each partition is put once on the new lease, and only then is the old lease revoked.
 	moved := map[string]bool{}
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
@@ -83,8 +83,8 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	}
 }
 
-// TestReclaimAfterTheRecordsHaveGone cuts a store off until its lease has run out and others have some of its
-// partitions.
+// TestReclaimAfterTheRecordsHaveGone cuts a store off until its lease has expired and other owners have claimed some of
+// its partitions.
 func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -105,7 +105,7 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	require.Error(t, old.Err(), "trust ends before the records go")
 	taken := claimAll(t, other, group, "other", []string{"0", "1", "2"})
 	require.NoError(t, taken[0].Checkpoint(harness.Context(t), tenure.At(5)))
-	// This one came and went: its checkpoint is not what the store's readers know.
+	// This owner came and went, and left a checkpoint that the store's readers have not seen.
 	gone := claimAll(t, other, group, "other", []string{"3"})[0]
 	require.NoError(t, gone.Checkpoint(harness.Context(t), tenure.At(50)))
 	require.NoError(t, other.Release(harness.Context(t), gone))
@@ -132,7 +132,7 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	require.EqualValues(t, 50, start.Position.SequenceNumber(), "what another owner has left")
 }
 
-// reclaimTest is a store behind a bad network and the term that its partitions are to be moved to.
+// reclaimTest is a store behind a faulty network, and the term to which its partitions are to be moved.
 func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term, won []*Claim) {
 	t.Helper()
 	d = startDistant(t)
@@ -145,7 +145,7 @@ func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term
 	return d, next, term, won
 }
 
-// TestReclaimCutOff lets etcd move the partitions and loses the answer, and the keeper try again.
+// TestReclaimCutOff drops the response after etcd has moved the partitions, and then retries as the keeper would.
 func TestReclaimCutOff(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
@@ -188,8 +188,8 @@ func ownershipEvents(t *testing.T, d *distant, revision int64) (events []*client
 	return events
 }
 
-// TestReleaseDuringReclaim gives partitions up while they are being reclaimed, before or after etcd has moved
-// them. Either way the caller is done with them and nobody may be left who holds them.
+// TestReleaseDuringReclaim releases partitions while they are being reclaimed, before or after etcd has moved them.
+// Either way, they must end up unowned.
 func TestReleaseDuringReclaim(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before", "after"} {
@@ -216,8 +216,8 @@ func TestReleaseDuringReclaim(t *testing.T) {
 	}
 }
 
-// A process was paused for longer than its lease. Its workers write checkpoints while the store reclaims the
-// partitions, and stop because these are rejected. The process claims the partitions again, and need not wait for an
+// A process was paused for longer than its TTL. Its handlers write checkpoints while the store reclaims the partitions,
+// and stop because the checkpoints are rejected. The process can claim the partitions again without waiting for an
 // audit.
 func TestWorkersStopDuringAReclaim(t *testing.T) {
 	t.Parallel()
@@ -238,7 +238,7 @@ func TestWorkersStopDuringAReclaim(t *testing.T) {
 	requireKept(t, d.Store, d.group, ids...)
 }
 
-// The store has reclaimed its partitions twice. A release of the ownerships from before still releases them. Otherwise
+// The store has reclaimed its partitions twice. Releasing the original claims still releases the partitions. Otherwise
 // they would stay owned by a consumer that has stopped.
 func TestReleaseAfterTwoReclaims(t *testing.T) {
 	t.Parallel()
@@ -258,7 +258,7 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	require.Empty(t, numbers)
 }
 
-// TestReclaimWithoutALease moves partitions to a lease that has gone and whose term has not noticed.
+// TestReclaimWithoutALease moves partitions to a lease that is gone, although its term has not noticed yet.
 func TestReclaimWithoutALease(t *testing.T) {
 	t.Parallel()
 	d, next, term, won := reclaimTest(t)
@@ -273,7 +273,7 @@ func TestReclaimWithoutALease(t *testing.T) {
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 }
 
-// TestClaimsUnderWayCountInAReclaim has a claim won under the old lease while the reclaim begins.
+// In TestClaimsUnderWayCountInAReclaim, a claim succeeds under the old lease while the reclaim starts.
 func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
@@ -297,8 +297,8 @@ func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 	require.Equal(t, int64(term.ID()), resp.Kvs[0].Lease)
 }
 
-// A reclaim that waits for claims under way does not outlast its context: the keeper may be closing, or have lost the
-// next lease as well.
+// A reclaim that waits for claims in flight honors its context: the keeper may be closing, or may have lost the next
+// lease as well.
 func TestAReclaimWaitsNoLongerThanItMay(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
@@ -315,7 +315,7 @@ func TestAReclaimWaitsNoLongerThanItMay(t *testing.T) {
 	requireKept(t, d.Store, d.group, append(idsOf(won), "more")...)
 }
 
-// TestAnotherClusterIsForgotten leads a store to another etcd, whose revisions are far behind.
+// TestAnotherClusterIsForgotten points a store at another etcd cluster, whose revisions are far behind.
 func TestAnotherClusterIsForgotten(t *testing.T) {
 	t.Parallel()
 	first, second, group := etcdtest.Start(t), etcdtest.Start(t), harness.Group(t)
@@ -340,7 +340,7 @@ func TestAnotherClusterIsForgotten(t *testing.T) {
 	requireKept(t, s, group) // Nothing was reclaimed.
 	requireLost(t, won...)
 
-	// Here it begins anew, however low the revisions are.
+	// The store starts afresh in this cluster, however low its revisions are.
 	again := claimAll(t, s, group, "owner", harness.Partitions(5))
 	requireNobodyIdle(t, s, group)
 	for _, o := range again {
@@ -351,8 +351,8 @@ func TestAnotherClusterIsForgotten(t *testing.T) {
 	}
 }
 
-// TestAnotherClusterIsForgottenAfterASecondLapse loses the first lease in the other cluster before the store has taken
-// over: etags of the cluster before would be compared with records of this one.
+// TestAnotherClusterIsForgottenAfterASecondLapse loses the first lease in the new cluster before the store has
+// reclaimed. The store must not compare ETags from the old cluster with records in the new one.
 func TestAnotherClusterIsForgottenAfterASecondLapse(t *testing.T) {
 	t.Parallel()
 	first, second, group := etcdtest.Start(t), etcdtest.Start(t), harness.Group(t)
@@ -388,7 +388,7 @@ func TestAnotherClusterIsForgottenAfterASecondLapse(t *testing.T) {
 	require.NoError(t, claimAll(t, s, group, "owner", []string{"0"})[0].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
-// TestFailedReclaimsLeaveNothingBehind tries again and again to move partitions to a lease that has gone.
+// TestFailedReclaimsLeaveNothingBehind repeatedly tries to move partitions to a lease that is gone.
 func TestFailedReclaimsLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
@@ -405,8 +405,8 @@ func TestFailedReclaimsLeaveNothingBehind(t *testing.T) {
 	require.Len(t, kept(d.Store, d.group), len(won))
 }
 
-// TestAReclaimThatWasCutOffBeginsAnew has another owner come, get on and go while the lease is lost, and a reclaim
-// of which the answer is lost put the record again. What is known of the ownership before is old.
+// In TestAReclaimThatWasCutOffBeginsAnew, another owner claims, advances and releases a partition while the lease is
+// lost. A reclaim then puts the record again, and its response is lost. The state of the earlier claim is stale.
 func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)

@@ -183,8 +183,8 @@ func TestAnOwnershipEndsWhenALateClaimReplacesIt(t *testing.T) {
 	})
 }
 
-// A copy of a claim can arrive at any time until the lease ends. This one replaces the record of a later ownership, so
-// the keys on the lease stay the same. That is why the store remembers such partitions after their release.
+// A delayed copy of a claim can arrive at any time until the lease is gone. This one replaces the record of a later
+// claim, so the keys on the lease stay the same. That is why the store remembers such partitions after their release.
 func TestAnAuditFindsAVeryLateClaim(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {

@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// rules are what every store promises, on any etcd. Package storetest has those of the stores for Event Hubs SDKs.
+// rules are the guarantees of every store, on any etcd. Package storetest covers the stores for the Event Hubs SDKs.
 var rules = []struct {
 	name string
 	test func(*rulesTest)
@@ -249,7 +249,7 @@ var rules = []struct {
 	}},
 }
 
-// rulesTest has two stores, like two processes, and a group of its own.
+// rulesTest has two stores, like two processes, and its own group.
 type rulesTest struct {
 	*testing.T
 
@@ -291,7 +291,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// The simulated etcd passes for a real one.
+// The simulated etcd must follow the same rules as a real one.
 func TestRulesOfTheSimulation(t *testing.T) { //nolint:tparallel // Its subtests share two stores.
 	t.Parallel()
 	etcd := etcdsim.New(t, 1)
@@ -315,7 +315,7 @@ func testRules(t *testing.T, prefix string, newClient func() *clientv3.Client) {
 	}
 }
 
-// claim claims partitions, and returns those that the owner has.
+// claim claims partitions, and returns the owner's claims.
 func (t *rulesTest) claim(s *Store, owner string, partitions ...string) []*Claim {
 	t.Helper()
 	owned, err := s.Claim(t.Context(), t.group, owner, partitions, keep())

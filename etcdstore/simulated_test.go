@@ -43,7 +43,7 @@ func simulate(t *testing.T, seed uint64, test func(t *simulation)) {
 	})
 }
 
-// pass lets virtual time pass.
+// pass advances virtual time.
 func pass(d time.Duration) {
 	time.Sleep(d) //nolint:forbidigo // in a synctest bubble, whose clock this moves
 }
@@ -55,7 +55,7 @@ func (t *simulation) keeper(client *clientv3.Client) *lease.Keeper {
 	return keeper
 }
 
-// simulatedStore is a store with a network of its own.
+// simulatedStore is a store with its own network.
 type simulatedStore struct {
 	*Store
 
@@ -71,13 +71,13 @@ func (t *simulation) start(interceptors ...grpc.UnaryClientInterceptor) simulate
 	return simulatedStore{startStore(t.T, client, t.keeper(client), &Options{Logger: zap.NewNop()}), link, late}
 }
 
-// own claims partition 0, and demands to get it.
+// own claims partition 0, and requires that the claim succeeds.
 func (t *simulation) own(s simulatedStore, owner string) *Claim {
 	t.Helper()
 	return claimAll(t.T, s.Store, t.group, owner, []string{"0"})[0]
 }
 
-// claim claims partition 0, and returns what the owner has.
+// claim claims partition 0, and returns the owner's claims.
 func (t *simulation) claim(s simulatedStore, owner string, options *ClaimOptions) []*Claim {
 	t.Helper()
 	owned, err := s.Claim(t.Context(), t.group, owner, []string{"0"}, options)
@@ -92,7 +92,7 @@ func (t *simulation) within(timeout time.Duration) context.Context {
 	return ctx
 }
 
-// requirePosition demands that partition 0 has a checkpoint at a sequence number.
+// requirePosition requires that partition 0 has a checkpoint at a sequence number.
 func (t *simulation) requirePosition(want int64) {
 	t.Helper()
 	numbers, _ := sequences(t.T, t.direct, t.tool, t.group)
@@ -106,7 +106,7 @@ func (t *simulation) deleteRecord(o *Claim) {
 	require.NoError(t, err)
 }
 
-// lateRequests delays single transactions, as a slow member of etcd does. Others overtake them.
+// lateRequests delays single transactions, as a slow etcd node does. Others overtake them.
 type lateRequests struct {
 	mu   sync.Mutex
 	next *lateRequest

@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// Claims and checkpoints wait for space, the log says so once for all of them, and nothing is lost.
+// Claims and checkpoints wait until etcd has space. One warning is logged for all of them, and nothing is lost.
 func TestWritesWaitForSpace(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })

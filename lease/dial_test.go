@@ -34,7 +34,7 @@ func soon(t *testing.T) context.Context {
 	return ctx
 }
 
-// loggingIn returns a client with a password, and how many logins it has sent to etcd.
+// loggingIn returns a client with a password, and a counter of its authentication requests.
 func loggingIn(
 	t *testing.T, endpoints []string, options []grpc.DialOption,
 ) (client *clientv3.Client, logins *atomic.Int64) {
@@ -102,8 +102,8 @@ func TestRenewalsDoNotLogIn(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// TestAClientLogsInOnce sends everything at once that needs a token, at the start and after a restart of etcd. etcd has
-// its usual cost of passwords, so that all wait for a login.
+// TestAClientLogsInOnce concurrently sends every kind of request that needs a token, at startup and after a restart of
+// etcd. etcd uses its default bcrypt cost, so that all of them wait for the authentication.
 func TestAClientLogsInOnce(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) {
@@ -116,7 +116,7 @@ func TestAClientLogsInOnce(t *testing.T) {
 	term := keep(t, client, 20*time.Second)
 	watches := make([]clientv3.WatchChan, 5)
 	for i := range watches {
-		ctx := metadata.AppendToOutgoingContext(t.Context(), "stream", strconv.Itoa(i)) // of its own
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "stream", strconv.Itoa(i)) // a separate gRPC stream
 		watches[i] = client.Watch(ctx, "key", clientv3.WithCreatedNotify())
 		created := <-watches[i]
 		require.NoError(t, created.Err())
@@ -143,7 +143,7 @@ func TestAClientLogsInOnce(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// TestNewWaitsForABusyEtcd has an etcd that accepts the password, but cannot commit the token in time.
+// In TestNewWaitsForABusyEtcd, etcd accepts the password but cannot commit the token in time.
 func TestNewWaitsForABusyEtcd(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -165,7 +165,7 @@ func TestNewWaitsForABusyEtcd(t *testing.T) {
 	require.EqualValues(t, 1, logins.Load())
 }
 
-// TestALostLeaderCostsNoLogins ends all streams, as each change of etcd's leader can. etcd still knows the tokens.
+// TestALostLeaderCostsNoLogins closes all gRPC streams, as a leader change can. The tokens remain valid.
 func TestALostLeaderCostsNoLogins(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.StartCluster(t, 3)
@@ -205,7 +205,7 @@ func TestAUserWhoMayNotReadTheKeyIsRefused(t *testing.T) {
 	require.NoError(t, keeper.Close(soon(t)))
 }
 
-// TestCloseAfterASignal closes a keeper as "defer keeper.Close(ctx)" does in a program that a signal has ended.
+// TestCloseAfterASignal closes a keeper as "defer keeper.Close(ctx)" does after a signal has canceled ctx.
 func TestCloseAfterASignal(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
@@ -223,8 +223,8 @@ func TestCloseAfterASignal(t *testing.T) {
 	require.Empty(t, found.Kvs)
 }
 
-// TestALostRenewalIsRepeatedElsewhere has a client with two connections, one of which goes silent. The lease must be
-// renewed over the other one, also by a client that would have to log in for a second stream.
+// TestALostRenewalIsRepeatedElsewhere uses a client with two connections, one of which goes silent. The lease must be
+// renewed over the other one, even by a client that would have to authenticate for a second gRPC stream.
 func TestALostRenewalIsRepeatedElsewhere(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -258,8 +258,8 @@ func TestALostRenewalIsRepeatedElsewhere(t *testing.T) {
 	}
 }
 
-// TestAnUnansweredRequestHoldsUpNoOthers loses the answer to the request for which the client has logged in again. All
-// others have waited for that login, and must not wait for the answer too.
+// TestAnUnansweredRequestHoldsUpNoOthers drops the response to the request that triggered an authentication. The other
+// requests waited for that authentication, and must not wait for the response too.
 func TestAnUnansweredRequestHoldsUpNoOthers(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -288,7 +288,7 @@ func TestAnUnansweredRequestHoldsUpNoOthers(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// TestALockWaitsLongerThanATokenLasts has a token that expires after a second.
+// TestALockWaitsLongerThanATokenLasts uses a token that expires after a second.
 func TestALockWaitsLongerThanATokenLasts(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })

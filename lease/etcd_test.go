@@ -138,13 +138,13 @@ func TestNoSpace(t *testing.T) {
 	putKey(t, client, term, "key")
 	cluster.FillUp(t)
 
-	// Renewals go on.
+	// Renewals continue.
 	for start := time.Now(); time.Since(start) < ttl+time.Second; {
 		requireRenewed(t, term)
 	}
 	requireKey(t, client, true)
 
-	// There is no new lease, and the keeper says why.
+	// There is no new lease, and the keeper reports the reason.
 	_, err := client.Revoke(soon(t), term.ID())
 	require.NoError(t, err)
 	requireEnd(t, term, tenure.ErrLeaseGone)
@@ -163,7 +163,7 @@ func TestNoSpace(t *testing.T) {
 
 func TestAuthenticationExpiresAndPermissionIsDenied(t *testing.T) {
 	t.Parallel()
-	// The token runs out between any two renewals.
+	// The token expires between any two renewals.
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })
 	open := cluster.Client(t)
 	ctx := soon(t)
@@ -256,7 +256,7 @@ func TestStartAndStop(t *testing.T) {
 	}
 	require.NoError(t, running.Wait())
 
-	// A grant that a Close cut off may have been made: nobody knows of it, there is nothing on it, and it runs out.
+	// A grant that Close interrupted may have succeeded. That lease is unknown to the keeper, has no keys, and expires.
 	ctx := soon(t)
 	for {
 		left, err := client.Leases(ctx)
@@ -285,7 +285,7 @@ func followTerms(k *Keeper, client *clientv3.Client, revoke bool) error {
 	}
 }
 
-// A team has its own part of a shared etcd, as etcd's namespace package gives it, and its user may touch nothing else.
+// A team has its own prefix in a shared etcd, through etcd's namespace package, and its user may access nothing else.
 func TestANamespacedClient(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -301,7 +301,7 @@ func TestANamespacedClient(t *testing.T) {
 	requireRenewed(t, term)
 }
 
-// What renewals cost an etcd without a proxy: a message each, and one more for each stream.
+// Without a proxy, renewals cost etcd one message each, plus one for each keepalive stream.
 func TestRenewalsShareAStream(t *testing.T) {
 	t.Parallel()
 	var streams, messages atomic.Int64
@@ -379,7 +379,7 @@ func TestABusyEtcdRenewsLeases(t *testing.T) {
 	require.False(t, relayed)
 }
 
-// An etcd that is too old is refused at once. A current one says here that it is one.
+// An etcd that is too old is rejected immediately. The test makes a current etcd report an old version.
 func TestAnOldServerIsRefused(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)

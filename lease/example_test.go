@@ -67,8 +67,9 @@ func ExampleWithLock() {
 	// second: out of paper
 }
 
-// Processes try to write the report of 9:00. They run the function one after another, so it checks whether the report
-// is already written. The fence makes etcd reject the mark of a process that has lost the lock meanwhile.
+// Several processes try to write the 9:00 report. They run the function one after another, so it checks whether the
+// report is already written. The fence makes etcd reject the marker of a process that has lost the lock in the
+// meantime.
 func ExampleWithLock_once() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()
@@ -94,8 +95,8 @@ func ExampleWithLock_once() {
 	// <nil>
 }
 
-// A bank remembers the highest token that it has seen, and rejects payments with lower ones. So a process that was
-// paused cannot pay when another one holds the lock.
+// A bank remembers the highest token that it has seen, and rejects payments with lower ones. A process that was paused
+// therefore cannot pay once another one has paid with a newer token.
 func ExampleLock_FencingToken() {
 	ctx, client := context.Background(), newClient()
 	defer func() { _ = client.Close() }()

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
-// fakeEtcd grants and expires leases as etcd does, in the time of a synctest bubble, behind a network that tests break.
+// fakeEtcd grants and expires leases as etcd does, in virtual time, behind a network that tests can break.
 type fakeEtcd struct {
 	mu       sync.Mutex
 	leases   map[clientv3.LeaseID]time.Time // when each expires
@@ -28,11 +28,11 @@ type fakeEtcd struct {
 	delay    func() time.Duration // each way
 	silent   bool                 // requests get no answer and do nothing
 	hang     string               // the same for requests of this name
-	relayed  bool                 // by a proxy that is known for one
-	idle     bool                 // renewals are answered and not done
+	relayed  bool                 // through a proxy that the client has detected
+	idle     bool                 // renewals are acknowledged but not applied
 	answer   func(request string, header *pb.ResponseHeader) error
 	requests map[string]int
-	busy     int // renewals under way
+	busy     int // renewals in flight
 	mostBusy int
 	revoked  []clientv3.LeaseID
 }
@@ -46,7 +46,7 @@ func newFakeEtcd() *fakeEtcd {
 	}
 }
 
-// travel waits for one way through the network. Requests that set off while it is silent never arrive.
+// travel waits for one trip through the network. Requests that are sent while it is silent never arrive.
 func (f *fakeEtcd) travel(ctx context.Context, name string) error {
 	f.mu.Lock()
 	silent, delay := f.silent || f.hang == name, f.delay()
@@ -65,7 +65,7 @@ func (f *fakeEtcd) travel(ctx context.Context, name string) error {
 	}
 }
 
-// request travels to the server, has serve run there, and travels back.
+// request travels to the server, runs serve there, and travels back.
 func (f *fakeEtcd) request(ctx context.Context, name string, serve func() error) (*pb.ResponseHeader, error) {
 	f.mu.Lock()
 	f.requests[name]++
@@ -195,14 +195,14 @@ func (f *fakeEtcd) count(request string) int {
 	return f.requests[request]
 }
 
-// overlap returns the most renewals that were under way at once.
+// overlap returns the maximum number of concurrent renewals.
 func (f *fakeEtcd) overlap() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mostBusy
 }
 
-// bubbleClock is the clock of a synctest bubble, and how much longer the machine was suspended than its timers know.
+// bubbleClock is the clock of a synctest bubble, plus any suspended time that its timers do not see.
 type bubbleClock struct {
 	suspended atomic.Int64
 }

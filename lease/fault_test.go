@@ -50,7 +50,7 @@ func trials(t *testing.T) int {
 	return n
 }
 
-// testSeed returns the seed of a randomised test, which it prints and takes back from TENURE_SEED.
+// testSeed returns and prints the seed of a randomized test. TENURE_SEED overrides it.
 func testSeed(t *testing.T) uint64 {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -70,8 +70,8 @@ type watched struct {
 	done <-chan struct{}
 }
 
-// watch puts a key on the lease that next returns. When a hundred trials begin at once, a lease of two seconds may be
-// lost before anything is on it; then the key goes on the one after.
+// watch puts a key on the lease that next returns. When a hundred trials start together, a two-second lease may be lost
+// before the key is attached. The key then goes on the next lease.
 func watch(
 	ctx context.Context, direct *clientv3.Client, key string, next func() (clientv3.LeaseID, <-chan struct{}, error),
 ) (*watched, error) {
@@ -92,7 +92,7 @@ func watch(
 	}
 }
 
-// watchTerm puts a key on k's term, and has k leave the lease to run out when the term is lost.
+// watchTerm puts a key on k's term, and makes k leave the lease to expire when the term is lost.
 func watchTerm(ctx context.Context, direct *clientv3.Client, key string, k *Keeper) (*watched, error) {
 	w, err := watch(ctx, direct, key, func() (clientv3.LeaseID, <-chan struct{}, error) {
 		term, err := k.Term(ctx)
@@ -108,8 +108,8 @@ func watchTerm(ctx context.Context, direct *clientv3.Client, key string, k *Keep
 	return w, err
 }
 
-// lead returns how long before the key was gone its lease's owner knew. What the network between the two does is up to
-// the caller.
+// lead returns how long before the key's deletion the lease's owner detected the loss. The caller injects the network
+// faults.
 func (w *watched) lead(ctx context.Context, direct *clientv3.Client) (time.Duration, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -132,8 +132,8 @@ func (w *watched) lead(ctx context.Context, direct *clientv3.Client) (time.Durat
 	return gone.Sub(known), nil
 }
 
-// stallMeter measures how late this process's timers are, for want of processors. What is known that much too late is
-// not the keeper's fault.
+// stallMeter measures how late this process's timers fire for lack of CPU. A delay of that size is not the keeper's
+// fault.
 func stallMeter(ctx context.Context) (worst func() time.Duration) {
 	const tick = 5 * time.Millisecond
 	measured := make(chan time.Duration, 1)
@@ -149,7 +149,7 @@ func stallMeter(ctx context.Context) (worst func() time.Duration) {
 	return func() time.Duration { return <-measured }
 }
 
-// keepOldLease is a dependent that never has reclaimed, so that the keeper leaves a lost lease to run out.
+// keepOldLease is a dependent that never finishes reclaiming, so that the keeper leaves a lost lease to expire.
 var keepOldLease = &fakeDependent{reclaim: func(ctx context.Context, _ *Term, _ error) error {
 	<-ctx.Done()
 	return ctx.Err()
@@ -235,8 +235,8 @@ var faults = map[string]fault{
 	},
 }
 
-// TestDoneClosesBeforeTheKeyIsGone breaks the network between a keeper and etcd in every way while a second client,
-// whose network is sound, watches a key on the keeper's lease. The client library's session goes through the same for
+// TestDoneClosesBeforeTheKeyIsGone injects every kind of network fault between a keeper and etcd, while a second client
+// with a healthy network watches a key on the keeper's lease. The client library's session gets the same faults for
 // comparison.
 func TestDoneClosesBeforeTheKeyIsGone(t *testing.T) {
 	seed := testSeed(t)
@@ -258,7 +258,7 @@ func TestDoneClosesBeforeTheKeyIsGone(t *testing.T) {
 	stream := uint64(0)
 	for trial := range n {
 		for name, fault := range faults {
-			stream++ // maps have no order; which network gets which numbers need not be the same again
+			stream++ // map order is random, so the assignment of seeds to networks may vary
 			random := rand.New(rand.NewPCG(seed, stream))
 			result := results[name]
 			ttl := time.Duration(2+trial%4) * time.Second
@@ -304,7 +304,7 @@ func runTrial(
 	}
 	defer func() {
 		p.Heal(faultproxy.DropHeld)
-		_ = k.Close(ctx) // whether the lease could be revoked is not what is tried here
+		_ = k.Close(ctx) // revocation is not under test
 	}()
 	onKeeper, err := watchTerm(ctx, direct, key+"/keeper", k)
 	if err != nil {

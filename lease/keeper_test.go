@@ -64,7 +64,7 @@ func TestFirstGrantUnanswered(t *testing.T) {
 	})
 }
 
-// lose ends the keeper's term by a silence and lets etcd answer again.
+// lose ends the keeper's term by silencing etcd, and then restores the network.
 func lose(t *testing.T, f *fakeEtcd, k *Keeper) *Term {
 	t.Helper()
 	term := currentTerm(t, k)
@@ -192,7 +192,7 @@ func TestASignalDuringClose(t *testing.T) {
 	})
 }
 
-// The context of Close has ended, as it has when Close is deferred after work that has timed out.
+// Close's context has already expired, as when Close is deferred after work that timed out.
 func TestCloseAfterADeadline(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
@@ -299,8 +299,8 @@ func TestCloseDuringAGrantAndDuringAReclaim(t *testing.T) {
 	})
 }
 
-// A cluster that has changed is a reason to forget what was held until the dependent has done so, even if the first
-// lease there is lost before that.
+// A cluster change remains the cause until the dependent has reclaimed, even if the first lease in the new cluster is
+// lost before that.
 func TestAChangedClusterIsToldUntilTheHolderHasTakenOver(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {

@@ -23,10 +23,10 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
 
-// TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers is what the read is for: a leader that was paused and resumed
-// answers renewals before it learns of its successor, which lets the lease run out all the same. The keepers talk to
-// that leader only, and soon after it resumed, when it has answered, the network goes silent, so that nothing
-// corrects them. Some pauses are shorter than trust lasts, so that a paused leader's answer would extend it; some are
+// TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers shows why renewals need the confirming read. A leader that was
+// paused and resumed answers renewals before it learns of its successor, which expires the lease anyway. The keepers
+// talk only to that leader. Soon after it has resumed and answered, the network goes silent, so that nothing corrects
+// them. Some pauses are shorter than the trust window, so that the paused leader's response would extend it; others are
 // longer than the TTL.
 func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
 	if testing.Short() {
@@ -113,7 +113,7 @@ func pausedLeaderTrial(
 	}
 	defer func() {
 		p.Heal(faultproxy.DropHeld)
-		_ = k.Close(ctx) // whether the lease could be revoked is not what is tried here
+		_ = k.Close(ctx) // revocation is not under test
 	}()
 	w, err := watchTerm(ctx, direct, key, k)
 	if err != nil {

@@ -38,7 +38,7 @@ const lockKey = "/labels/printer"
 
 var errTest = errors.New("out of paper")
 
-// holding is a call of WithLock whose function waits until the test lets it return.
+// holding is a call of WithLock whose function blocks until the test releases it.
 type holding struct {
 	held     chan *lease.Lock // receives once this call holds the lock
 	ended    <-chan struct{}  // closed when the function's context has ended; valid after held
@@ -95,7 +95,7 @@ func requireHolder(t *testing.T, client *clientv3.Client, want string) {
 	require.Equal(t, want, name)
 }
 
-// awaitWaiters waits until so many processes have the key or wait for it.
+// awaitWaiters waits until the given number of processes hold the lock or wait for it.
 func awaitWaiters(t *testing.T, client *clientv3.Client, n int) {
 	t.Helper()
 	for ctx := soon(t); ; {
@@ -157,7 +157,7 @@ func countTransactions(n *atomic.Int64) func(*clientv3.Config) {
 	}
 }
 
-// TestTheKeyIsReleased ends a lock in every way, and takes the key at once.
+// TestTheKeyIsReleased exits the function in every possible way, and then acquires the lock immediately.
 //
 //nolint:tparallel // The subtests use the same key.
 func TestTheKeyIsReleased(t *testing.T) {
@@ -274,7 +274,7 @@ func TestAnotherFileDoesNotMakeTwoHolders(t *testing.T) {
 	require.ErrorIs(t, tryLock(soon(t), client, lockKey, "killed"), lease.ErrLocked)
 }
 
-// startHolder starts a process that has the key until it is killed.
+// startHolder starts a process that holds the lock until it is killed.
 func startHolder(t *testing.T) (client *clientv3.Client, kill func()) {
 	t.Helper()
 	endpoint := etcdtest.Start(t).Endpoints()[0]
@@ -296,7 +296,7 @@ func startHolder(t *testing.T) (client *clientv3.Client, kill func()) {
 	return client, process.Kill
 }
 
-// TestAKeyThatCouldNotBeReleased stops a holder that is cut off from etcd. The same program gets the key again before
+// TestAKeyThatCouldNotBeReleased stops a holder that is cut off from etcd. The same program reacquires the lock before
 // the old lease has expired.
 func TestAKeyThatCouldNotBeReleased(t *testing.T) {
 	t.Parallel()
@@ -341,8 +341,8 @@ func TestHoldUntilKilled(t *testing.T) {
 	}, &lease.LockOptions{Holder: "killed", LeaseTTL: holderTTL}))
 }
 
-// TestTheContextEndsBeforeTheNextProcessHasTheKey cuts the holder off from etcd. The next one may have the key only
-// after that context has ended.
+// TestTheContextEndsBeforeTheNextProcessHasTheKey cuts the holder off from etcd. The next process may acquire the lock
+// only after the holder's context is canceled.
 func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Defaults)
@@ -394,14 +394,14 @@ func TestOneOfManyThatDoNotWaitGetsTheLock(t *testing.T) {
 			return nil
 		})
 	}
-	for range n - 1 { // One has the key.
+	for range n - 1 { // One holds the lock.
 		await(t, others)
 	}
 	close(release)
 	require.NoError(t, processes.Wait())
 }
 
-// TestLocksOfEtcdsOwnPackage shares a key with a program that uses etcd's package concurrency.
+// TestLocksOfEtcdsOwnPackage shares a lock with a program that uses etcd's concurrency package.
 func TestLocksOfEtcdsOwnPackage(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
@@ -445,8 +445,8 @@ func TestALockNamesTheMissingPermission(t *testing.T) {
 	}
 }
 
-// simulate runs a test with a simulated etcd, in the time of a synctest bubble. It keeps a processor busy, so it does
-// not run in parallel with the tests in real time.
+// simulate runs a test with a simulated etcd, in virtual time. It keeps a CPU busy, so it does not run in parallel with
+// the real-time tests.
 func simulate(t *testing.T, test func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -456,7 +456,8 @@ func simulate(t *testing.T, test func(ctx context.Context, t *testing.T, etcd *e
 	})
 }
 
-// TestADeadlineReleasesTheKey ends two calls by a deadline. Processes on other machines cannot see that they are over.
+// TestADeadlineReleasesTheKey ends two calls with a deadline. Processes on other machines cannot see that they have
+// returned.
 func TestADeadlineReleasesTheKey(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
@@ -472,7 +473,7 @@ func TestADeadlineReleasesTheKey(t *testing.T) {
 	})
 }
 
-// TestALostReleaseIsNoticed loses the event that the key was released, as some releases of etcd do.
+// TestALostReleaseIsNoticed drops the watch event for the lock's release, as some versions of etcd do.
 func TestALostReleaseIsNoticed(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()

@@ -33,7 +33,7 @@ func currentTerm(t *testing.T, k *Keeper) *Term {
 	return term
 }
 
-// waitEnd waits for a term's end, which is not far off in a bubble.
+// waitEnd waits for a term to end, which takes no real time in a bubble.
 func waitEnd(t *testing.T, term *Term) {
 	t.Helper()
 	select {
@@ -60,7 +60,7 @@ func TestAtRestOneRenewalAndOneReadEveryThird(t *testing.T) {
 	})
 }
 
-// Keepers that have started at different times renew at the same moments, so that one wake-up of etcd serves many.
+// Keepers that started at different times align their renewals, so that one wake-up of etcd serves many.
 func TestRenewalsOfAllKeepersMeet(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
@@ -208,8 +208,8 @@ func TestARenewalCountsOnlyIfTheLeaderStayed(t *testing.T) {
 	}
 }
 
-// A proxy may answer a renewal although etcd has got none: with the time that the lease has left, or, if it is known
-// for a proxy, with what etcd said to an earlier one.
+// A proxy may answer a renewal that never reached etcd: with the lease's remaining TTL or, if the client has detected
+// the proxy, with etcd's response to an earlier renewal.
 func TestAnAnswerWithoutARenewalExtendsNothing(t *testing.T) {
 	for name, relayed := range map[string]bool{"the time that is left": false, "an earlier answer": true} {
 		t.Run(name, func(t *testing.T) {
@@ -232,8 +232,8 @@ func TestAnAnswerWithoutARenewalExtendsNothing(t *testing.T) {
 	}
 }
 
-// Behind a proxy each member may answer. One that has never answered with this raft term is asked again, since it puts
-// its term into the answer after it has asked the leader.
+// Behind a proxy, any etcd node may respond. One that has not responded in this Raft term before is asked again,
+// because it sets the Raft term of the response after it has asked the leader.
 func TestAMemberThatMayNotHaveKnownTheLeaderIsAskedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
@@ -276,8 +276,8 @@ func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
 	})
 }
 
-// TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce has an etcd that answers nothing for most of the TTL, and then has
-// another leader. So all renewals that waited fail together.
+// In TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce, etcd is silent for most of the TTL and then has a new leader,
+// so all pending renewals fail together.
 func TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
@@ -295,7 +295,7 @@ func TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce(t *testing.T) {
 	})
 }
 
-// After a restart, etcd is in a new raft term, and the backoff has grown. The first renewal that gets through does not
+// After a restart, etcd is in a new Raft term, and the backoff has grown. The first renewal that gets through does not
 // count, so the next one must not wait.
 func TestTheRenewalAfterARestartDoesNotWaitForTheBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
@@ -344,8 +344,8 @@ func TestANewLeaderIsNotTheReasonOfALapse(t *testing.T) {
 	})
 }
 
-// Handlers stop a tenth of the TTL before trust expires. With the TTL for an election, they never do, whenever the
-// election begins.
+// Handlers stop a tenth of the TTL before trust expires. With the default TTL, an election never stops them, regardless
+// of when it starts.
 func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
 	const electionTimeout, shortest = 5 * time.Second, 7 * time.Second // the least that etcd derives from it
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
@@ -617,7 +617,8 @@ func TestTheReasonOfALapseIsTheLastFailure(t *testing.T) {
 	}
 }
 
-// TestTrustNeverOutlivesTheLease breaks network and clock at random. The clocks of keeper and etcd run at one rate.
+// TestTrustNeverOutlivesTheLease injects random network and clock faults. The keeper's and etcd's clocks run at the
+// same rate.
 func TestTrustNeverOutlivesTheLease(t *testing.T) {
 	seed := testSeed(t)
 	for run := range uint64(20) {
@@ -627,7 +628,7 @@ func TestTrustNeverOutlivesTheLease(t *testing.T) {
 			f.ttl = time.Duration(1+random.IntN(5)) * time.Second
 			f.relayed = run%2 == 0
 			worst := time.Duration(0)
-			f.delay = func() time.Duration { // the caller holds the fake's lock, and so random's
+			f.delay = func() time.Duration { // the caller holds the fake's lock, which also guards random
 				if worst == 0 {
 					return 0
 				}

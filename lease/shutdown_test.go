@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// An etcd that shuts down waits for open streams. The client closes them, and resumes its watches afterwards.
+// An etcd that shuts down waits for open gRPC streams. The client closes them, and resumes its watches afterwards.
 func TestStreamsDoNotDelayARestartOfEtcd(t *testing.T) {
 	t.Parallel()
 	servers := make(chan *grpc.Server, 2) // before and after the restart

@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
-// adapted is the adapter in the types of the conformance suite.
+// adapted wraps the checkpoint store in the types of the conformance suite.
 type adapted struct {
 	store   azeventhubs.CheckpointStore
 	process *processtest.Process

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// Two consumers share a partition's ownership as the SDK's processors do. The one that lost it can no longer write its
+// Two consumers compete for a partition, as the SDK's Processors do. The one that loses it can no longer write its
 // checkpoint.
 func Example() {
 	ctx := context.Background()
@@ -51,7 +51,7 @@ func Example() {
 	}
 	fmt.Println("first writes:", first.SetCheckpoint(ctx, checkpoint, nil))
 
-	// A claim without an etag loses, since there is an owner. One with the listed etag takes the partition away.
+	// A claim without an ETag fails, because there is an owner. A claim with the listed ETag steals the partition.
 	partition.OwnerID = "second"
 	won, err = second.ClaimOwnership(ctx, []azeventhubs.Ownership{partition}, nil)
 	fmt.Println("second claims:", len(won), err)
@@ -85,7 +85,7 @@ func Example() {
 	// second starts after: 41 4100
 }
 
-// The SDK's processor, unmodified, on etcd.
+// The SDK's Processor runs on etcd without changes.
 func ExampleNew() { //nolint:testableexamples // it needs an event hub
 	ctx := context.Background()
 	client, err := clientv3.New(clientv3.Config{
@@ -155,7 +155,7 @@ func handle(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient
 	}
 }
 
-// openStore is what each process does.
+// openStore opens a store, as each process does.
 func openStore(ctx context.Context, endpoint string) (store *checkpointstore.CheckpointStore, closeAll func()) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
 	if err != nil {

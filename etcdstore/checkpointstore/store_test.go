@@ -31,7 +31,7 @@ const (
 	group     = "$Default"
 )
 
-// claimOf is a claim as a processor makes it of a partition that nobody has owned.
+// claimOf returns a Processor's claim of a partition that has never been owned.
 func claimOf(owner, partition string) azeventhubs.Ownership {
 	return azeventhubs.Ownership{
 		FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: group, PartitionID: partition, OwnerID: owner,
@@ -66,14 +66,14 @@ func listCheckpoints(t *testing.T, store azeventhubs.CheckpointStore) []azeventh
 	return listed
 }
 
-// start gives a process on a fresh etcd the adapter.
+// start starts a process with a checkpoint store on a fresh etcd.
 func start(t *testing.T, options *checkpointstore.Options) (*processtest.Process, *checkpointstore.CheckpointStore) {
 	t.Helper()
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), nil)
 	return p, checkpointstore.On(p.Store, options)
 }
 
-// TestClaimRounds is what the SDK's own tests of its stores expect over rounds of claiming and listing.
+// TestClaimRounds checks what the SDK's own store tests expect over several rounds of claiming and listing.
 func TestClaimRounds(t *testing.T) {
 	t.Parallel()
 	_, store := start(t, nil)
@@ -145,7 +145,7 @@ func TestClaimsLeaveTheirInputAlone(t *testing.T) {
 	require.NotSame(t, won[0].ETag, won[1].ETag)
 }
 
-// TestRelinquish does what a processor does when it closes, with what it was last granted.
+// TestRelinquish relinquishes the latest granted ownerships, as a Processor does when it closes.
 func TestRelinquish(t *testing.T) {
 	t.Parallel()
 	_, store := start(t, nil)
@@ -218,8 +218,8 @@ func TestEmptyNamesAreRefused(t *testing.T) {
 	require.Empty(t, list(t, store))
 }
 
-// TestListingIsDatedAfterTheAnswer holds a listing up, and requires that its records look no older for that: the SDK
-// would take them for expired.
+// TestListingIsDatedAfterTheAnswer delays a listing, and requires that this does not age its records. Otherwise the SDK
+// would treat them as expired.
 func TestListingIsDatedAfterTheAnswer(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -247,7 +247,7 @@ func TestListingIsDatedAfterTheAnswer(t *testing.T) {
 		listed[0].LastModifiedTime, down)
 }
 
-// requireUnanswered requires that a call waits for as long as it may while etcd is down.
+// requireUnanswered requires that a call blocks until its deadline while etcd is down.
 func requireUnanswered(t *testing.T, store azeventhubs.CheckpointStore) {
 	t.Helper()
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -309,7 +309,7 @@ func TestUnfencedCheckpoints(t *testing.T) {
 	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 3), nil), "which is said once")
 }
 
-// TestDeadConsumerIsReleased lets a consumer stop using its store, for real.
+// TestDeadConsumerIsReleased runs the watchdog against a real store whose consumer goes idle.
 func TestDeadConsumerIsReleased(t *testing.T) {
 	t.Parallel()
 	core, logged := observer.New(zapcore.ErrorLevel)

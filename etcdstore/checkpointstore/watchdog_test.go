@@ -17,7 +17,7 @@ type consumer struct {
 
 	mu   sync.Mutex
 	dead []time.Duration // when it was found dead, since the beginning
-	idle []time.Duration // and how long it was said to have been silent
+	idle []time.Duration // the idle time that was reported
 }
 
 func newConsumer(limit time.Duration) *consumer {
@@ -107,7 +107,7 @@ func TestWatchdogWatchesNobodyBeforeTheFirstCall(t *testing.T) {
 func TestWatchdogAllowsThreeTimesTheLongestGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConsumer(0)
-		c.round(5 * time.Minute) // a slow consumer, which the first ten minutes are for
+		c.round(5 * time.Minute) // a slow consumer, which the initial ten minutes allow for
 		c.round(time.Second)
 		c.round(0)
 		c.rest(15*time.Minute - time.Nanosecond)
@@ -122,7 +122,7 @@ func TestWatchdogBelievesACallUnderWay(t *testing.T) {
 		c := newConsumer(0)
 		c.round(time.Second)
 		c.round(time.Second)
-		end := c.call() // etcd is away
+		end := c.call() // etcd is down
 		c.rest(time.Hour)
 		other := c.call()
 		c.rest(time.Hour)
@@ -143,7 +143,7 @@ func TestWatchdogFindsAConsumerDeadAgain(t *testing.T) {
 		c.round(time.Second)
 		c.round(2 * time.Minute)
 		require.Len(t, c.found(), 1)
-		c.round(0) // it was only slow, which is known now
+		c.round(0) // it was only slow, and the limit has adapted
 		c.rest(6*time.Minute - time.Nanosecond)
 		require.Len(t, c.found(), 1)
 		c.rest(time.Nanosecond)

@@ -259,7 +259,7 @@ func TestConnectWaitsForEtcd(t *testing.T) {
 	require.NoError(t, connectAnd(t.Context(), server.Member(0).Restart))
 }
 
-// A member's own requests only time out if etcd rejects the client's certificate. The client's monitor knows more.
+// If etcd rejects the client's certificate, a member's requests merely time out. The client's monitor knows the reason.
 func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 	t.Parallel()
 	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
@@ -276,7 +276,7 @@ func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 	require.ErrorIs(t, member.Alive(t.Context()), expired)
 }
 
-// It runs alone, because it looks at all goroutines.
+// This test is not parallel, because it inspects all goroutines.
 func TestCloseStopsTheMonitor(t *testing.T) {
 	isMonitored := func() bool {
 		var stacks bytes.Buffer

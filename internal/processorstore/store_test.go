@@ -25,7 +25,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
 
-// processor is a process with a processor, in a group that the test's processes share.
+// processor is a process with a Processor, in a group that the test's processes share.
 type processor struct {
 	*processorstore.Store
 
@@ -42,7 +42,7 @@ func startProcessor(
 	return &processor{processorstore.New(p.Store, options), p, harness.Group(t), name}
 }
 
-// claim claims partition 0 with the etag of a record, and demands to get it.
+// claim claims partition 0 with a record's ETag, and requires that the claim succeeds.
 func (p *processor) claim(t *testing.T, etag string) tenure.Ownership {
 	t.Helper()
 	won, err := p.ClaimOwnership(harness.Context(t), []tenure.Ownership{
@@ -60,7 +60,7 @@ func (p *processor) write(t *testing.T, sequence int64) error {
 		tenure.Checkpoint{Group: p.group, PartitionID: "0", Position: tenure.At(sequence)})
 }
 
-// requirePosition demands that partition 0 has a checkpoint at a sequence number.
+// requirePosition requires that partition 0 has a checkpoint at a sequence number.
 func (p *processor) requirePosition(t *testing.T, sequence int64) {
 	t.Helper()
 	listed, err := p.process.Store.ListCheckpoints(harness.Context(t), p.group)
@@ -69,8 +69,8 @@ func (p *processor) requirePosition(t *testing.T, sequence int64) {
 	require.Equal(t, sequence, listed[0].Position.SequenceNumber())
 }
 
-// TestAListingDoesNotLetAnOldReaderIn has a partition stolen between two listings of a processor that has a reader for
-// it. The checkpoints that it lists then are not where that reader has started.
+// In TestAListingDoesNotLetAnOldReaderIn, a partition is stolen between two listings of a Processor that has a reader
+// for it. The second listing does not show where that reader started.
 func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
 	t.Parallel()
 	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
@@ -88,7 +88,7 @@ func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
 	a.requirePosition(t, 100)
 }
 
-// A checkpoint is slow on its way. Meanwhile another owner has taken the partition, got on, and given it back.
+// A checkpoint is delayed. Meanwhile, another owner steals the partition, advances it, and gives it back.
 func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
@@ -121,8 +121,8 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 	require.NoError(t, a.write(t, 1001))
 }
 
-// A processor loses its lease, and another owner comes, gets on and goes before it has another one. Its reader is from
-// before that.
+// A Processor loses its lease. Before it gets a new one, another owner claims, advances and releases the partition. The
+// Processor's reader predates all that.
 func TestAReaderFromBeforeALostLease(t *testing.T) {
 	t.Parallel()
 	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
@@ -155,8 +155,8 @@ func (p *processor) list(t *testing.T) []tenure.Ownership {
 	return listed
 }
 
-// TestAProcessorStopsAfterAReclaim relinquishes with the etags of before, which is all that the SDK has until its next
-// round.
+// TestAProcessorStopsAfterAReclaim relinquishes with the ETags from before the reclaim, which are all that the SDK
+// knows until its next round.
 func TestAProcessorStopsAfterAReclaim(t *testing.T) {
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a", nil)
@@ -169,8 +169,8 @@ func TestAProcessorStopsAfterAReclaim(t *testing.T) {
 	require.Empty(t, a.list(t)[0].OwnerID)
 }
 
-// TestAListingFromBeforeALapse has etcd answer a listing only after the lease that it was begun under is over. The
-// processor can renew what it has listed.
+// TestAListingFromBeforeALapse delays the response to a listing until the lease under which it started is lost. The
+// Processor can still renew what it listed.
 func TestAListingFromBeforeALapse(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
@@ -221,7 +221,7 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 	require.NoError(t, b.write(t, 42))
 }
 
-// TestWhatCouldNotBeRelinquishedIsFreedLater has a processor stop while etcd takes no puts.
+// TestWhatCouldNotBeRelinquishedIsFreedLater stops a Processor while etcd rejects puts.
 func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
@@ -240,7 +240,7 @@ func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
 	}, harness.Timeout, 10*time.Millisecond)
 }
 
-// An event hub is made again, and the checkpoint that another owner has left is higher than all of the new hub's.
+// An event hub is recreated, and the checkpoint that another owner left is beyond all events of the new hub.
 func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	t.Parallel()
 	hub := "first"
@@ -315,7 +315,7 @@ func simulatedProcessors(t *testing.T) func(name string) *processor {
 	}
 }
 
-// Another owner has come, got further, and gone. The former owner's reader is still open.
+// Another owner has claimed, advanced and released the partition. The former owner's reader is still open.
 func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 	t.Parallel()
 	writeOffset := func(t *testing.T, p *processor) error {

@@ -48,7 +48,7 @@ func TestUnknownKindIsToldApart(t *testing.T) {
 	require.NotErrorIs(t, err, ErrUnknownKind)
 }
 
-// anyName draws what may name something: non-empty UTF-8, with a liking for what keys give a meaning to.
+// anyName draws a valid name: non-empty UTF-8, biased toward characters that are special in keys.
 func anyName() *rapid.Generator[string] {
 	return rapid.OneOf(
 		rapid.StringN(1, 12, -1),
@@ -161,7 +161,7 @@ func BenchmarkParseKey(b *testing.B) {
 	}
 }
 
-// An etag reads back as what it was written from, and nothing else is one.
+// An ETag round-trips, and no other string parses as one.
 func FuzzETag(f *testing.F) {
 	for _, seed := range []string{
 		"", "0", "1", "01", "+1", "-1", "9223372036854775807", "9223372036854775808", "1e3", "１",

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// CommitAll commits Conds that hold together with others that do not, also if the server's limit is low.
+// CommitAll commits Conds whose compares succeed alongside others that fail, even if the server's limit is low.
 func TestCondsAreIndependent(t *testing.T) {
 	t.Parallel()
 	for _, maxOps := range []uint{DefaultMaxOps, 10} {
@@ -82,8 +82,8 @@ func TestCommitSome(t *testing.T) {
 	require.Equal(t, int64(n), all.Count)
 }
 
-// While etcd is slow, a single write is soon repeated, because another member of etcd may answer at once. A hundred
-// writes are not, because etcd may be slow for being busy, and would have twice the work.
+// While etcd is slow, a single write is retried soon, because another etcd node may respond immediately. A hundred
+// writes are not, because etcd may be overloaded, and a retry would double its work.
 func TestLargeTransactionsAreNotRepeatedSoon(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 100} {
