@@ -217,13 +217,14 @@ func testPeekAndReset(t *testing.T, s *hubTest, hub *reservedHub) {
 	a := s.join("a", program{})
 	hub.awaitAll(s)
 	a.stop()
-	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0", "--to", "sequence:5")
+	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0",
+		"--source", "eventhubs", "--to", "sequence:5")
 	require.NoError(t, err)
 	before := len(s.handled["0"])
 	b := s.join("b", program{})
 	s.await("partition 0 is read again", func() bool { return len(s.handled["0"]) > before })
 	b.stop()
-	require.Equal(t, int64(5), s.handled["0"][before].sequence)
+	require.Equal(t, int64(6), s.handled["0"][before].sequence)
 }
 
 func testStolenLink(t *testing.T, s *hubTest, hub *reservedHub) {
