@@ -131,7 +131,7 @@ monitor:
   enabled: true
   # What differs from etcd above. If the fleet logs in to etcd, the monitor needs a login of its own, because everybody who can
   # reach the page talks to it. Its user needs only the permission to read: {tlsSecret: monitor-etcd-tls} with client
-  # certificates, or {user: monitor, passwordSecret: monitor-login}. docs/operations.md#who-may-do-what creates such a user.
+  # certificates, or {user: monitor, passwordSecret: monitor-login}. docs/operations.md#access-control creates such a user.
   etcd: {}
   # A Secret in which each key contains a connection string with the Listen permission. Without it, the lag is unknown.
   connectionStringsSecret: ""

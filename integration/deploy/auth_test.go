@@ -121,7 +121,7 @@ func TestFleetsAreKeptApart(t *testing.T) {
 	var documented [][]string
 	text, err := os.ReadFile("../../docs/operations.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(text), "\n## Who may do what\n")
+	_, section, found := strings.Cut(string(text), "\n## Access control\n")
 	require.True(t, found)
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.Lines(section) {

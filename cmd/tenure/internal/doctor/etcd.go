@@ -199,7 +199,7 @@ func (e *examination) authentication(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	status, err := e.Client.AuthStatus(bounded)
-	const how = "Give each fleet its own user and prefix: docs/operations.md, \"Who may do what\"."
+	const how = "Give each fleet its own user and prefix: docs/operations.md, \"Access control\"."
 	switch {
 	case errors.Is(err, rpctypes.ErrPermissionDenied), err == nil && status.Enabled:
 		e.found(inspect.OK, "authentication", "is enabled", "")
