@@ -17,7 +17,7 @@ import time
 import psycopg
 
 group, partition = os.environ["TENURE_WORKER_GROUP"], os.environ["TENURE_WORKER_PARTITION"]
-reports = os.fdopen(3, "w", buffering=1)  # line by line
+reports = os.fdopen(3, "w", buffering=1)  # line-buffered
 # Without autocommit, a query outside of a "with" would begin a transaction that nobody commits.
 db = psycopg.connect(os.environ["DATABASE_URL"], autocommit=True)
 db.prepare_threshold = None  # PgBouncer loses prepared statements.

@@ -19,7 +19,7 @@ def drain(*_):
 
 
 signal.signal(signal.SIGTERM, drain)
-reports = os.fdopen(3, "w", buffering=1)  # line by line
+reports = os.fdopen(3, "w", buffering=1)  # line-buffered
 answers = os.fdopen(4)
 
 

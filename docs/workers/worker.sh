@@ -19,7 +19,7 @@ file=$EVENTS/$TENURE_WORKER_PARTITION
 handled=${TENURE_WORKER_SEQUENCE_NUMBER:-0}
 while [ -z "$draining" ]; do
 	if [ "$(wc -l <"$file")" -le "$handled" ]; then
-		sleep 0.2 & wait $! || true # in the background, so that a signal ends the wait
+		sleep 0.2 & wait $! || true # in the background, so that a signal interrupts the wait
 		continue
 	fi
 	handled=$((handled + 1))
