@@ -76,6 +76,12 @@ test-servers: build
 	go list -C integration/servers/etcdutl -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
 	go list -C integration/deploy -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
 
+.PHONY: test-azure
+test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE_TEST_EVENTHUB (see docs/testing.md)
+	@test -n "$$TENURE_TEST_EVENTHUB" || { echo "set TENURE_TEST_EVENTHUB to the connection string of a new event hub" \
+		"with 4 partitions: see docs/testing.md#against-azure" >&2; exit 2; }
+	$(INTEGRATION_TEST) -v -run '^TestAReservedHub$$' ./integration
+
 .PHONY: ci
 ci: lint vulnerabilities build-others test-race test-integration ## Run what CI runs after `go test ./...` (about 25 min on two cores)
 
@@ -113,16 +119,30 @@ tools: ## Install the pinned golangci-lint if it is missing
 	@$(GOLANGCI_LINT) version 2>/dev/null | grep -qF ' $(GOLANGCI_LINT_VERSION:v%=%) ' || \
 		GOBIN=$(dir $(GOLANGCI_LINT)) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 
-# What a release is made with. Building it takes ten minutes once, and so continuous integration does not.
-GORELEASER := github.com/goreleaser/goreleaser/v2@v2.17.0
-CYCLONEDX  := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
+.PHONY: actionlint
+actionlint: ## Check the GitHub workflows
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+
+.PHONY: manifests
+manifests: ## Generate the plain manifests in deploy/kubernetes from the chart; needs Helm
+	deploy/generate.sh
+
+# Building goreleaser takes ten minutes the first time. Set GORELEASER=goreleaser to use an installed one.
+GORELEASER ?= go run github.com/goreleaser/goreleaser/v2@v2.16.0
+
+bin/cyclonedx-gomod:
+	GOBIN=$(CURDIR)/bin go install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 .PHONY: snapshot
-snapshot: ## Make a release's archives, checksums, SBOMs, man pages and completion files in dist/, and try them
-	GOBIN=$(CURDIR)/bin go install $(GORELEASER)
-	GOBIN=$(CURDIR)/bin go install $(CYCLONEDX)
-	PATH=$(CURDIR)/bin:$$PATH goreleaser release --snapshot --clean --skip=docker,sign
+snapshot: bin/cyclonedx-gomod ## Build a release in dist/ without publishing it, and install and run its files; needs Helm, Python 3 and npm
+	PATH=$(CURDIR)/bin:$$PATH $(GORELEASER) release --snapshot --clean --skip=docker,sign
+	cp bin/release/packages/* dist/
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
+	cd integration/deploy && TENURE_SNAPSHOT=$(CURDIR)/dist $(INTEGRATION_TEST) -v -run '^TestTheReleasedChartInstalls$$' .
+
+.PHONY: release
+release: bin/cyclonedx-gomod # Publishes the release of the current tag. The release workflow runs it.
+	PATH=$(CURDIR)/bin:$$PATH $(GORELEASER) release --clean
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME (10s)
@@ -132,24 +152,21 @@ fuzz: ## Run each fuzz target for FUZZTIME (10s)
 		go test -tags integration -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x $$package; \
 	done; done
 
-# The commit with whose build this one is compared: by default that of the last published results.
-BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.md)
-
 .PHONY: bench
-bench: SHELL = bash
-bench: .SHELLFLAGS = -o pipefail -c
-bench: ## Write docs/benchmarks.md: Tenure beside what others use for the same, and what bench-before measures (1 hour, and nothing else running)
+bench: ## Compare Tenure with its alternatives, and write docs/benchmarks.md (45 min on an otherwise idle machine)
 	cd integration/compare && TENURE_BENCH=full TENURE_BENCH_OUT=$(CURDIR)/docs \
 		go test -v -count 1 -timeout 2h -run '^TestBenchmarks$$' .
-	integration/compare/before.sh $(BEFORE) | tee -a docs/benchmarks.md
 
 .PHONY: bench-quick
-bench-quick: ## The same in few and short turns, printed, and written to bin/bench (2 min)
+bench-quick: ## Run the same comparisons with fewer and shorter rounds, and write them to bin/bench
 	cd integration/compare && TENURE_BENCH=quick TENURE_BENCH_OUT=$(CURDIR)/bin/bench \
 		go test -v -count 1 -timeout 1h -run '^TestBenchmarks$$' .
 
+# The baseline of "make bench-before". Defaults to the commit of the last published results.
+BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.md)
+
 .PHONY: bench-before
-bench-before: ## Measure hot paths and groups with this build and that of BEFORE (the last published results), in turns, and fail if anything is slower (30 min); before.sh says how to add to it
+bench-before: ## Compare this build with that of commit BEFORE in interleaved runs, and fail on a regression (30 min)
 	integration/compare/before.sh $(BEFORE)
 
 # How many members "make at-rest" starts.

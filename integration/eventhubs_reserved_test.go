@@ -1,5 +1,7 @@
 //go:build integration
 
+//go:build integration
+
 package integration_test
 
 import (

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -17,51 +18,62 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 // shellExample matches an example for the shell on a page.
 var shellExample = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
 
-// The README's commands with --dev do what it says, as pasted.
+// Every shell example in the README does what the README says, as pasted.
 func TestReadmeCommands(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	page, err := os.ReadFile("../README.md")
 	require.NoError(t, err)
-	want := map[string][]string{ // by group
-		"demo/count":       {"0 | I am at 2", "3 | I am at 2"},
-		"invoices/2026-05": {"invoices of eu", "invoices of us", "invoices of asia"},
-		"orders/printers":  {`"body":"first of 1"`, `"body":"first of 4"`},
+	want := map[string][]string{ // output, by a word of the example
+		"demo":                {"alice"},
+		"./examples/counting": {"partition 0 event 1", "partition 3 event 1"},
+		"demo/count":          {"0 | I am at 2", "3 | I am at 2"},
+		"invoices/2026-05":    {"invoices of eu", "invoices of us", "invoices of asia"},
 	}
-	group := regexp.MustCompile(`--dev .*--group (\S+)`)
 	for _, block := range shellExample.FindAllStringSubmatch(string(page), -1) {
-		named := group.FindStringSubmatch(block[1])
-		if named == nil {
+		script := block[1]
+		if script == "go test ./...\n" {
+			ci, err := os.ReadFile("../.ci/run")
+			require.NoError(t, err)
+			require.Contains(t, string(ci), " "+script, "CI runs the README's test command")
 			continue
 		}
-		texts := want[named[1]]
-		require.NotEmpty(t, texts, "no test says what this prints: %s", block[1])
-		delete(want, named[1])
-		t.Run(named[1], func(t *testing.T) {
+		words := strings.Fields(script)
+		i := slices.IndexFunc(words, func(word string) bool { return want[word] != nil })
+		require.GreaterOrEqual(t, i, 0, "no test says what this prints: %s", script)
+		texts := want[words[i]]
+		delete(want, words[i])
+		t.Run(words[i], func(t *testing.T) {
 			t.Parallel()
-			runShell(t, block[1], texts)
+			runShell(t, script, texts)
 		})
 	}
-	require.Empty(t, want, "README no longer has these examples")
+	require.Empty(t, want, "the README no longer has these examples")
 }
 
-// runShell runs a script until it has printed some texts, and then presses Ctrl-C.
+// runShell runs a script in the repository's root until it has printed some texts, and then stops it. It sends SIGTERM,
+// because a shell starts background jobs with SIGINT ignored.
 func runShell(t *testing.T, script string, texts []string) {
 	t.Helper()
 	folder, dev := t.TempDir(), t.TempDir()
-	t.Cleanup(func() { // The folder is deleted when its etcd has ended.
+	t.Cleanup(func() { // The folder can be deleted once its etcd has exited.
 		_, err := flock.New(filepath.Join(dev, "server")).TryLockContext(context.Background(), 20*time.Millisecond)
 		require.NoError(t, err)
 	})
 	require.NoError(t, os.Symlink(tenureBinary(t), filepath.Join(folder, "tenure")))
+	env := append(os.Environ(), "PATH="+folder+":"+os.Getenv("PATH"), "TENURE_DEV_DIR="+dev)
+	if before, after, found := strings.Cut(script, "tenure dev &"); found { // The developer may have an etcd on port 2379.
+		address := etcdtest.FreeAddress(t)
+		script = before + "tenure dev --listen " + address + " &\nexport TENURE_ENDPOINTS=" + address + after
+	}
 	shell := exec.Command("sh", "-c", script)
-	shell.Dir, shell.SysProcAttr = folder, &syscall.SysProcAttr{Setpgid: true}
-	shell.Env = append(os.Environ(), "PATH="+folder+":"+os.Getenv("PATH"), "TENURE_DEV_DIR="+dev)
+	shell.Dir, shell.Env, shell.SysProcAttr = "..", env, &syscall.SysProcAttr{Setpgid: true}
 	var printed lockedBuffer
 	shell.Stdout, shell.Stderr = &printed, &printed
 	require.NoError(t, shell.Start())
@@ -73,8 +85,8 @@ func runShell(t *testing.T, script string, texts []string) {
 			}
 		}
 		return true
-	}, awaitTimeout, 20*time.Millisecond, "%s", &printed)
-	_ = syscall.Kill(-shell.Process.Pid, syscall.SIGINT)
+	}, 5*time.Minute, 20*time.Millisecond, "%s", &printed) // Some scripts compile first.
+	_ = syscall.Kill(-shell.Process.Pid, syscall.SIGTERM)
 	_ = shell.Wait() // The shell may have been interrupted itself.
 }
 

@@ -140,8 +140,7 @@ func (c *CheckpointStore) ListOwnership(
 	if err != nil {
 		return nil, err
 	}
-	// Take the time after the response, which may have been slow, so that the ownerships look current. Keep its monotonic
-	// reading: the SDK computes the age, which clock changes must not affect.
+	// Take the time after the response, which may have been slow, so that the ownerships look current.
 	now := time.Now().UTC()
 	ownerships := make([]azeventhubs.Ownership, len(listed))
 	for i, o := range listed {

@@ -41,7 +41,7 @@ func concurrency() []Defect {
 		e.stored = true`,
 		), histories},
 		{"A list of handled events counts for any position", []build.Edit{
-			edit("internal/seqset", "ahead.go", `*position != numbers[0]`, `false`),
+			edit("internal/seqset", "seqset.go", `*position != numbers[0]`, `false`),
 		}, histories},
 		{"Failing keys may take all calls", scheduler("schedule.go",
 			`s.retrying < max(1, concurrency/2)`, `s.retrying < concurrency`,
