@@ -1,5 +1,5 @@
-# The image for fleets and the monitor: the tenure command as a static binary, CA certificates, and nothing else. Build it in
-# the repository's root:
+# The image for fleets and the monitor. It contains only the static tenure binary and CA certificates. Build it from the
+# repository root:
 #
 #   docker build -f deploy/Dockerfile -t registry.example.com/tenure:0.1.0 .
 #
@@ -8,11 +8,11 @@
 #   FROM registry.example.com/tenure:0.1.0
 #   COPY worker /usr/local/bin/worker
 #
-# or copy the command into the image of your worker:
+# or copy the command into your worker's image:
 #
 #   COPY --from=registry.example.com/tenure:0.1.0 /usr/local/bin/tenure /usr/local/bin/tenure
 #
-# For a release, goreleaser sets BINARY=release and puts the binaries beside this file.
+# For a release, goreleaser sets BINARY=release and puts the binaries next to this file.
 ARG BINARY=source
 
 FROM golang:1.26-bookworm AS source

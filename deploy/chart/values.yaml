@@ -5,16 +5,17 @@ image:
   repository: registry.example.com/tenure
   tag: "" # defaults to the chart's appVersion
   pullPolicy: IfNotPresent
-# Secrets for a registry that requires a login, as [{name: registry}].
+# Pull secrets for a private registry, such as [{name: registry}].
 imagePullSecrets: []
-# The user and the groups of all pods. OpenShift assigns them itself: set runAsUser, runAsGroup and fsGroup to null there.
+# The user and groups of all pods. OpenShift assigns these itself, so set runAsUser, runAsGroup and fsGroup to null
+# there.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   seccompProfile: { type: RuntimeDefault }
-# The prefix of the names of all objects. Defaults to the name of the release.
+# The name prefix for all objects. Defaults to the release name.
 fullnameOverride: ""
 
 etcd:
@@ -23,12 +24,12 @@ etcd:
     - https://etcd-0.etcd:2379
     - https://etcd-1.etcd:2379
     - https://etcd-2.etcd:2379
-  # A Secret with the CA of etcd's certificate as ca.crt. Leave it empty if etcd does not use TLS, or has a certificate of
-  # a public CA.
+  # A Secret that contains etcd's CA certificate as ca.crt. Leave it empty if etcd does not use TLS, or if its
+  # certificate is from a public CA.
   tlsSecret: tenure-etcd-tls
   # Set this if etcd requires client certificates. The Secret must then also contain tls.crt and tls.key.
   clientCertificate: false
-  # If etcd requires passwords: the user, and the Secret with the password.
+  # For password authentication: the user, and the Secret that contains the password.
   user: ""
   passwordSecret: ""
   passwordKey: password
@@ -61,18 +62,18 @@ fleet:
   # Defaults to the image above. With [] as the command, the image's entrypoint runs.
   image: ""
   command: [/usr/local/bin/tenure]
-  # The port on which a Go program serves its own requests, or 0 for none. The pod's IP address and this port become
-  # TENURE_ADDRESS, the address at which other processes reach the owner of a partition.
+  # The port on which a Go program serves its own requests, or 0 for none. The pod's IP address and this port form
+  # TENURE_ADDRESS, where other processes can reach a partition's owner.
   port: 0
-  # With a port: how long a pod keeps running before it gets SIGTERM, so that Services and load balancers stop sending
-  # it requests first. It requires Kubernetes 1.30. 0 turns it off.
+  # If port is set: how long a pod keeps running before it gets SIGTERM, so that Services and load balancers can stop
+  # routing to it first. Requires Kubernetes 1.30. 0 disables the delay.
   preStopSeconds: 5
-  # How long the partitions of a pod that crashed stay unhandled. Defaults to 10, or longer if etcd has a long election
-  # timeout: tenure doctor shows the value.
+  # The lease TTL: how long a crashed pod's partitions stay unhandled. Defaults to 10, or more if etcd has a long
+  # election timeout. tenure doctor shows the value.
   ttlSeconds: null
   # How long handlers may take to finish when a pod stops.
   drainTimeoutSeconds: 25
-  # A Secret with the connection string of the event hub in the key connection-string. If it is empty, the pod uses its
+  # A Secret that contains the event hub's connection string under the key connection-string. If empty, the pod uses its
   # Azure identity, and args must contain --group=NAME.servicebus.windows.net/HUB/GROUP.
   connectionStringSecret: tenure-hub
   # Measured: `tenure consume` used 140m and 77 MiB for 2,000 events of 500 bytes per second. `tenure run` used 50m and
@@ -99,7 +100,7 @@ fleet:
   priorityClassName: ""
   serviceAccount:
     create: false
-    # The name of an existing account, or of the one to create. Defaults to the name of the fleet if create is true, and to
+    # The name of an existing account, or of the one to create. Defaults to the fleet's name if create is true, and to
     # "default" otherwise.
     name: ""
     annotations: {}
@@ -109,58 +110,59 @@ autoscaling:
   enabled: false
   # The full name of the group: NAMESPACE/HUB/GROUP.
   group: shop.servicebus.windows.net/orders/printer
-  # The lag per pod, in events, that KEDA aims for.
+  # The target lag per pod, in events.
   lagPerReplica: 1000
-  # How many events per minute one pod can handle. KEDA then also starts pods for the events that arrive, before there is a
-  # lag. 0 disables this.
+  # How many events per minute one pod can handle. If set, KEDA also scales on the arrival rate, before lag builds up. 0
+  # disables this.
   loadPerReplica: 0
   minReplicas: 0
-  # At most the number of partitions: further pods would be idle.
+  # Keep this at or below the number of partitions. Additional pods would be idle.
   maxReplicas: 32
   pollingInterval: 30
   cooldownPeriod: 300
-  # While the lag is unknown or the monitor cannot be reached, the pods keep running, and there are at least these. Without a
-  # fallback, KEDA 2.20 may stop all pods if the monitor does not respond for the cooldownPeriod.
+  # While the lag is unknown or the monitor is unreachable, KEDA keeps the current pods, and at least this many. Without
+  # a fallback, KEDA 2.20 may stop all pods if the monitor does not respond for the cooldownPeriod.
   fallback: { failureThreshold: 3, replicas: 1, behavior: currentReplicasIfHigher }
-  # Further options of KEDA: for the autoscaler, and for the trigger of type metrics-api.
+  # Additional KEDA options, for the autoscaler and for the metrics-api trigger.
   advanced: {}
   metadata: {}
 
-# A web page and metrics for all groups, and the number of replicas that KEDA asks for. Each etcd needs only one monitor.
+# Serves a web page and metrics for all groups, and replica counts for KEDA. One monitor per etcd is enough.
 monitor:
   enabled: true
-  # What differs from etcd above. If the fleet logs in to etcd, the monitor needs a login of its own, because everybody who can
-  # reach the page talks to it. Its user needs only the permission to read: {tlsSecret: monitor-etcd-tls} with client
-  # certificates, or {user: monitor, passwordSecret: monitor-login}. docs/operations.md#access-control creates such a user.
+  # Overrides for the etcd values above. If the fleet authenticates to etcd, the monitor needs separate credentials,
+  # because it is exposed to everyone who can reach the page. Read permission is enough: {tlsSecret: monitor-etcd-tls}
+  # with client certificates, or {user: monitor, passwordSecret: monitor-login}. docs/operations.md#access-control
+  # shows how to create such a user.
   etcd: {}
   # A Secret in which each key contains a connection string with the Listen permission. Without it, the lag is unknown.
   connectionStringsSecret: ""
   # Use the Azure identity of the pod for event hubs without a connection string.
   azureIdentity: false
-  # A Secret with tls.crt and tls.key, to serve the page, the metrics and KEDA over TLS. Changes on the page require it. KEDA
-  # then needs the CA in its folder /custom/ca, or unsafeSsl: "true" in autoscaling.metadata. For Prometheus, see
-  # serviceMonitor.tlsConfig.
+  # A Secret with tls.crt and tls.key, to serve the page, the metrics and KEDA over TLS. Making changes from the page
+  # requires it. KEDA then needs the CA in its /custom/ca directory, or unsafeSsl: "true" in autoscaling.metadata. For
+  # Prometheus, see serviceMonitor.tlsConfig.
   tlsSecret: ""
-  # Further names under which browsers and other clients reach the page, such as that of a gateway: [tenure.example.com].
-  # The hosts of the ingress, IP addresses, and names such as billing-monitor.default.svc are always allowed. To other names
-  # the monitor does not respond, so that no website can read the page through the browser of somebody who can reach it.
+  # Additional host names under which clients reach the page, for example through a gateway: [tenure.example.com].
+  # Ingress hosts, IP addresses and names such as billing-monitor.default.svc are always allowed. The monitor rejects
+  # all other names, so that a website cannot read the page through a visitor's browser (DNS rebinding).
   allowedHosts: []
-  # Additional flags, see `tenure monitor --help`. The page shows the errors of failing handlers only to operators who log in
-  # (--token-file, or --client-ca), or with --public-errors to everybody.
+  # Additional flags; see `tenure monitor --help`. The page shows handler errors only to authenticated operators
+  # (--token-file or --client-ca), or to everyone with --public-errors.
   extraArgs: []
   # Measured: 4m and 53 MiB for 200 groups of 32 partitions.
   resources:
     requests: { cpu: 20m, memory: 64Mi }
     limits: { memory: 256Mi }
 
-  # Makes the page available outside the cluster. Everybody who can reach it can see the page and the metrics, but
-  # not the errors of handlers.
+  # Exposes the page outside the cluster. Anyone who can reach it can see the page and the metrics, but not handler
+  # errors.
   ingress:
     enabled: false
     ingressClassName: ""
     annotations: {}
     hosts: []
-    # As [{secretName: tenure-page-tls, hosts: [tenure.example.com]}].
+    # For example, [{secretName: tenure-page-tls, hosts: [tenure.example.com]}].
     tls: []
 
   # The remaining values are the same as for the fleet.
@@ -182,14 +184,14 @@ monitor:
     name: ""
     annotations: {}
 
-# Who may connect to the pods, as lists of NetworkPolicyPeer. The page, the metrics and the numbers for KEDA have the same
-# port of the monitor, so each of these clients can read them all. If all lists are empty, only port-forward and the probes
-# of the nodes can connect. For outgoing connections, see "Your cluster" in deploy/README.md.
+# Who may connect to the pods, as lists of NetworkPolicyPeer. The monitor serves the page, the metrics and KEDA on one
+# port, so each of these clients can read all three. If all lists are empty, only port-forward and kubelet probes can
+# connect. For egress, see "Your cluster" in deploy/README.md.
 networkPolicy:
   enabled: false
   # Clients of the monitor's page, for example the ingress controller.
   page: []
-  # Clients of the metrics, also those of the fleet's pods.
+  # Clients of the metrics of both the monitor and the fleet.
   metrics:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
   # Clients of fleet.port. The fleet's own pods are always allowed.
@@ -204,8 +206,8 @@ serviceMonitor:
   interval: 15s
   labels: {}
   tlsConfig: {}
-# Creates the alerts in files/alerts.yaml. Each alert links to instructions. They are for all fleets of a Prometheus, so
-# enable them in one release.
+# Creates the alerts in files/alerts.yaml, each with a link to a runbook. They cover every fleet that a Prometheus
+# scrapes, so enable them in only one release.
 prometheusRule:
   enabled: false
   labels: {}

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Prints Secrets with the certificates of etcd.yaml and of its clients, for clusters without cert-manager:
+# Prints Secrets with the certificates for etcd.yaml and its clients, for clusters without cert-manager:
 #
 #   deploy/kubernetes/certificates.sh default etcd root billing | kubectl apply -f -
 #
-# The first argument is the namespace of etcd. "etcd" stands for its members, and each other name for a user of etcd. The
-# certificates last a year. Run this again in the same folder for new ones and for other users: the folder etcd-ca there has the
-# authority's key, which nobody else may read.
+# The first argument is etcd's namespace. "etcd" stands for the etcd nodes, and every other name for an etcd user. The
+# certificates are valid for a year. To renew them or add users, run this again in the same directory: its subdirectory
+# etcd-ca holds the CA's key, which must stay private.
 set -eu
 [ $# -gt 1 ] || { echo "usage: $0 NAMESPACE NAME..." >&2; exit 2; }
 namespace=$1

@@ -1,7 +1,7 @@
-# The certificates of etcd.yaml and of its clients, for clusters with cert-manager. certificates.sh makes the same without it.
+# The certificates for etcd.yaml and its clients, for clusters with cert-manager. Without it, use certificates.sh.
 #
-# Put them into the namespace of etcd, and write its name in place of "default". Each further user of etcd needs a Certificate
-# like that of billing. Everybody who may create Certificates in this namespace can become any user, also root.
+# Apply them in etcd's namespace, and replace "default" with its name. Each additional etcd user needs a Certificate
+# like billing's. Anyone who can create Certificates in this namespace can impersonate any user, including root.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -29,7 +29,7 @@ spec:
   ca:
     secretName: etcd-ca
 ---
-# The members, who are clients of each other. Only they have these names.
+# For the etcd nodes, which are also each other's clients. No other certificate has these names.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -50,7 +50,7 @@ spec:
   privateKey: { algorithm: ECDSA }
   issuerRef: { name: etcd }
 ---
-# The common name is the user in etcd.
+# The common name is the etcd user.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

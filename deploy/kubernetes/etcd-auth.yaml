@@ -1,9 +1,9 @@
-# Has etcd ask everybody who they are. Until this has run, each client certificate of the CA reaches all keys. It runs once for
-# an etcd.
+# Enables authentication in etcd. Until then, any client certificate from the CA can access all keys. Run it once per
+# etcd.
 #
-# From then on the common name (CN) of a client certificate is its user: etcd-user.yaml makes one for a fleet. Run that first
-# where a fleet is at work already, since certificates without a user are refused. This Job logs in by the certificate in
-# root-etcd-tls, whose common name must be root.
+# Afterwards, a client certificate's common name (CN) is its user. etcd-user.yaml creates one for a fleet. If a fleet is
+# already running, run that first, because certificates without a user are rejected. This Job authenticates with the
+# certificate in root-etcd-tls, whose common name must be root.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,12 +1,12 @@
-# Makes the etcd user of a fleet, which may do everything under its prefix and nothing else. Its steps run in order, once:
-# where the role is there already the first one fails and nothing is changed.
+# Creates a fleet's etcd user, with full access to its prefix and nothing else. The steps run once, in order. If the
+# role already exists, the first step fails and nothing changes.
 #
-# With "read" in place of "readwrite", the user can only look: ../README.md creates that of the monitor so.
+# For a read-only user, replace "readwrite" with "read". ../README.md creates the monitor's user this way.
 #
-# The user has no password: it is the common name (CN) of the fleet's client certificate. The Job itself logs in as
-# root, by the certificate in root-etcd-tls. The user counts once etcd-auth.yaml has run.
+# The user has no password: it is identified by the common name (CN) of the fleet's client certificate. The Job itself
+# authenticates as root, with the certificate in root-etcd-tls. The user takes effect once etcd-auth.yaml has run.
 #
-# Fleets that must not see each other need a prefix each: write another one here, such as /tenure/shop/, and give it to the
+# To isolate fleets from each other, give each its own prefix: set it here, such as /tenure/shop/, and pass it to the
 # fleet and its monitor as TENURE_PREFIX=/tenure/shop.
 apiVersion: batch/v1
 kind: Job
@@ -60,7 +60,7 @@ spec:
               readOnly: true
         - name: grant-prefix
           image: gcr.io/etcd-development/etcd:v3.6.14@sha256:a491baeaa0cb0c9cd89c0062ac44ece53886e3e5bddad18d2daf36678ce665b6
-          # The slash at the end is part of the prefix: without it the prefix of another fleet may begin like this one.
+          # Keep the trailing slash. Without it, the permission would also cover longer prefixes of other fleets.
           command: ["etcdctl", "role", "grant-permission", "billing", "readwrite", "--prefix=true", "/tenure/v1/"]
           env: *env
           resources: *little

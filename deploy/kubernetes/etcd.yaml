@@ -1,20 +1,21 @@
-# An etcd for Tenure: three members on three nodes, each with a disk of its own. It is not the control plane's: see
-# ../README.md.
+# A dedicated etcd for Tenure: three etcd nodes on three Kubernetes nodes, each with its own disk. Do not use the
+# control plane's etcd: see ../README.md.
 #
-# The Secret etcd-server-tls has ca.crt, tls.crt and tls.key. The certificate is for clients and servers (both extended key
-# usages), and for localhost and all names by which clients reach the members, also from other namespaces: etcd, *.etcd,
-# etcd.NAMESPACE, *.etcd.NAMESPACE, and the latter two with .svc and .svc.cluster.local. Clients need a certificate from the
-# same CA, without these names. certificates.yaml makes them with cert-manager, and certificates.sh without it.
+# The Secret etcd-server-tls contains ca.crt, tls.crt and tls.key. The certificate needs both extended key usages
+# (client and server). It must cover localhost and every name that clients use, including from other namespaces: etcd,
+# *.etcd, etcd.NAMESPACE, *.etcd.NAMESPACE, and the last two with .svc and .svc.cluster.local. Clients need a
+# certificate from the same CA, without these names. certificates.yaml creates them with cert-manager, and
+# certificates.sh without it.
 apiVersion: v1
 kind: Service
 metadata:
   name: etcd
   labels:
     app.kubernetes.io/name: etcd
-    app.kubernetes.io/part-of: tenure # servicemonitor.yaml has it scraped too
+    app.kubernetes.io/part-of: tenure # selected by servicemonitor.yaml
 spec:
   clusterIP: None
-  # Members find each other before they are ready: they are so only together.
+  # The etcd nodes must find each other before they are ready, because readiness requires a quorum.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: etcd
@@ -49,8 +50,9 @@ spec:
       labels:
         app.kubernetes.io/name: etcd
     spec:
-      # A member waits for open streams for 5 s and two election timeouts (7 s), and a leader may need as long again to
-      # hand over. Killed before that, it causes an election. If you raise --election-timeout, add four times as much.
+      # On shutdown, etcd waits 5 s plus two election timeouts (7 s) for open gRPC streams, and a leader may need as
+      # long again to hand over. Killing it earlier causes an election. If you raise --election-timeout, add four times
+      # the increase.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext:
@@ -62,7 +64,7 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          # Two members on one node would go together, and with them the quorum.
+          # Two etcd nodes on one machine would fail together and lose the quorum.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -90,9 +92,9 @@ spec:
             - --peer-trusted-ca-file=/etc/etcd/tls/ca.crt
             - --peer-cert-file=/etc/etcd/tls/tls.crt
             - --peer-key-file=/etc/etcd/tls/tls.key
-            # Fleets have certificates of the same CA. Only the members' certificate has this name.
+            # Fleets have certificates from the same CA. Only the etcd nodes' certificate has this name.
             - --peer-cert-allowed-hostname=$(POD_NAME).etcd
-            # docs/scaling.md says what history costs: without these an etcd with many checkpoints runs out of space.
+            # Without compaction, an etcd with many checkpoints runs out of space. See docs/scaling.md.
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=5m
             - --quota-backend-bytes=8589934592
@@ -108,7 +110,7 @@ spec:
               containerPort: 2380
             - name: metrics
               containerPort: 2381
-          # The first start waits for the other members.
+          # The first start waits for the other etcd nodes.
           startupProbe:
             httpGet:
               path: /readyz
@@ -128,8 +130,8 @@ spec:
               port: metrics
             periodSeconds: 5
             timeoutSeconds: 5
-          # The busiest of three members took 420m and 90 MiB with 1,000 checkpoints a second from 20 processes, and 580 MiB
-          # after a minute of 10,000 a second. docs/scaling.md has the measurements.
+          # The busiest of three etcd nodes used 420m and 90 MiB at 1,000 checkpoints per second from 20 processes, and
+          # 580 MiB after a minute at 10,000 per second. See docs/scaling.md for the measurements.
           resources:
             requests:
               cpu: 500m
@@ -156,7 +158,7 @@ spec:
     - metadata:
         name: data
       spec:
-        # Commits wait for this disk: take the class of local or provisioned SSDs.
+        # Commits wait for this disk, so choose a storage class with local or provisioned SSDs.
         accessModes: ["ReadWriteOnce"]
         resources:
           requests:

@@ -1,12 +1,12 @@
-# A job whose parts are shared by several pods: each part is done once, and the Job is complete when all are.
+# A job whose parts are shared among several pods. Each part is done once, and the Job completes when all are done.
 #
-# Each Job is a run of its own, also if you delete it and apply it again: its group has the Job's name and uid. For a run
-# every night, put this spec into a CronJob. The records of a run stay in etcd until "tenure group delete".
+# Each Job is a separate run, even if you delete and reapply it, because its group includes the Job's name and UID. For
+# a nightly run, put this spec into a CronJob. A run's records stay in etcd until "tenure group delete".
 #
-# If parts have failed, the log names them. To do only these again, delete the Job, set RUN to the uid of that run ("tenure
-# group list" shows it, and the log too), and apply.
+# The log lists any failed parts. To retry only those, delete the Job, set RUN to that run's UID (shown in the log and
+# by "tenure group list"), and apply it again.
 #
-# The image is your worker's, with the command in it: see ../Dockerfile.
+# The image must contain both your worker and the tenure command: see ../Dockerfile.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -14,18 +14,18 @@ metadata:
   labels:
     app.kubernetes.io/name: invoices
 spec:
-  # Without "completions" the pods decide together when the Job is complete: each ends with status 0 when all parts are done.
+  # Without "completions", the pods decide when the Job is complete: each exits with status 0 once all parts are done.
   parallelism: 3
   # How many pods may crash and be replaced. Their parts go to other pods.
   backoffLimit: 10
   podFailurePolicy:
     rules:
-      # A pod that has to leave its node does not count.
+      # An evicted pod does not count.
       - action: Ignore
         onPodConditions:
           - type: DisruptionTarget
             status: "True"
-      # Parts have failed for good, and all others are done. The log names them. New pods would only try them again.
+      # Some parts have failed permanently (see the log), and the rest are done. New pods would only retry them.
       - action: FailJob
         onExitCodes:
           containerName: worker
@@ -37,7 +37,8 @@ spec:
         app.kubernetes.io/name: invoices
     spec:
       restartPolicy: Never
-      # Longer than --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), to revoke the lease.
+      # Exceeds the sum of --drain-timeout, the stop timeout (a tenth of --ttl) and --ttl (usually 10s), so that the pod
+      # can revoke its lease.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
@@ -56,10 +57,10 @@ spec:
             - --on-exit=finish
             - --group=$(JOB_NAME)/$(RUN)
             - --partition-ids=eu,us,asia,africa,oceania
-            # Parts that a pod does at a time. The next one starts when one is done.
+            # How many parts a pod runs concurrently. The next one starts when one finishes.
             - --capacity=2
             - --owner-id=$(POD_NAME)
-            # A pod that is stopped waits this long for its workers. If parts take longer, raise it, or use --interruptible.
+            # How long a terminating pod waits for its workers. If parts take longer, raise it or use --interruptible.
             - --drain-timeout=25s
             - --log-format=json
             - --

@@ -1,8 +1,7 @@
-# For namespaces that deny all connections by default: these policies allow those that Tenure needs. Apply them to each
-# namespace with an etcd for Tenure, a fleet or a monitor. Do not apply them to others, where they would deny all other
-# connections.
+# For namespaces that deny all connections by default: these policies allow the ones that Tenure needs. Apply them to
+# each such namespace that runs Tenure's etcd, a fleet or a monitor. Elsewhere they would deny all other connections.
 #
-# With networkPolicy.enabled, the chart creates the policies for the connections to its own pods.
+# With networkPolicy.enabled, the chart creates the ingress policies for its own pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -33,7 +32,7 @@ spec:
     - ports: *peer
       to: *members
 ---
-# All pods may ask the cluster's DNS, and connect to etcd, which accepts only its own clients.
+# All pods may query the cluster's DNS and connect to etcd, which accepts only its own clients.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -68,7 +67,7 @@ spec:
         - port: 5671
         - port: 443 # for WebSockets and Azure identities
 ---
-# The metrics of the manifests' pods, for Prometheus, and the lag, for KEDA.
+# Lets Prometheus scrape the pods' metrics, and KEDA read the lag.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Has the Prometheus operator scrape every fleet of the namespace.
+# Makes the Prometheus operator scrape every fleet in the namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

@@ -181,7 +181,7 @@ func TestTheDashboardShowsHealthyAsHealthy(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/dashboard.json")
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &dashboard))
-	healthy := map[string]float64{"Members not ready": 0, "Partitions without owner": 0, "Handlers overdue": 0}
+	healthy := map[string]float64{"Members not ready": 0, "Unowned partitions": 0, "Handlers overdue": 0}
 	for _, panel := range dashboard.Panels {
 		defaults := panel.FieldConfig.Defaults
 		if panel.Type == "stat" && defaults.Color.Mode != "fixed" {

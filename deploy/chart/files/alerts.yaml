@@ -1,7 +1,6 @@
 # Alert rules for Prometheus. docs/operations.md describes the metrics, and what to do about each alert.
 #
-# Fleets in different namespaces may have groups with the same name. Rules that combine the metrics of several members keep
-# them apart.
+# Fleets in different namespaces may use the same group name, so rules that aggregate across members keep the namespace.
 groups:
   - name: tenure
     rules:
@@ -40,8 +39,8 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
-          summary: "Partition {{ $labels.partition }} of {{ $labels.group }} makes no progress"
-          description: Its handler hangs, or keeps failing at one event. Run tenure partition show.
+          summary: "Partition {{ $labels.partition }} of {{ $labels.group }} is not making progress"
+          description: Its handler is stuck, or keeps failing on one event. Run tenure partition show.
       - alert: TenureLagGrows
         expr: >-
           sum by (namespace, group, partition) (deriv(tenure_partition_lag_events[15m])) > 0
@@ -51,7 +50,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-partition-falls-behind
-          summary: "The lag of partition {{ $labels.partition }} of {{ $labels.group }} grows"
+          summary: "The lag of partition {{ $labels.partition }} of {{ $labels.group }} is growing"
           description: More events arrive than its owner can handle.
       - alert: TenureHandlersFail
         expr: sum by (group, instance, reason) (increase(tenure_handler_failures_total[10m])) > 3
@@ -59,8 +58,8 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-bad-deploy
-          summary: "Handlers fail on {{ $labels.instance }}: {{ $labels.reason }}"
-          description: They restart after 1 s, 2 s, up to 1 min, and after five failures in a row on another member.
+          summary: "Handlers are failing on {{ $labels.instance }}: {{ $labels.reason }}"
+          description: They restart with a backoff of 1 s to 1 min, and move to another member after five failures in a row.
       - alert: TenureHandlersOverdue
         expr: tenure_handlers_overdue > 0
         for: 1m
@@ -68,8 +67,8 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
-          summary: "{{ $value }} handlers on {{ $labels.instance }} do not return"
-          description: Their contexts have ended, and their partitions may have other owners. Restart the process.
+          summary: "{{ $value }} handlers on {{ $labels.instance }} have not returned"
+          description: Their contexts are canceled, and their partitions may have other owners. Restart the process.
       - alert: TenureCheckpointsRejected
         expr: >-
           sum by (group, instance, outcome)
@@ -78,7 +77,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#rejected-checkpoints
-          summary: "etcd has rejected checkpoints of {{ $labels.instance }}: {{ $labels.outcome }}"
+          summary: "etcd has rejected checkpoints from {{ $labels.instance }}: {{ $labels.outcome }}"
           description: >-
             conflict: another program writes checkpoints of the group. ownership_lost: a handler continued after its member had
             lost the partition.
@@ -93,7 +92,7 @@ groups:
           summary: "Checkpoints of {{ $labels.group }} take {{ $value | humanizeDuration }}"
           description: Run tenure doctor to check etcd.
       - alert: TenureMembersComeAndGo
-        # In a deployment, each member joins once.
+        # A rollout makes each member join once.
         expr: >-
           sum by (namespace, group) (increase(tenure_plans_total{reason="member_joined"}[15m]))
           > 3 * max_over_time(count by (namespace, group) (tenure_member_ready)[15m:1m])
@@ -103,8 +102,8 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "The members of {{ $labels.group }} keep changing"
           description: Partitions move each time. Look for processes that restart, or for leases that are too short for the network.
-  # These alerts use the metrics of tenure monitor, and also work if a group has no members. Several monitors may report
-  # the same group.
+  # These alerts use the metrics of tenure monitor, so they work even if a group has no members. Several monitors may
+  # report the same group.
   - name: tenure-monitor
     rules:
       - alert: TenureMonitorBlind
@@ -115,7 +114,7 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} cannot reach etcd"
-          description: The other alerts of the monitor are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
+          description: The monitor's other alerts are unreliable, and KEDA does not scale any fleet. Run tenure doctor.
       - alert: TenureEtcdNotCompacted
         expr: >-
           max without (instance, pod) (tenure_monitor_etcd_quota_remaining_seconds) < 30 * 86400
@@ -125,9 +124,9 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
-          summary: "etcd does not compact its history, and reaches its quota in {{ $value | humanizeDuration }}"
+          summary: "etcd is not compacting its history and will reach its quota in {{ $value | humanizeDuration }}"
           description: >-
-            Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert ends with its first
+            Start etcd with --auto-compaction-retention. If it is new and has this flag, the alert resolves after its first
             compaction. Run tenure doctor.
       - alert: TenureEtcdFillsUp
         # With a retention of an hour, etcd keeps up to two hours of history.
@@ -139,8 +138,8 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#compact-etcd
-          summary: "etcd reaches its quota in {{ $value | humanizeDuration }}"
-          description: It then rejects the writes of all programs. Compact it now, and run tenure doctor.
+          summary: "etcd will reach its quota in {{ $value | humanizeDuration }}"
+          description: It will then reject writes from all clients. Compact it now, and run tenure doctor.
       - alert: TenureGroupWithoutPlanner
         expr: max without (instance, pod) (tenure_monitor_group_planner) == 0
         for: 2m
@@ -150,7 +149,7 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.group }} has no planner"
           description: >-
-            Members keep their partitions, but partitions that become unowned are not assigned. The logs of the members show
+            Members keep their partitions, but partitions that become unowned are not assigned. The members' logs show
             why no member becomes the planner. Run tenure doctor to check etcd.
       - alert: TenurePartitionsUnowned
         expr: >-
@@ -163,11 +162,11 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
           summary: "{{ $value }} partitions of {{ $labels.group }} have no owner"
           description: >-
-            They are reserved for a member that is away, exceed the capacity of all members, or have corrupt records. Run
+            They are reserved for an absent member, exceed the capacity of all members, or have corrupt records. Run
             tenure group show.
       - alert: TenureGroupWithoutMembers
-        # Finished jobs and paused partitions need no members. An autoscaler may have scaled an idle fleet to zero. It stays
-        # there while the event hub does not report its lag.
+        # Finished jobs and paused partitions need no members. An autoscaler may have scaled an idle fleet to zero,
+        # where it stays while the event hub's lag is unavailable.
         expr: >-
           max without (instance, pod) (tenure_monitor_group_members) == 0
           and max without (instance, pod) (tenure_monitor_group_partitions_unowned) > 0
@@ -180,10 +179,10 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
           summary: "{{ $labels.group }} has no members"
           description: >-
-            Its events are not handled. Check whether its pods start. If you have stopped them on purpose, pause the
+            Its events are not being handled. Check whether its pods start. If you have stopped them on purpose, pause the
             partitions. If you do not need the group any more, remove it with tenure group delete.
       - alert: TenurePartitionsFail
-        # A partition may seem to be well for a moment when its member leaves or restarts.
+        # A partition may look healthy for a moment when its member leaves or restarts.
         expr: max without (instance, pod) (max_over_time(tenure_monitor_group_partitions_failing[3m])) > 0
         for: 10m
         labels:
@@ -191,9 +190,9 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
           summary: "The handlers of {{ $value }} partitions of {{ $labels.group }} keep failing"
-          description: Their events are not handled. tenure doctor lists the partitions and the errors.
+          description: Their events are not being handled. tenure doctor lists the partitions and the errors.
       - alert: TenurePartitionTooBusy
-        # If there are more members than partitions, some members are in reserve.
+        # If there are more members than partitions, some members are standbys.
         expr: >-
           max without (instance, pod) (tenure_monitor_partition_load_ratio) > 1.5
           unless ignoring (partition) max without (instance, pod)
@@ -218,5 +217,5 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#partitions-without-an-owner
-          summary: "No member reports partition {{ $labels.partition }} of {{ $labels.group }}, which has a lag"
+          summary: "No member reports partition {{ $labels.partition }} of {{ $labels.group }}, which is lagging"
           description: It has no owner, or Prometheus does not scrape its owner. Run tenure partition show.

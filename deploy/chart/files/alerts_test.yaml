@@ -5,11 +5,11 @@
 #   well     is busy but healthy
 #   asleep   was scaled to zero, because it has no lag
 #   away     the same, but then its event hub cannot be reached
-#   done     is a job that is done
+#   done     is a finished job
 #   paused   was stopped by an operator, who has paused its partitions
 #   reserve  has more members than partitions
 #
-# In another namespace, a healthy group is also called "sick". In a third one, the group of this name has members. Two
+# A second namespace has a healthy group that is also called "sick". In a third, the group of that name has members. Two
 # monitors report each group.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
@@ -50,7 +50,7 @@ tests:
       - { series: 'tenure_member_ready{group="sick",namespace="other",instance="d"}', values: "1x60" }
       - { series: 'tenure_member_ready{group="sick",namespace="other",instance="e"}', values: "1x60" }
       - { series: 'tenure_member_ready{group="sick",namespace="other",instance="f"}', values: "1x60" }
-      - { series: 'tenure_plans_total{group="well",instance="a",reason="member_joined"}', values: "0x40 6x20" } # a deployment
+      - { series: 'tenure_plans_total{group="well",instance="a",reason="member_joined"}', values: "0x40 6x20" } # a rollout
       - { series: 'tenure_member_ready{group="well",instance="b"}', values: "1x60" }
       - { series: 'tenure_monitor_etcd_answers{group="sick"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_answers{group="well"}', values: "1x44 0 1x15" }

@@ -2,10 +2,10 @@
 {{- $m := .Values.monitor }}
 {{- if .Values.fleet.enabled }}
 {{- if and .Values.etcd.user (not (hasKey $m.etcd "user")) }}
-{{- fail "monitor.etcd needs user and passwordSecret: a user of its own that may only read. The fleet's may also write." }}
+{{- fail "monitor.etcd needs user and passwordSecret: a separate, read-only user. The fleet's user can also write." }}
 {{- end }}
 {{- if and .Values.etcd.clientCertificate (not (hasKey $m.etcd "tlsSecret")) }}
-{{- fail "monitor.etcd needs tlsSecret: the certificate of a user of its own that may only read. The fleet's may also write." }}
+{{- fail "monitor.etcd needs tlsSecret: the certificate of a separate, read-only user. The fleet's user can also write." }}
 {{- end }}
 {{- end }}
 {{- $of := dict "root" . "part" "monitor" "of" $m "etcd" (mergeOverwrite (deepCopy .Values.etcd) $m.etcd) }}
@@ -129,7 +129,7 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   rules:
-    {{- range required "monitor.ingress.hosts needs the names by which browsers reach the page" $m.ingress.hosts }}
+    {{- range required "monitor.ingress.hosts needs the host names at which browsers reach the page" $m.ingress.hosts }}
     - host: {{ . | quote }}
       http:
         paths:
