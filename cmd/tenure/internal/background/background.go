@@ -1,4 +1,4 @@
-// Package background runs goroutines whose end the caller can wait for.
+// Package background runs goroutines that the caller can stop and wait for.
 package background
 
 import (
@@ -26,8 +26,8 @@ func Start(ctx context.Context, work func(context.Context)) (stop func()) {
 
 var errPanic = errors.New("an internal error, which is in the log")
 
-// Contain calls work, and returns an error if it panics. Servers use it in each goroutine that works for a request, so
-// that one request cannot end the process. net/http does the same for its handlers.
+// Contain calls work and turns a panic into an error. Servers use it in every goroutine that serves a request, so that
+// one request cannot crash the process. net/http does the same for its handlers.
 func Contain(log *zap.Logger, work func() error) (err error) {
 	defer func() {
 		if reason := recover(); reason != nil {
@@ -38,7 +38,7 @@ func Contain(log *zap.Logger, work func() error) (err error) {
 	return work()
 }
 
-// Pause waits for d or until ctx ends. It returns false if ctx has ended.
+// Pause sleeps for d or until ctx is canceled. It reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
 	return backoff.Sleep(ctx, d) == nil && ctx.Err() == nil
 }

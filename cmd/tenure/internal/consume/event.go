@@ -14,7 +14,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// event is what the command prints of an event, as a JSON object on one line.
+// event is the printed form of an event: a JSON object on one line.
 type event struct {
 	Partition        string     `json:"partition"`
 	SequenceNumber   int64      `json:"sequence_number"`
@@ -41,9 +41,9 @@ func (e *event) setBody(body []byte) {
 	}
 }
 
-// newEncoder returns an encoder that writes each event to a line.
+// newEncoder returns an encoder that writes one event per line.
 func newEncoder(lines *bytes.Buffer) *jsontext.Encoder {
-	// Some programs, such as Node's readline, take U+2028 and U+2029 as the end of a line.
+	// Some programs, such as Node's readline, treat U+2028 and U+2029 as line breaks.
 	return jsontext.NewEncoder(lines, json.Deterministic(true), jsontext.AllowInvalidUTF8(true),
 		jsontext.EscapeForJS(true), jsontext.AllowDuplicateNames(true)) // Names can differ only in invalid bytes.
 }
@@ -54,7 +54,7 @@ func (e *event) encode(to *jsontext.Encoder) {
 	}
 }
 
-// hubEvent returns an event of Event Hubs.
+// hubEvent converts an Event Hubs event to its printed form.
 func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 	e := &event{
 		Partition: partition, SequenceNumber: from.SequenceNumber, Offset: from.Offset, Key: from.PartitionKey,
@@ -84,8 +84,8 @@ func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 	return e
 }
 
-// jsonValue converts an AMQP value to one that can be marshalled. Times become text in the format of RFC 3339, binary
-// values become an object with their base64, and types that JSON lacks, such as UUIDs, become their usual text.
+// jsonValue converts an AMQP value to one that can be marshaled. Times become RFC 3339 strings, binary values become an
+// object with a base64 field, and types that JSON lacks, such as UUIDs, become their usual string form.
 func jsonValue(value any) any {
 	switch v := value.(type) {
 	case map[string]any:
@@ -129,7 +129,7 @@ func jsonValue(value any) any {
 	return value
 }
 
-// ticksPerSecond is .NET's unit of time.
+// ticksPerSecond is the resolution of .NET's time types.
 const ticksPerSecond = 10_000_000
 
 // dotNetValue converts the value of an AMQP described type. .NET's clients define three of them.

@@ -115,7 +115,7 @@ func TestDotNetTypes(t *testing.T) {
 	}
 }
 
-// Two names of properties differ only in bytes that are not valid UTF-8.
+// Two property names differ only in bytes that are not valid UTF-8.
 func TestNamesWithInvalidBytes(t *testing.T) {
 	t.Parallel()
 	line := (&event{Properties: jsonValue(map[string]any{"\xfe": "one", "\xff": "two"})}).line()

@@ -23,23 +23,23 @@ import (
 )
 
 const (
-	sourceInterval = time.Second // between two listings of the folder
+	sourceInterval = time.Second // between listings of the folder
 
-	// maxMissing limits how many partitions a member gives up at a time because their files are missing. Its record lists
-	// them until they are removed.
+	// maxMissing limits how many partitions with missing files a member gives up at a time, because its member record
+	// lists them until they are removed.
 	maxMissing = 500
 )
 
 // FilesHelp describes --source files.
 const FilesHelp = `Files: With --source files:DIR, each file of a folder is a partition, and each line an event. All
 processes must see the same folder. The command finds new files, and follows files as they grow. It
-ignores folders, hidden files, compressed files and backups (app.log~). A line can have at most 1
-MiB, and is printed when it is complete.
+ignores folders, hidden files, compressed files and backups (app.log~). A line is limited to 1
+MiB, and is printed once it is complete.
 
-Changed files: If a file still begins with what was read of it, the command prints only the new
-lines, as after an editor or rsync has saved a longer copy. Otherwise it begins again at the first
+Changed files: If a file still starts with the content already read, the command prints only the new
+lines, for example after an editor or rsync saves a longer copy. Otherwise it restarts at the first
 line. It reads deleted files to their end, and removes their partitions and checkpoints. A renamed
-file is a new partition. So do not use the command for logs that are rotated, because it would print
+file is a new partition. Do not use the command for rotated logs, because it would print
 their lines again. Use a log shipper, such as Fluent Bit or Vector.`
 
 // Files is the [Stream] of a folder's files.
@@ -48,7 +48,7 @@ type Files struct {
 
 	group tenure.Group
 	start azeventhubs.StartPosition
-	from  filestream.Place // of start
+	from  filestream.Place // start, as a place in a file
 	log   *zap.Logger
 }
 
@@ -79,7 +79,7 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {
-			return 0, nil // The file was deleted, and the partition ends soon.
+			return 0, nil // The file was deleted, and the partition is about to be removed.
 		}
 		return lag, err
 	}
@@ -89,7 +89,7 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 	})
 }
 
-// filesConsumer is the state of one call of [Files.Consume].
+// filesConsumer is the state of one [Files.Consume] call.
 type filesConsumer struct {
 	Config
 	*Files
@@ -101,7 +101,7 @@ type filesConsumer struct {
 
 	// Only source uses these. The balancer never calls it concurrently.
 	home fs.FileInfo // the folder when it was last listed
-	ours []string    // partitions that have a file there, or had one
+	ours []string    // partitions whose file is or was in that folder
 }
 
 // source returns the partitions whose files this member can read. It removes the others from the group.
@@ -130,12 +130,12 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 	if c.from == filestream.Latest() {
 		switch err := c.beginNewFiles(ctx, seen, without(names, known)); {
 		case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
-			return known, nil // Another member has done the same. The next call sees that.
+			return known, nil // Another member won the race. The next call sees its result.
 		case err != nil:
 			return nil, fmt.Errorf("checkpoint the start of new files: %w", err)
 		}
 	}
-	if len(names) == 0 { // Without partitions the group would seem to be new, and --from would apply to the next file.
+	if len(names) == 0 { // A group without partitions would look new, and --from would apply to the next file.
 		names, missing = missing[:1], missing[1:]
 	}
 	unused := findUnused(seen, missing)
@@ -150,8 +150,8 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 	return slices.Concat(names, missing[min(len(missing), maxMissing):]), nil
 }
 
-// findUnused returns the partitions without an owner whose files all members miss. In a network folder, some machines
-// see a new file much later than others.
+// findUnused returns the unowned partitions whose files are missing on every member. On a network file system, some
+// machines see a new file much later than others.
 func findUnused(seen *groups.Snapshot, missing []string) []string {
 	unused := lists.Filter(missing, func(id string) bool { return seen.Ownerships[id].OwnerID == "" })
 	for _, member := range seen.Members {
@@ -160,8 +160,8 @@ func findUnused(seen *groups.Snapshot, missing []string) []string {
 	return unused
 }
 
-// beginNewFiles checkpoints new files at their first line before a member can own them. "--from latest" applies only to
-// files that are older than the group.
+// beginNewFiles checkpoints new files at their first line before any member can own them, because "--from latest"
+// applies only to files that predate the group.
 func (c *filesConsumer) beginNewFiles(ctx context.Context, seen *groups.Snapshot, names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -175,7 +175,7 @@ func (c *filesConsumer) beginNewFiles(ctx context.Context, seen *groups.Snapshot
 	return c.rewrite(ctx, seen, without(names, begun), positionBefore(filestream.Place{}))
 }
 
-// rewrite sets the checkpoints of partitions, or deletes them if the position is empty.
+// rewrite sets the checkpoints of the named partitions, or deletes them if at is zero.
 func (c *filesConsumer) rewrite(
 	ctx context.Context, seen *groups.Snapshot, names []string, at tenure.Position,
 ) error {
@@ -216,7 +216,7 @@ func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) e
 			err = c.newPrinter(owned, follower).run(owned.Owned(), ctx)
 		}
 	}
-	if errors.Is(err, errOutput) { // The command ends, and reports the error.
+	if errors.Is(err, errOutput) { // The command is shutting down and will report the error.
 		<-ctx.Done()
 		return nil
 	}
@@ -229,10 +229,10 @@ func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) e
 // Group implements [Stream].
 func (f *Files) Group() tenure.Group { return f.group }
 
-// Check does nothing. Opening the folder has found all problems.
+// Check does nothing, because [OpenFiles] has already validated the folder.
 func (*Files) Check(context.Context) error { return nil }
 
-// PositionBefore returns the end of a partition. It fails unless the time is zero, because lines have no time.
+// PositionBefore returns the end of a partition. It fails unless at is zero, because lines have no timestamps.
 func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error) {
 	if !at.IsZero() {
 		return tenure.Position{}, problem.Misuse("lines of files have no time",
@@ -254,18 +254,18 @@ func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position
 	return f.Folder.Lag(ctx, partition, start)
 }
 
-// Complete does nothing. Checkpoints need not have an offset.
+// Complete returns the checkpoint unchanged, because file checkpoints need no offset.
 func (*Files) Complete(_ context.Context, c tenure.Checkpoint) (tenure.Checkpoint, error) {
 	return c, nil
 }
 
-// Generation returns "". The offsets of checkpoints identify the files.
+// Generation returns "". The hash in a checkpoint's offset identifies the file instead.
 func (*Files) Generation() string { return "" }
 
 // Close does nothing.
 func (*Files) Close(context.Context) error { return nil }
 
-// placeAt returns the place in a file that a start position means. It fails for a time, because lines have none.
+// placeAt converts a start position to a place in a file. It rejects times, because lines have no timestamps.
 func placeAt(start azeventhubs.StartPosition) (filestream.Place, error) {
 	switch {
 	case start.EnqueuedTime != nil:

@@ -138,7 +138,7 @@ func TestCheckpointsByCountAndByTime(t *testing.T) {
 	})
 }
 
-// Somebody who wants checkpoints by time only gives the largest count.
+// To checkpoint by time only, a user sets the largest count.
 func TestTheLargestCheckpointCount(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestTheLargestCheckpointCount(t *testing.T) {
 	})
 }
 
-// Lines are printed while a checkpoint is being written, but not without a limit.
+// Printing continues while a checkpoint is in flight, up to a limit.
 func TestPrintingGoesOnDuringACheckpoint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -176,7 +176,7 @@ func TestPrintingGoesOnDuringACheckpoint(t *testing.T) {
 	})
 }
 
-// If etcd is away, printing stops within CheckpointInterval.
+// If etcd is unreachable, printing stops within CheckpointInterval.
 func TestPrintingStopsWithoutCheckpoints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

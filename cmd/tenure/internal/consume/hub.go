@@ -25,24 +25,24 @@ import (
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
-// hubTimeout limits a request to the service with all its retries. The SDK would retry for minutes.
+// hubTimeout bounds a request to Event Hubs, including its retries. By default the SDK retries for minutes.
 const hubTimeout = 30 * time.Second
 
 // HubHelp describes --source eventhubs.
-const HubHelp = `Event Hubs: --group has the names of the event hub and of its consumer group, such as
+const HubHelp = `Event Hubs: --group names the event hub and its consumer group, such as
 'orders/$Default'. Set EVENTHUB_CONNECTION_STRING, or put the connection string into a file that
 --connection-string-file or EVENTHUB_CONNECTION_STRING_FILE names. To use this machine's Azure
 identity instead (environment, workload identity, managed identity, az login), give --group as
 NAMESPACE/HUB/GROUP. If only port 443 is open, add TransportType=AmqpWebSockets to the connection
 string. The command then also uses HTTPS_PROXY.`
 
-// DefineConnectionString defines the flag for a file with a connection string.
+// DefineConnectionString defines --connection-string-file.
 func DefineConnectionString(flags *pflag.FlagSet, file *string) {
-	flags.StringVar(file, "connection-string-file", "", "`file` with the connection string of Event Hubs "+
+	flags.StringVar(file, "connection-string-file", "", "`file` containing the Event Hubs connection string "+
 		"(default: $EVENTHUB_CONNECTION_STRING or, if that is not set, this machine's Azure identity)")
 }
 
-// OpenHub opens the event hub of a group. file has the connection string, and may be empty.
+// OpenHub opens a group's event hub. file is the path of the connection string, and may be empty.
 func OpenHub(file string, r Request) (*Client, error) {
 	hub, err := FindConnectionString(file, r.Lookup, r.Log)
 	if err != nil {
@@ -60,7 +60,7 @@ func OpenHub(file string, r Request) (*Client, error) {
 		r.Group.Stream, r.Group.Name = *parsed.EntityPath, azeventhubs.DefaultConsumerGroup
 	}
 	if r.OwnerID == "" && r.Owners == nil {
-		// Positions are the same in all consumer groups. In the group's own one, only the owner of a partition can read it.
+		// Positions are the same in every consumer group, and in the group's own, only a partition's owner can read it.
 		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
 	client, err := hub.Client(r.Group, r.OwnerID)
@@ -71,18 +71,18 @@ func OpenHub(file string, r Request) (*Client, error) {
 	return client, nil
 }
 
-// Hub has the credentials for event hubs.
+// Hub holds the credentials for Event Hubs.
 type Hub struct {
 	// ConnectionString is a secret. If it is empty, clients use the environment's Azure identity.
 	ConnectionString string
 
-	// File is the file that the connection string comes from, or empty. Clients read it again when Event Hubs refuses the
+	// File is the path that the connection string was read from, or empty. Clients reload it when Event Hubs rejects the
 	// connection string.
 	File string
 }
 
-// FindConnectionString returns the connection string in a file or, if file is empty, the one in the environment.
-// There may be none.
+// FindConnectionString reads the connection string from file or, if file is empty, from the environment. A missing
+// connection string is not an error.
 func FindConnectionString(file string, lookup func(string) string, log *zap.Logger) (Hub, error) {
 	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
 	hub, used := Hub{File: cmp.Or(file, lookup(fileVariable))}, fileVariable
@@ -104,8 +104,8 @@ func FindConnectionString(file string, lookup func(string) string, log *zap.Logg
 	return hub, nil
 }
 
-// Client returns a client for a group's event hub, without connecting. If the group has no namespace, the connection
-// string's one is used. Invalid settings are reported as a [problem.Error].
+// Client returns a client for a group's event hub, without connecting. The namespace defaults to the connection
+// string's. Invalid settings are reported as a [problem.Error].
 func (h Hub) Client(group tenure.Group, ownerID string) (*Client, error) {
 	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
 	namespace := group.Namespace
@@ -178,12 +178,12 @@ func invalidConnectionString(text string) error {
 		}
 	}
 	return problem.Misuse("the connection string cannot be read"+missing,
-		"Copy the one of the Event Hubs namespace or hub again, complete and without quotation marks: "+
+		"Copy the full connection string of the Event Hubs namespace or hub, without quotation marks: "+
 			"Endpoint=sb://NAME.servicebus.windows.net/;SharedAccessKeyName=...;SharedAccessKey=... "+
-			"One with an AccountKey is for a storage account.")
+			"A connection string with an AccountKey belongs to a storage account.")
 }
 
-// Client is an Event Hubs client whose errors tell a person what to do.
+// Client is an Event Hubs client that returns actionable errors.
 type Client struct {
 	*hubclient.Client
 
@@ -210,7 +210,7 @@ func (c *Client) Check(ctx context.Context) error {
 	return nil
 }
 
-// explain returns a [problem.Error] for an error of the service or the connection to it.
+// explain converts a service or connection error to a [problem.Error].
 func (c *Client) explain(err error) error {
 	hubError := func(what, do string) error {
 		return &problem.Error{Kind: problem.EventHubs, What: what, Do: do, Err: err}
@@ -247,7 +247,7 @@ func (c *Client) explain(err error) error {
 	return hubError(fmt.Sprintf("event hub %q in %s cannot be used", hub, namespace), "")
 }
 
-// ErrLinkOwned means that Event Hubs refuses a link, because another reader has the partition with an owner level.
+// ErrLinkOwned means that Event Hubs refused a link because another reader holds the partition with an owner level.
 var ErrLinkOwned = errors.New("another program reads it exclusively (with an owner level)")
 
 // inUse returns a [problem.Error] that matches [ErrLinkOwned].
@@ -268,13 +268,13 @@ func isLinkOwned(err error) bool {
 
 // isNotFound reports whether the service has no such event hub.
 func isNotFound(err error) bool {
-	code, answered := answerOf(err)
+	code, answered := statusCodeOf(err)
 	return answered && code == http.StatusNotFound ||
 		strings.Contains(err.Error(), "amqp:not-found") // The SDK has no code for this refusal of a link.
 }
 
-// answerOf returns the status code of a response to a management request, if there was one.
-func answerOf(err error) (code int, answered bool) {
+// statusCodeOf returns the status code if err is the response to a management request.
+func statusCodeOf(err error) (code int, answered bool) {
 	var answer interface{ RPCCode() int } // The SDK does not export its error type.
 	if !errors.As(err, &answer) {
 		return 0, false
@@ -282,10 +282,10 @@ func answerOf(err error) (code int, answered bool) {
 	return answer.RPCCode(), true
 }
 
-// isNetworkError reports whether a connection failed. It does not check for [net.Error], which all errors of system
-// calls and time-outs of etcd implement, too.
+// isNetworkError reports whether a connection failed. It does not test for [net.Error], which system call errors and
+// etcd timeouts also implement.
 func isNetworkError(err error) bool {
-	if _, answered := answerOf(err); answered {
+	if _, answered := statusCodeOf(err); answered {
 		return false // The SDK reports refused requests as lost connections.
 	}
 	var operation *net.OpError
@@ -295,14 +295,15 @@ func isNetworkError(err error) bool {
 		errors.As(err, &service) && service.Code == azeventhubs.ErrorCodeConnectionLost
 }
 
-// isAway reports whether the service may answer later. If its host is unknown, the namespace is probably wrong.
-func isAway(err error) bool {
+// isUnavailable reports whether Event Hubs may respond later. An unknown host does not count, because the namespace is
+// probably wrong.
+func isUnavailable(err error) bool {
 	_, unknownHost := errors.AsType[*net.DNSError](err)
 	return err != nil && !unknownHost && (isNetworkError(err) || errors.Is(err, context.DeadlineExceeded))
 }
 
-// explainEnd returns a [problem.Error] for the error that ended Consume, if it is a known one. The error may be nil.
-func explainEnd(err error) error {
+// explainExit converts a known error from Consume to a [problem.Error]. Other errors and nil pass through.
+func explainExit(err error) error {
 	_, isKnown := errors.AsType[*problem.Error](err)
 	_, isHub := errors.AsType[*azeventhubs.Error](err)
 	switch {
@@ -312,7 +313,7 @@ func explainEnd(err error) error {
 			Do: "Check the name of the group, or create it."}
 	case isHub, isNotFound(err), isNetworkError(err):
 		return &problem.Error{Kind: problem.EventHubs, What: "Event Hubs can no longer be consumed", Err: err,
-			Do: "Other consumers take over the partitions. Start this one again when the service can be reached."}
+			Do: "Other consumers take over the partitions. Restart this one when the service is reachable."}
 	}
 	return err
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// maxHubBatch is how many events of a partition are printed at a time, and prefetched. The pipe's reader has to read
-// each batch before the next one is printed. That takes a moment even for a small batch.
+// maxHubBatch is how many events of a partition are prefetched and printed at a time. The pipe's reader must read each
+// batch before the next one is printed, and that round trip has a fixed cost even for a small batch.
 const maxHubBatch = 2000
 
 // Consume implements [Stream].
@@ -29,12 +29,12 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 		sdk.Debug(message, zap.String("event", string(event)))
 	})
 	err := c.Check(ctx)
-	for ; isAway(err) && ctx.Err() == nil; err = c.Check(ctx) {
+	for ; isUnavailable(err) && ctx.Err() == nil; err = c.Check(ctx) {
 		c.log.Warn("event hubs cannot be reached (will retry)", zap.Error(err))
 	}
 	switch {
 	case ctx.Err() != nil:
-		return nil //nolint:nilerr // The program ends.
+		return nil //nolint:nilerr // The program is shutting down.
 	case err != nil:
 		return err
 	}
@@ -66,7 +66,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 		options.ReadAhead = maxHubBatch
 		options.OnEvent = func(e balancer.Event) {
 			count(e)
-			// A process that is refused from the start ends. One that has worked waits, because the other reader may leave.
+			// A process that is refused from the start exits. One that has printed events waits: the other reader may leave.
 			if errors.Is(e.Err, eventhubs.ErrLinkStolen) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
 				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
 					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
@@ -76,12 +76,12 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 		return consumer.New(storeaccess.Session(config.Store).Client, guardedStream{stream, g}, handler, &options)
 	})
 	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
-		return errors.Join(refused, explainEnd(err))
+		return errors.Join(refused, explainExit(err))
 	}
-	return explainEnd(err)
+	return explainExit(err)
 }
 
-// guardedStream opens links without an owner level while its guard says so.
+// guardedStream opens links without an owner level as long as [guard.omitsOwnerLevel] is true.
 type guardedStream struct {
 	*eventhubs.Stream
 
@@ -97,14 +97,14 @@ func (s guardedStream) Open(
 	return s.Stream.Open(ctx, p, after)
 }
 
-// batchSizes keeps the batches of each partition so small that the pipe's reader takes them well within the drain
+// batchSizes keeps each partition's batches small enough that the pipe's reader consumes one well within the drain
 // timeout. Otherwise a planned move would repeat a batch.
 type batchSizes struct {
 	limit time.Duration // for a batch
 	sizes sync.Map      // int, by partition
 }
 
-// of starts with one event, because the reader's speed is not known yet.
+// of returns a partition's batch size. It starts at one event, because the reader's speed is not known yet.
 func (b *batchSizes) of(partition string) int {
 	stored, _ := b.sizes.Load(partition)
 	size, _ := stored.(int)

@@ -21,7 +21,7 @@ const (
 	// peekPrefetch limits the events of a partition that are in flight. They count against the namespace's throughput.
 	peekPrefetch = 300
 
-	hubListInterval = 30 * time.Second // between two checks for new partitions
+	hubListInterval = 30 * time.Second // between checks for new partitions
 	reopenPause     = time.Second      // before a lost link is reopened
 )
 
@@ -47,8 +47,8 @@ type span struct {
 	first, last int64                     // sequence numbers
 }
 
-// spanOf returns the events of a window in a partition. It resolves the start to a sequence number if it can: Event
-// Hubs rejects one after the last event, and a reopened link at "latest" would omit events.
+// spanOf returns the span of a partition that a window selects. It resolves the start to a sequence number where
+// possible: Event Hubs rejects one past the last event, and a link reopened at "latest" would skip events.
 func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w Window) span {
 	s, next := span{start: from, last: p.LastEnqueuedSequenceNumber}, p.LastEnqueuedSequenceNumber+1
 	switch {
@@ -102,7 +102,7 @@ func (c *Client) peekPartition(
 		case from.Offset != nil && strings.Contains(hubErr.Error(), "com.microsoft:argument-error"):
 			return problem.Misuse(fmt.Sprintf("--from: partition %s has no offset %s", partition, *from.Offset),
 				"Each partition has its own offsets. Select one with --partition.")
-		case !w.Follow || !isAway(hubErr):
+		case !w.Follow || !isUnavailable(hubErr):
 			return c.explain(hubErr)
 		}
 		c.log.Warn("link failed (will retry)", zap.String("partition", partition), zap.Error(hubErr))
@@ -111,8 +111,8 @@ func (c *Client) peekPartition(
 	return nil
 }
 
-// peekLink opens a link without an owner level, emits the events of the span, and advances the span. It returns the
-// link's error or that of emit.
+// peekLink opens a link without an owner level, emits the span's events and advances the span. It returns errors from
+// the link and from emit separately.
 func (c *Client) peekLink(
 	ctx context.Context, partition string, s *span, w Window, emit emitter,
 ) (hubErr, emitErr error) {
@@ -147,8 +147,8 @@ func (c *Client) peekLink(
 	return nil, nil
 }
 
-// receiveSome waits for an event, and returns it with those that have already arrived. Without follow the event
-// exists, so the wait has a timeout.
+// receiveSome waits for one event and returns it together with any that are already buffered. Without follow, the event
+// is known to exist, so the wait has a timeout.
 func receiveSome(
 	ctx context.Context, link *azeventhubs.PartitionClient, follow bool,
 ) ([]*azeventhubs.ReceivedEventData, error) {

@@ -37,9 +37,8 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 	return tenure.At(next.SequenceNumber - 1), nil
 }
 
-// Complete adds the hub's identity and the event's offset to a checkpoint, if they are missing. Most SDKs' processors
-// need the offset to start there. A checkpoint after the partition's last event belongs to an earlier hub,
-// and is returned unchanged.
+// Complete fills in a checkpoint's generation and offset if they are missing. The Processors of most SDKs need the
+// offset to resume. A checkpoint past the partition's last event belongs to an earlier hub and is returned unchanged.
 func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Checkpoint, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
@@ -55,7 +54,7 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	switch {
 	case at.Position.Offset() != "":
 	case *number < properties.BeginningSequenceNumber:
-		at.Position = at.Position.WithOffset("-1") // The event has expired. The next one is the first that the hub still has.
+		at.Position = at.Position.WithOffset("-1") // The event has expired. Resume at the oldest retained one.
 	case *number == properties.LastEnqueuedSequenceNumber:
 		at.Position = at.Position.WithOffset(properties.LastEnqueuedOffset)
 	default:

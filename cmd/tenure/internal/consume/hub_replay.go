@@ -15,25 +15,24 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// minPatience is the shortest time for which the reader of a pipe must continue after it has read the last event.
-const minPatience = 2 * time.Second
+// minSettleTime is the minimum time that a pipe's reader must stay alive after reading the last event.
+const minSettleTime = 2 * time.Second
 
-// Replay prints skipped events in the format of "tenure consume". It calls handled for each event when the reader of a
-// pipe has handled it, and missing for each event that it cannot print, with the reason.
+// Replay prints skipped events in the format of "tenure consume". It calls handled for each event once the pipe's
+// reader has handled it, and missing, with the reason, for each event that it cannot print.
 //
-// A program that reads the next event has handled the one before, so Replay writes one event at a time. After the last
-// one, there is none to read. This one counts as handled if the program does not end within twice the time that it has
-// needed for any other event, or [minPatience]. If the output is not a pipe, an event counts as handled once it is
-// written.
+// A program that reads the next event has handled the previous one, so Replay writes one event at a time. The last
+// event has no successor. It counts as handled if the program stays alive for twice as long as its slowest event took,
+// and for at least [minSettleTime]. If the output is not a pipe, an event counts as handled once it is written.
 func (c *Client) Replay(
 	ctx context.Context, to io.Writer, events []groups.SkippedEvent, handled func(groups.SkippedEvent) error,
 	missing func(event groups.SkippedEvent, why string),
 ) error {
 	reading, closed := context.WithCancel(ctx)
 	defer closed()
-	out, patience := newOutput(to, c.log, closed), minPatience
+	out, settleTime := newOutput(to, c.log, closed), minSettleTime
 	defer out.watchPipe()()
-	var last *groups.SkippedEvent // that was read, but may not have been handled yet
+	var last *groups.SkippedEvent // read, but possibly not yet handled
 	var readAt time.Time
 	for _, skipped := range events {
 		found, why, err := c.read(ctx, skipped)
@@ -46,10 +45,10 @@ func (c *Client) Replay(
 		}
 		before := out.written.Load()
 		printErr := out.printEvents(ctx, 1, func(int) *event { return found })
-		// The reader may close the pipe when it has read the event.
+		// The reader may close the pipe right after reading the event.
 		isRead := printErr == nil || out.written.Load() > before && out.unread() == 0
 		if last != nil && isRead {
-			patience = max(patience, 2*time.Since(readAt))
+			settleTime = max(settleTime, 2*time.Since(readAt))
 			if err := handled(*last); err != nil {
 				return err
 			}
@@ -62,13 +61,13 @@ func (c *Client) Replay(
 	if last == nil {
 		return nil
 	}
-	if out.pipe != nil && !background.Pause(reading, patience) {
+	if out.pipe != nil && !background.Pause(reading, settleTime) {
 		return endedEarly(cmp.Or(out.failure(), context.Cause(ctx)))
 	}
 	return handled(*last)
 }
 
-// endedEarly explains that the reader has closed the pipe. Without Err, the command reports it as a failure.
+// endedEarly converts EPIPE to a [problem.Error]. It leaves Err unset so that the command reports a failure.
 func endedEarly(err error) error {
 	if !errors.Is(err, syscall.EPIPE) {
 		return err
@@ -79,7 +78,7 @@ func endedEarly(err error) error {
 	}
 }
 
-// read reads a skipped event. why is not empty if the hub does not have the event.
+// read fetches a skipped event. If the hub no longer has it, why holds the reason.
 func (c *Client) read(ctx context.Context, skipped groups.SkippedEvent) (_ *event, why string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

@@ -127,22 +127,22 @@ func TestServiceErrors(t *testing.T) {
 
 func TestExplainEnd(t *testing.T) {
 	t.Parallel()
-	require.NoError(t, explainEnd(nil), "a signal ended it")
+	require.NoError(t, explainExit(nil), "a signal ended it")
 	lost := &net.OpError{Op: "read", Err: syscall.ECONNRESET}
-	require.Equal(t, problem.EventHubs, problem.KindOf(explainEnd(fmt.Errorf("the processor stopped: %w", lost))))
+	require.Equal(t, problem.EventHubs, problem.KindOf(explainExit(fmt.Errorf("the processor stopped: %w", lost))))
 	for _, other := range []error{
 		errors.New("something else"), context.DeadlineExceeded, &problem.Error{Kind: problem.Etcd, Err: lost},
 	} {
-		require.Equal(t, other, explainEnd(other))
+		require.Equal(t, other, explainExit(other))
 	}
 	cause := &fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC}
 	full := outputProblem(fmt.Errorf("%w: %w", errOutput, cause))
 	require.Equal(t, problem.Failure, problem.KindOf(full))
 	require.EqualError(t, full, "standard output cannot be written: no space left on device\n"+
-		"  Events that were not written are not checkpointed. Start again when it can be written.")
+		"  Events that were not written are not checkpointed. Restart when the output is writable.")
 }
 
-// The SDK does not say why it cannot connect.
+// The SDK does not report why it cannot connect.
 func TestNobodyListens(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -12,10 +12,10 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 )
 
-// lineEncoder writes lines of a file as events. Its output is that of [event.encode], which a test checks. Reflection
-// would take eight times as long, and most of the time of "tenure consume" on files.
+// lineEncoder encodes a file's lines as events. Its output matches [event.encode], which a test verifies. Reflection
+// would be eight times slower and would dominate the run time of "tenure consume" on files.
 type lineEncoder struct {
-	begin []byte // what all events of the partition begin with
+	begin []byte // the prefix shared by all events of the partition
 }
 
 func newLineEncoder(partition string) lineEncoder {
@@ -33,7 +33,7 @@ func (e lineEncoder) append(to []byte, line *filestream.Line) []byte {
 	return append(to, '}', '\n')
 }
 
-// appendString appends a text as a JSON string.
+// appendString appends text as a JSON string.
 func appendString(to, text []byte) []byte {
 	if isPlain(text) {
 		return append(append(append(to, '"'), text...), '"')
@@ -47,8 +47,8 @@ func appendString(to, text []byte) []byte {
 	return to
 }
 
-// isPlain reports whether a text is the same in JSON: it is ASCII without control characters, quotes and backslashes.
-// It checks eight bytes at a time.
+// isPlain reports whether text needs no escaping in JSON: it is ASCII without control characters, quotes or
+// backslashes. It checks eight bytes at a time.
 func isPlain(text []byte) bool {
 	const (
 		each = 0x0101010101010101
@@ -57,8 +57,8 @@ func isPlain(text []byte) bool {
 	for ; len(text) >= 8; text = text[8:] {
 		word := binary.LittleEndian.Uint64(text)
 		quote, backslash := word^'"'*each, word^'\\'*each
-		// A subtraction sets a byte's high bit if the byte is less than what is subtracted. A borrow from such a byte may
-		// set others, too, which changes nothing.
+		// A subtraction sets a byte's high bit if the byte is less than the subtrahend. A borrow from such a byte may set
+		// other high bits too, which does not change the result.
 		if (word|(word-' '*each)|(quote-each)|(backslash-each))&high != 0 {
 			return false
 		}

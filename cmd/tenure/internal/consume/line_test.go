@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 )
 
-// The encoder for lines of files writes the same as the general one.
+// The line encoder's output matches the general encoder's.
 func TestLinesAsEvents(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {

@@ -22,7 +22,7 @@ const (
 	// commandName identifies the processes of "tenure consume" in their records.
 	commandName = "consume"
 
-	// guardInterval is the shortest time between two checks of the group. Each check decodes all its ownerships.
+	// guardInterval is the minimum time between checks of the group. Each check decodes all of its ownerships.
 	guardInterval = 200 * time.Millisecond
 )
 
@@ -31,12 +31,12 @@ type guard struct {
 	config *Config
 	mirror *groups.Mirror
 
-	// hadOthers stays set when the other programs have left: one whose lease has expired may still have its links.
+	// hadOthers stays set after the other programs leave, because one whose lease has expired may still hold its links.
 	hadOthers atomic.Bool
 }
 
-// guarded calls run, unless other programs consume in the group. If one joins later, it cancels the context of run. In
-// both cases it returns an error that names them. With ShareGroup it allows them.
+// guarded calls run unless other programs consume in the group, and cancels run's context if one joins later. In both
+// cases it returns an error that names them. ShareGroup disables both checks.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
 	mirror, err := groups.New(storeaccess.Session(c.Store)).Watch(ctx, group, nil)
 	switch {
@@ -83,7 +83,8 @@ func (g *guard) forbidden(s *groups.Snapshot) []string {
 	return others
 }
 
-// awaitForbidden waits until [guard.forbidden] has a result. It returns nil if ctx is canceled or the store is closed.
+// awaitForbidden waits until [guard.forbidden] finds a program. It returns nil if ctx is canceled or the store is
+// closed.
 func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []string {
 	for g.mirror.Err() == nil && background.Pause(ctx, guardInterval) {
 		select {
@@ -100,8 +101,8 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 }
 
 // omitsOwnerLevel reports whether to open the next link without an owner level. Processes of this command need none
-// among themselves: links without one do not exclude each other, so the link of a paused process does not block the
-// next owner. The links of other programs have one, and do. See decision 56.
+// among themselves: such links do not exclude each other, so a paused process's link cannot block the next owner. Other
+// programs' links have an owner level and can. See decision 56.
 func (g *guard) omitsOwnerLevel() bool {
 	if g.config.ShareGroup {
 		g.forbidden(g.mirror.Snapshot()) // The last check may be older than this member's claim.
@@ -115,8 +116,8 @@ func (g *guard) isAlone() bool {
 	return len(s.Members) <= 1 && len(s.Gone) == 0 && len(otherPrograms(s)) == 0
 }
 
-// otherPrograms describes the members and owners that are not processes of "tenure consume", in the order of their IDs.
-// It includes members that are away within their grace.
+// otherPrograms describes the members and owners that are not "tenure consume" processes, sorted by ID. It includes
+// absent members that are within their grace.
 func otherPrograms(s *groups.Snapshot) []string {
 	kinds := make(map[string]string) // by owner ID
 	for _, o := range s.Ownerships {

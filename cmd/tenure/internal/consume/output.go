@@ -18,27 +18,26 @@ import (
 )
 
 const (
-	readInterval   = time.Millisecond       // between two checks how much of the pipe is unread
-	closedInterval = 100 * time.Millisecond // between two checks whether the pipe's reader has closed it
+	readInterval   = time.Millisecond       // between polls of the pipe's unread bytes
+	closedInterval = 100 * time.Millisecond // between checks for a closed pipe
 
-	// The number of bytes that are written at a time doubles if they are read within fastRead, and halves if that takes
-	// longer than slowRead. It begins with a single line, and ends with what the pipe can hold, so that writes do not
-	// block.
+	// The write size doubles if a write is read within fastRead, and halves if that takes longer than slowRead. It starts
+	// at a single line and is capped at the pipe's capacity, so that writes do not block.
 	fastRead    = 5 * time.Millisecond
 	slowRead    = 20 * time.Millisecond
 	firstSize   = 1
 	usualPipe   = 64 << 10
-	largestPipe = 1 << 20 // that Linux allows by default
+	largestPipe = 1 << 20 // Linux's default limit
 )
 
 var errOutput = errors.New("standard output failed")
 
 // output is standard output, shared by all partitions.
 //
-// Events that are unread in a pipe are neither printed nor unprinted: the reader may close the pipe before it reads
-// them, and this process cannot remove them when their partition moves. So output writes only as much at a time as the
-// reader reads within some milliseconds, and no more until the reader has taken all of that. For a slow reader that is
-// a single line. Partitions encode their next events meanwhile.
+// Unread events in a pipe are in limbo: the reader may close the pipe without reading them, and this process cannot
+// take them back when their partition moves. So output writes only as much as the reader consumes in a few
+// milliseconds, and waits for the pipe to empty before it writes more. For a slow reader, that is a single line.
+// Meanwhile, partitions encode their next events.
 type output struct {
 	w         io.Writer
 	pipe      syscall.Conn // nil if w is not a pipe
@@ -48,10 +47,10 @@ type output struct {
 	failed  atomic.Pointer[error]
 	written atomic.Int64 // bytes
 
-	lock    chan struct{} // a mutex for write and the next fields; waiting for it can end with a context
+	lock    chan struct{} // a cancelable mutex for write and the fields below
 	size    int           // how many bytes to write at a time
-	maxSize int           // what the pipe can hold
-	last    struct {      // write
+	maxSize int           // the pipe's capacity
+	last    struct {      // the previous write
 		began time.Time
 		size  int
 	}
@@ -75,8 +74,8 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 	return o
 }
 
-// printEvents prints a number of events, and waits until the pipe's reader has read them. If ctx ends first, it returns
-// ctx's cause.
+// printEvents prints a number of events and waits until the pipe's reader has read them. If ctx is canceled first, it
+// returns the cause.
 func (o *output) printEvents(ctx context.Context, events int, get func(i int) *event) error {
 	const enough = 256 << 10 // bytes to encode at a time
 	var lines bytes.Buffer
@@ -89,7 +88,7 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 		if err != nil {
 			return err
 		}
-		if n == 0 { // ctx has ended.
+		if n == 0 { // ctx is canceled.
 			break
 		}
 		lines.Next(n)
@@ -113,9 +112,9 @@ func (o *output) logUnread(events int) {
 	o.log.Warn("reader of standard output is too slow, events will be printed again", zap.Int("events", events))
 }
 
-// write waits until the pipe's reader has read everything, and then writes some of the lines: as many as the reader
-// reads within some milliseconds, but at least one. It returns their size, and how many bytes were written in total. If
-// ctx ends first, it writes nothing. After a failure, every call returns the same error.
+// write waits until the pipe is empty and then writes a prefix of lines: as many as the reader consumes in a few
+// milliseconds, but at least one. It returns the bytes written by this call and in total. If ctx is canceled first, it
+// writes nothing. After a failure, every call returns the same error.
 func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, err error) {
 	select {
 	case o.lock <- struct{}{}:
@@ -146,8 +145,8 @@ func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, e
 	return n, total, nil
 }
 
-// awaitRead waits until the pipe's reader has read the first bytes that were written, up to end. It returns false if
-// ctx ends first. It fails if the reader has closed the pipe, because the reader may not have handled what it has read.
+// awaitRead waits until the pipe's reader has read the output up to byte offset end. It returns false if ctx is
+// canceled first. It fails if the reader has closed the pipe, because the reader may not have handled what it read.
 func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err error) {
 	for poll := readInterval / 16; ; poll = min(poll+poll/4, readInterval) {
 		if isRead, err = o.isRead(end); isRead || err != nil || !background.Pause(ctx, poll) {
@@ -156,18 +155,17 @@ func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err err
 	}
 }
 
-// isRead reports whether the pipe's reader has read the first bytes that were written, up to end. If the output is not
-// a pipe, or the system does not report unread bytes, everything counts as read.
+// isRead reports whether the pipe's reader has read the output up to byte offset end. If the output is not a pipe, or
+// the system does not report unread bytes, everything counts as read.
 func (o *output) isRead(end int64) (bool, error) {
-	if err := o.check(); err != nil { // first, because nobody reads a closed pipe
+	if err := o.check(); err != nil { // first, because a closed pipe is never read
 		return false, err
 	}
 	written := o.written.Load() // before the next call, because the reader may read bytes of a later write
 	return written-int64(o.unread()) >= end, nil
 }
 
-// check returns the error that made the output fail, or nil. The output has also failed if the pipe's reader has closed
-// the pipe.
+// check returns the output's error, if any. A pipe that its reader has closed counts as an error.
 func (o *output) check() error {
 	if o.pipe != nil && pipes.IsClosed(o.pipe) {
 		return o.fail(syscall.EPIPE)
@@ -192,8 +190,8 @@ func (o *output) failure() error {
 	return nil
 }
 
-// watchPipe makes the output fail soon after the pipe's reader has closed it, even if there is nothing to write. It
-// ends when stop is called.
+// watchPipe fails the output soon after the reader closes the pipe, even if there is nothing to write. It runs until
+// stop is called.
 func (o *output) watchPipe() (stop func()) {
 	return background.Start(context.Background(), func(ctx context.Context) {
 		for o.check() == nil && background.Pause(ctx, closedInterval) { //nolint:revive // Writers get the error.

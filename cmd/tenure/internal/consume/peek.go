@@ -22,15 +22,15 @@ import (
 // Window selects the events that [Stream.Peek] prints. They start at [Request].From, unless Last is set.
 type Window struct {
 	Partitions []string // Defaults to all.
-	Last       int64    // start this many events before the end of each partition, if it is above 0
-	Count      int64    // stop after this many events in total, if it is above 0
+	Last       int64    // if positive, start this many events before the end of each partition
+	Count      int64    // if positive, stop after this many events in total
 	Follow     bool     // wait for new events at the end of each partition
 }
 
-// peekable is what [peek] needs of a stream.
+// peekable is the part of a stream that [peek] needs.
 type peekable struct {
 	list     func(context.Context) ([]string, error)
-	interval time.Duration // between two calls of list, with Follow
+	interval time.Duration // between calls to list, with Follow
 
 	// read emits a partition's events as lines. It starts at from unless w.Last is set, and obeys w.Follow.
 	read func(ctx context.Context, partition string, from azeventhubs.StartPosition, w Window, emit emitter) error
@@ -39,8 +39,8 @@ type peekable struct {
 // emitter prints complete lines. It is safe for concurrent use.
 type emitter func(lines []byte) error
 
-// errEnough ends a peek that has printed [Window].Count events.
-var errEnough = errors.New("all requested events are printed")
+// errCountReached stops a peek that has printed [Window].Count events.
+var errCountReached = errors.New("all requested events are printed")
 
 // peek prints the events in a window. If ctx is canceled, it returns the cause.
 func peek(
@@ -72,13 +72,13 @@ func peek(
 	for i := 0; i < len(ids) && err == nil; i++ {
 		err = s.read(ctx, ids[i], from, w, emit)
 	}
-	if err != nil && !errors.Is(err, errEnough) && ctx.Err() != nil {
+	if err != nil && !errors.Is(err, errCountReached) && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
 	if file, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, errOutput) {
 		return &problem.Error{What: "standard output cannot be written", Err: file.Err}
 	}
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errCountReached) {
 		return nil
 	}
 	return err
@@ -107,7 +107,7 @@ func (s peekable) follow(
 	}
 }
 
-// newEmitter returns an emitter that returns errEnough once it has printed count lines. 0 is no limit.
+// newEmitter returns an emitter that returns errCountReached after count lines. A count of 0 means no limit.
 func newEmitter(ctx context.Context, out *output, count int64) emitter {
 	var mu sync.Mutex
 	var printed int64
@@ -129,7 +129,7 @@ func newEmitter(ctx context.Context, out *output, count int64) emitter {
 			lines = lines[n:]
 		}
 		if count > 0 && printed == count {
-			return errEnough
+			return errCountReached
 		}
 		return nil
 	}

@@ -25,7 +25,7 @@ func pipeOf(w io.Writer) syscall.Conn {
 	return file
 }
 
-// unread returns how many bytes in the pipe are unread, or 0 if there is no pipe or the system does not say.
+// unread returns the number of unread bytes in the pipe, or 0 if there is no pipe or the system does not report it.
 func (o *output) unread() (count int) {
 	if o.pipe != nil {
 		pipes.Control(o.pipe, func(fd int) { count, _ = unix.IoctlGetInt(fd, countUnread) })

@@ -95,7 +95,7 @@ func TestPrintDoesNotWaitForAFile(t *testing.T) {
 	require.EqualValues(t, 1000, out.events.Load())
 }
 
-// The pipe's reader is slow for a while. Later it gets more at a time again.
+// The pipe's reader is slow for a while. Afterwards the writes grow again.
 func TestSlowReadersCanBecomeFast(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
@@ -118,8 +118,8 @@ func TestSlowReadersCanBecomeFast(t *testing.T) {
 	require.NoError(t, to.Close())
 }
 
-// A slow program reads many waiting lines. What it has handled is checkpointed meanwhile. When it reads a line, it has
-// handled the one before.
+// A slow program reads a backlog of lines, and what it has handled is checkpointed meanwhile. Reading a line means that
+// it has handled the previous one.
 func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
@@ -176,8 +176,8 @@ type onlyRuns struct {
 
 func (m onlyRuns) Run(ctx context.Context) error { return m.run(ctx) }
 
-// Ctrl-C ends the consumer, and the program that reads its output a moment later. The last checkpoint is written after
-// that, so it does not cover what the program has not handled.
+// Ctrl-C stops the consumer and, a moment later, the program that reads its output. The last checkpoint is written
+// after that, so it does not cover what the program has not handled.
 func TestTheReaderEndsWithTheConsumer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestTheReaderEndsWithTheConsumer(t *testing.T) {
 		}()
 		synctest.Wait()
 		signal()
-		pass(readerGrace / 2)
+		pass(readerExitDelay / 2)
 		require.NoError(t, from.Close())
 		require.Error(t, <-ended)
 		require.ErrorIs(t, beforeLastCheckpoint, syscall.EPIPE)

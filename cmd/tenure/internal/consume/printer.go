@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// maxUnsaved limits how many printed lines of a partition have no checkpoint, as a multiple of CheckpointCount. A
-	// fast reader takes thousands of lines while a checkpoint is being written.
+	// maxUnsaved limits a partition's printed but uncheckpointed lines, as a multiple of CheckpointCount. A fast reader
+	// consumes thousands of lines while one checkpoint is in flight.
 	maxUnsaved = 32
 
-	// saveInterval is the shortest time between two checkpoints because of CheckpointCount. A fast reader takes 1,000
-	// lines in a millisecond, and a checkpoint for each 1,000 would need as much processor time as the lines.
+	// saveInterval is the minimum time between checkpoints triggered by CheckpointCount. A fast reader consumes 1,000
+	// lines in a millisecond, and a checkpoint per 1,000 lines would cost as much CPU time as printing them.
 	saveInterval = 50 * time.Millisecond
 )
 
-// printer prints the lines of a file, and checkpoints those that the pipe's reader has read: when there are
-// CheckpointCount of them, and at most CheckpointInterval after a line. It goes on while a checkpoint is being written,
-// but stops if CheckpointInterval ends, or if there are too many lines without a checkpoint.
+// printer prints a file's lines and checkpoints those that the pipe's reader has read: every CheckpointCount lines, and
+// at most CheckpointInterval after a line. It keeps printing while a checkpoint is in flight, until CheckpointInterval
+// elapses or too many lines are uncheckpointed.
 type printer struct {
 	*filesConsumer
 
@@ -33,22 +33,22 @@ type printer struct {
 	log      *zap.Logger
 	encoder  lineEncoder
 
-	lines  []filestream.Line // that are not written yet
-	text   []byte            // the first of them, encoded
-	buffer []byte            // for text
+	lines  []filestream.Line // not yet written
+	text   []byte            // a prefix of lines, encoded
+	buffer []byte            // backs text
 
-	// These places are each after the last line that was written, that was read, that was read before the last piece, and
-	// that a checkpoint covers.
+	// Each place follows the last line that was, respectively: written, read, read before the latest chunk, and
+	// checkpointed.
 	written, read, before, saved filestream.Place
 
-	unread int       // lines from read to written. They were written in one piece.
-	end    int64     // of that piece, see [output.isRead]
-	readAt time.Time // when the last piece was found to be read
+	unread int       // lines between read and written, which form one chunk
+	end    int64     // the end of that chunk; see [output.isRead]
+	readAt time.Time // when the latest chunk was found to be read
 
-	due    time.Time        // when to write a checkpoint at the latest
-	saving chan error       // gets the result of the checkpoint that is being written; nil if there is none
+	due    time.Time        // the deadline for the next checkpoint
+	saving chan error       // receives the result of the checkpoint in flight; nil if there is none
 	began  time.Time        // when the last checkpoint began
-	next   filestream.Place // which it covers
+	next   filestream.Place // the place that checkpoint covers
 }
 
 func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestream.Follower) *printer {
@@ -59,8 +59,8 @@ func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestre
 	}
 }
 
-// run prints lines until receiving ends, and returns its error. The last position is checkpointed with the release of
-// the partition.
+// run prints lines until receiving is canceled, and returns that context's error. The final position is checkpointed
+// when the partition is released.
 func (p *printer) run(ctx, receiving context.Context) error {
 	defer p.awaitSaved()
 	for {
@@ -85,7 +85,7 @@ func (p *printer) run(ctx, receiving context.Context) error {
 				return err
 			}
 			p.awaitSaved()
-			p.before, p.due = p.read, time.Time{} // Otherwise they would be printed again with each try.
+			p.before, p.due = p.read, time.Time{} // Otherwise every retry would print these lines again.
 			return errors.Join(err, p.save())
 		}
 		if err := p.save(); err != nil {
@@ -105,7 +105,7 @@ func (p *printer) print(receiving context.Context) (err error) {
 		}
 	}
 	if len(p.text) == 0 {
-		// Large pieces, because the time until the reader has taken one is lost for the next.
+		// Encode large chunks, because the next write has to wait until the reader has consumed this one.
 		p.text = p.buffer[:0]
 		for i := range min(len(p.lines), maxUnsaved/2*min(p.CheckpointCount, len(p.lines))) {
 			p.text = p.encoder.append(p.text, &p.lines[i])
@@ -116,14 +116,14 @@ func (p *printer) print(receiving context.Context) (err error) {
 	if n == 0 || err != nil {
 		return err
 	}
-	p.markRead() // Otherwise the output would have written nothing.
+	p.markRead() // A successful write means that the previous chunk has been read.
 	p.unread, p.end = bytes.Count(p.text[:n], []byte("\n")), end
 	p.written = p.lines[p.unread-1].After()
 	p.text, p.lines = p.text[n:], p.lines[p.unread:]
 	return nil
 }
 
-// markRead notes that the pipe's reader has read all written lines.
+// markRead records that the pipe's reader has read all written lines.
 func (p *printer) markRead() {
 	if p.unread > 0 {
 		p.out.events.Add(int64(p.unread))
@@ -131,9 +131,9 @@ func (p *printer) markRead() {
 	}
 }
 
-// handled returns the place after the last line that the pipe's reader has handled. It may still be working on the last
-// ones that it has read, until it reads the next ones, or CheckpointInterval has passed without any. If it ended now, a
-// checkpoint that covers them would lose them.
+// handled returns the place after the last line that the pipe's reader has handled. The reader may still be working on
+// the latest chunk until it reads the next one, or until CheckpointInterval passes without new lines. If it exited now,
+// a checkpoint that covers the chunk would lose those lines.
 func (p *printer) handled() filestream.Place {
 	if p.out.pipe != nil && (p.unread > 0 || len(p.lines) > 0 || time.Since(p.readAt) < p.CheckpointInterval) {
 		return p.before
@@ -141,7 +141,7 @@ func (p *printer) handled() filestream.Place {
 	return p.read
 }
 
-// awaitRead waits until the pipe's reader has read all written lines. It fails if ctx ends first.
+// awaitRead waits until the pipe's reader has read all written lines. It fails if ctx is canceled first.
 func (p *printer) awaitRead(ctx context.Context) error {
 	isRead, err := p.out.awaitRead(ctx, p.end)
 	switch {
@@ -155,9 +155,9 @@ func (p *printer) awaitRead(ctx context.Context) error {
 	return nil
 }
 
-// save begins to write a checkpoint if one is due. It waits for the previous one only if that takes too long.
+// save starts a checkpoint if one is due. It waits for the checkpoint in flight only if that one is taking too long.
 func (p *printer) save() error {
-	// If the pipe's reader has ended, it may not have handled what it has read.
+	// If the pipe's reader has exited, it may not have handled what it read.
 	isRead, err := p.out.isRead(p.end)
 	switch {
 	case err != nil:
@@ -186,14 +186,14 @@ func (p *printer) save() error {
 	return nil
 }
 
-// isFar reports whether there are so many times CheckpointCount lines before a place that no checkpoint covers. A file
-// that was replaced begins again at line 0.
+// isFar reports whether at least times × CheckpointCount lines before a place are uncheckpointed. It is also true for a
+// replaced file, which restarts at line 0.
 func (p *printer) isFar(at filestream.Place, times int64) bool {
 	lines := at.Line - p.saved.Line
 	return lines < 0 || lines/times >= int64(p.CheckpointCount)
 }
 
-// awaitSaved waits until no checkpoint is being written. One that fails cancels the handler's contexts.
+// awaitSaved waits for the checkpoint in flight, if any. A failed checkpoint cancels the handler's contexts.
 func (p *printer) awaitSaved() {
 	if p.saving == nil {
 		return

@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// Request says which stream to open, and for whom.
+// Request describes the stream to open and its reader.
 type Request struct {
 	// Group may be zero for [Stream.Peek], if the stream does not need it.
 	Group tenure.Group
@@ -26,39 +26,39 @@ type Request struct {
 	// positions.
 	OwnerID string
 
-	// From is where a member begins partitions without a checkpoint.
+	// From is the start position for partitions without a checkpoint.
 	From azeventhubs.StartPosition
 
-	// Owners has the ownership of each partition whose reader the stream may disconnect to find a position.
+	// Owners holds, by partition, the owners that the stream may disconnect to find a position.
 	Owners map[string]tenure.Ownership
 
 	Lookup func(variable string) string // returns the value of an environment variable
 	Log    *zap.Logger
 }
 
-// Stream is the stream of a group. To add one, implement it, and let [Flags.Open] open it.
+// Stream is a group's event stream. To add a source, implement Stream and extend [Flags.Open].
 type Stream interface {
-	// Group returns the group with the stream's own names. An event hub knows its namespace, for example.
+	// Group returns the group, completed with the names that the stream knows, such as an event hub's namespace.
 	Group() tenure.Group
 
 	// Check connects to the stream, to find problems before any work begins.
 	Check(ctx context.Context) error
 
-	// Consume joins the group and prints events until ctx ends. Then it checkpoints the printed events, releases its
-	// partitions and returns nil. It returns an error earlier if the output or the member fails.
+	// Consume joins the group and prints events until ctx is canceled. Then it checkpoints the printed events, releases
+	// its partitions and returns nil. It returns early with an error if the output or the member fails.
 	Consume(ctx context.Context, config Config) error
 
 	// Peek prints events without joining the group. It writes nothing else, and disconnects no reader.
 	Peek(ctx context.Context, to io.Writer, w Window) error
 
-	// Lag returns how many events a partition has after a position, which may be zero, without those that are processed.
+	// Lag returns the number of a partition's events after a position, which may be zero, excluding the processed runs.
 	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Run) (int64, error)
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time is
 	// zero. With a checkpoint there, a member resumes with the first event at or after the time.
 	PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error)
 
-	// Complete adds to an imported checkpoint what the stream knows of its position.
+	// Complete fills in the parts of an imported checkpoint's position that the stream can look up.
 	Complete(ctx context.Context, checkpoint tenure.Checkpoint) (tenure.Checkpoint, error)
 
 	// Generation returns the generation of new positions.
@@ -76,7 +76,7 @@ func (f *Flags) Define(flags *pflag.FlagSet, value, purpose string) {
 	flags.StringVar(&f.source, "source", value, purpose+": eventhubs or files:DIR")
 }
 
-// Given reports whether there is a --source.
+// Given reports whether --source is set.
 func (f *Flags) Given() bool { return f.source != "" }
 
 // IsHub reports whether --source selects Event Hubs.
@@ -98,8 +98,7 @@ func (f *Flags) Open(r Request) (Stream, error) {
 	return OpenFiles(dir, r)
 }
 
-// ParsePosition parses a start position: earliest, latest, offset:N, sequence:N or a time in the format of RFC 3339.
-// The position includes the event that it names.
+// ParsePosition parses an inclusive start position: earliest, latest, offset:N, sequence:N or an RFC 3339 time.
 func ParsePosition(text string) (azeventhubs.StartPosition, error) {
 	yes := true
 	kind, value, _ := strings.Cut(text, ":")

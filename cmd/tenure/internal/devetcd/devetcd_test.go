@@ -69,7 +69,7 @@ func serve(dir, linger string) error {
 	return nil
 }
 
-// client opens a session, prints its endpoint, and waits until standard input ends.
+// client opens a session, prints its endpoint, and waits for EOF on standard input.
 func client(dir, linger string) error {
 	session, err := devetcd.Open(context.Background(), dir, []string{os.Args[0], "serve", dir, linger}, zap.NewNop())
 	if err != nil {
@@ -92,7 +92,7 @@ func pidIn(t *testing.T, dir string) int {
 	return pid
 }
 
-// newFolder returns a data folder. The test ends only when the folder's server has.
+// newFolder returns a data folder. The test's cleanup waits for the folder's server to exit.
 func newFolder(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "d%20 v") // URLs escape this name.
@@ -100,7 +100,7 @@ func newFolder(t *testing.T) string {
 	return dir
 }
 
-// awaitEnd waits until the folder's server has ended.
+// awaitEnd waits until the folder's server has exited.
 func awaitEnd(t *testing.T, dir string) {
 	t.Helper()
 	if _, err := os.Stat(dir); err != nil {
@@ -280,7 +280,7 @@ func TestNewClientsWhileTheServerEnds(t *testing.T) {
 		}
 		put(t, session.Endpoint(), strconv.Itoa(i))
 		require.NoError(t, session.Close())
-		// The next client starts at about the time at which the server ends.
+		// The next client starts just as the server is exiting.
 		<-time.After(linger + time.Duration(random.Int64N(int64(150*time.Millisecond))))
 	}
 }

@@ -26,11 +26,10 @@ func Exists(dir string) bool {
 // maxSocketPath is the maximum length of a socket's path on macOS. Linux allows 4 bytes more.
 const maxSocketPath = 103
 
-// writableByOthers are the write permissions of a folder's group and of all other users.
+// writableByOthers masks the group and world write permissions.
 const writableByOthers = 0o022
 
-// create creates the folder if it does not exist, and checks that only this user may write to it, and that it
-// has no foreign files.
+// create creates the folder if needed, and checks that only this user can write to it and that it has no foreign files.
 func (f folder) create() error {
 	if n := len(f.socket()); n > maxSocketPath {
 		return fmt.Errorf("the path of the --dev data folder is %d bytes too long; choose another with --dev-dir: %s",
@@ -54,7 +53,7 @@ func (f folder) create() error {
 	return f.adopt()
 }
 
-// marker is the file that shows that all files in the folder are the server's.
+// marker is the file that marks the whole folder as belonging to the server.
 const marker = ".tenure-dev"
 
 // adopt marks an empty folder, and refuses one with files but no marker: the server replaces files such as "new" and
@@ -69,7 +68,7 @@ func (f folder) adopt() error {
 		return nil
 	}
 	for _, file := range files {
-		// Processes that outlive a removed folder create its locks again. Locking changes no file.
+		// Processes that outlive a removed folder recreate its lock files. Locking modifies no file.
 		if name := file.Name(); name != "clients" && name != "server" {
 			return fmt.Errorf("the --dev data folder %s has files that --dev did not create, such as %q; choose an empty or "+
 				"a new folder with --dev-dir", f, name)
@@ -81,8 +80,8 @@ func (f folder) adopt() error {
 	return nil
 }
 
-// isFree reports whether the folder has no server, not even one that is starting or ending. If it cannot check, it
-// returns true: the caller then starts a server, whose log says what is wrong.
+// isFree reports whether the folder has no server, not even one that is starting or stopping. If the check fails, it
+// returns true: the caller then starts a server, which logs the problem.
 func (f folder) isFree() bool {
 	server := f.lock("server")
 	free, err := server.TryLock()

@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// Forward passes connections at a listener on to the server until ctx ends. It closes the listener. A connection ends
-// when the server has ended; the next one leads to the server that the session has started instead.
+// Forward proxies the listener's connections to the server until ctx is canceled, and closes the listener. If the
+// server exits, its connections are closed, and new ones reach the replacement that the session starts.
 func (s *Session) Forward(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -29,7 +29,7 @@ func (s *Session) Forward(ctx context.Context, listener net.Listener) error {
 		open.Go(func() {
 			server, err := (&net.Dialer{}).DialContext(ctx, "unix", s.folder.socket())
 			if err != nil {
-				_ = client.Close() // The client connects again.
+				_ = client.Close() // The client reconnects.
 				return
 			}
 			join(ctx, client, server)
@@ -37,7 +37,7 @@ func (s *Session) Forward(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// join copies what each connection receives to the other one, until one of them ends or ctx does.
+// join copies data in both directions until either connection closes or ctx is canceled.
 func join(ctx context.Context, a, b net.Conn) {
 	closeBoth := func() { _ = errors.Join(a.Close(), b.Close()) }
 	stop := context.AfterFunc(ctx, closeBoth)

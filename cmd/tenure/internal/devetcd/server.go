@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// DefaultLinger is how long the server continues after its last client has ended, so that consecutive commands share
+	// DefaultLinger is how long the server keeps running after its last client exits, so that consecutive commands share
 	// one server.
 	DefaultLinger = 5 * time.Second
 
 	clientsInterval = 100 * time.Millisecond
 	readyTimeout    = time.Minute
 
-	// quota is the maximum size of the database in bytes. etcd's default of 2 GiB is much for a laptop. A development
-	// fleet needs far less, because the history is compacted every few minutes.
+	// quota is the maximum size of the database in bytes. etcd's default of 2 GiB is a lot for a laptop, and a
+	// development fleet needs far less, because the history is compacted every few minutes.
 	quota = 512 << 20
 )
 
-// ErrInUse means that the folder has another server.
+// ErrInUse means that another server is using the folder.
 var ErrInUse = errors.New("another etcd serves the --dev data folder")
 
-// Serve runs the folder's etcd until it has had no clients for the linger, or until ctx ends.
+// Serve runs the folder's etcd until it has had no clients for the linger, or until ctx is canceled.
 func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	defer syscall.Umask(syscall.Umask(0o077)) // Only this user may access the socket and files.
 	f := folder(dir)
@@ -41,7 +41,7 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 		return err
 	}
 	server := f.lock("server")
-	waiting, cancel := context.WithTimeout(ctx, 10*lockInterval) // Clients hold the lock for moments.
+	waiting, cancel := context.WithTimeout(ctx, 10*lockInterval) // Clients hold the lock only briefly.
 	defer cancel()
 	switch _, err := server.TryLockContext(waiting, lockInterval); {
 	case ctx.Err() != nil:
@@ -55,8 +55,8 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	defer func() { err = errors.Join(err, server.Unlock()) }()
 	starting := f.path("new")
 	etcd, err := Embed(ctx, f.path("data"), starting, func(c *embed.Config) {
-		// etcd then answers only gRPC at the folder's socket, to which [Session.Forward] leads. Its HTTP pages would be open
-		// to every website in the user's browser.
+		// This leaves only gRPC on the socket that [Session.Forward] exposes. etcd's HTTP endpoints would be open to every
+		// website in the user's browser.
 		c.ListenClientHttpUrls = []url.URL{{Scheme: "unix", Path: f.path("http")}}
 		c.AutoCompactionMode = embed.CompactorModePeriodic
 		c.AutoCompactionRetention = "5m"
@@ -65,7 +65,7 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 		c.LogLevel = zapcore.ErrorLevel.String()
 	})
 	if ctx.Err() != nil {
-		return nil // Ending is not an error.
+		return nil // Cancellation is not an error.
 	}
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 }
 
 // awaitUnused waits until no client has held the clients lock for the linger, and keeps the lock. It also returns nil
-// when ctx ends.
+// when ctx is canceled.
 func awaitUnused(ctx context.Context, clients *flock.Flock, linger time.Duration, failed <-chan error) error {
 	for lastUsed := time.Now(); background.Pause(ctx, clientsInterval); {
 		if len(failed) > 0 {
@@ -102,8 +102,7 @@ func awaitUnused(ctx context.Context, clients *flock.Flock, linger time.Duration
 	return nil
 }
 
-// Embed starts a single-member etcd in this process, which listens only at a socket. It returns when etcd serves
-// requests.
+// Embed starts a single-node etcd in this process, listening only on a Unix socket. It returns once etcd is ready.
 func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config)) (*embed.Etcd, error) {
 	c := embed.NewConfig()
 	c.Name = "tenure-dev"

@@ -36,8 +36,8 @@ type Session struct {
 	stopWatching func()
 }
 
-// Open opens a session. It starts the folder's server if there is none, and returns when the server answers. The
-// session continues when ctx ends. command is a program with arguments that calls [Serve] for the same folder.
+// Open opens a session. It starts the folder's server if needed, and returns once the server responds. The session
+// outlives ctx. command is a command line that calls [Serve] for the same folder.
 func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*Session, error) {
 	s := &Session{folder: folder(dir), command: command, log: log, lock: folder(dir).lock("clients")}
 	if err := s.connect(ctx); err != nil {
@@ -55,7 +55,7 @@ func (s *Session) connect(ctx context.Context) error {
 	if err := s.folder.create(); err != nil {
 		return err
 	}
-	// Lock before looking for a server: one that is ending holds the lock until it has ended.
+	// Lock before looking for a server: one that is shutting down holds the lock until it has exited.
 	clients := s.folder.lock("clients")
 	if _, err := clients.TryRLockContext(ctx, lockInterval); err != nil {
 		return fmt.Errorf("the --dev data folder cannot be used, or its last etcd does not end: %w", err)
@@ -69,7 +69,7 @@ func (s *Session) connect(ctx context.Context) error {
 		case ended == nil && s.folder.isFree():
 			ended, err = s.spawn()
 		case len(ended) > 0:
-			// Without an error, the server ended because there was another one, which may have ended since.
+			// A nil error means that the server yielded to another one, which may have exited since.
 			err = <-ended
 			ended = nil
 		}
@@ -90,7 +90,7 @@ func (s *Session) Endpoint() string {
 	return endpoint.String()
 }
 
-// Close closes the session. The server ends automatically when it has no clients. Close can be called more than once.
+// Close closes the session. The server exits by itself once it has no clients. Close is idempotent.
 func (s *Session) Close() error {
 	s.stopWatching()
 	if err := s.lock.Unlock(); err != nil {
@@ -99,7 +99,7 @@ func (s *Session) Close() error {
 	return nil
 }
 
-// watch restarts the server when it has ended.
+// watch restarts the server whenever it exits.
 func (s *Session) watch(ctx context.Context) {
 	for background.Pause(ctx, watchInterval) {
 		if s.serverAnswers(ctx) {
@@ -107,7 +107,7 @@ func (s *Session) watch(ctx context.Context) {
 		}
 		s.log.Warn("dev etcd ended, restarting it", zap.String("dir", string(s.folder)))
 		if _, err := os.Stat(string(s.folder)); errors.Is(err, fs.ErrNotExist) {
-			background.Pause(ctx, watchInterval) // The old server ends without its folder. Do not start another before.
+			background.Pause(ctx, watchInterval) // Give the old server time to notice and exit.
 		}
 		if err := s.connect(ctx); err != nil && ctx.Err() == nil {
 			s.log.Error("dev etcd restart failed (will retry)", zap.Error(err))
@@ -122,8 +122,7 @@ func (s *Session) serverAnswers(ctx context.Context) bool {
 }
 
 // spawn starts the server as a detached process. It has its own session and no terminal, and does not inherit this
-// process's standard streams, working directory or secrets. The channel receives the server's error, or nil, when it
-// ends.
+// process's standard I/O, working directory or secrets. When the server exits, the channel receives its error or nil.
 func (s *Session) spawn() (<-chan error, error) {
 	log, err := os.OpenFile(s.folder.logFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
@@ -131,12 +130,12 @@ func (s *Session) spawn() (<-chan error, error) {
 	}
 	defer log.Close() //nolint:errcheck // The child has its own copy.
 
-	command := exec.Command(s.command[0], s.command[1:]...) //nolint:noctx // The server continues when this process ends.
+	command := exec.Command(s.command[0], s.command[1:]...) //nolint:noctx // The server outlives this process.
 	command.Dir = string(s.folder)
 	// This process's environment may contain a connection string, and the server may outlive this process.
 	command.Env = []string{"GOCOVERDIR=" + os.Getenv("GOCOVERDIR")}
 	command.Stdout, command.Stderr = log, log
-	// In a session of its own, the server gets no signals from this terminal or process group.
+	// In its own session, the server gets no signals from this terminal or process group.
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := command.Start(); err != nil {
 		return nil, fmt.Errorf("start the --dev etcd: %w", err)
@@ -144,7 +143,7 @@ func (s *Session) spawn() (<-chan error, error) {
 	s.log.Info("dev etcd started", zap.String("dir", string(s.folder)),
 		zap.Int("pid", command.Process.Pid))
 	ended := make(chan error, 1)
-	// Nothing waits for this goroutine: it ends with the server, which may outlive this process.
+	// Nothing waits for this goroutine: it runs as long as the server, which may outlive this process.
 	go func() {
 		err := command.Wait()
 		if err != nil {

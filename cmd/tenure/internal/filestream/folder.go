@@ -30,7 +30,7 @@ type Folder struct {
 	open    atomic.Int64
 }
 
-// Open returns the folder with that path. It fails if the path is not a folder, or cannot be read.
+// Open opens the folder at path. It fails if path is not a readable folder.
 func Open(path string, log *zap.Logger) (*Folder, error) {
 	info, err := os.Stat(path)
 	switch {
@@ -44,8 +44,8 @@ func Open(path string, log *zap.Logger) (*Folder, error) {
 	return f, err
 }
 
-// Partitions returns the sorted names of the files that are partitions. info identifies the folder: its path leads to
-// another one when a file system is mounted or unmounted.
+// Partitions returns the sorted names of the files that are partitions. info identifies the folder itself, since its
+// path resolves to a different one when a file system is mounted or unmounted.
 func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 	dir, err := os.Open(f.dir)
 	if err != nil {
@@ -83,7 +83,7 @@ func (f *Folder) Reading() (names []string) {
 	return names
 }
 
-// isIgnored reports whether a name is that of a hidden or compressed file, or of an editor's backup.
+// isIgnored reports whether name denotes a hidden file, a compressed file or an editor's backup.
 func isIgnored(name string) bool {
 	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") ||
 		slices.Contains([]string{".gz", ".bz2", ".xz", ".zst"}, filepath.Ext(name))
@@ -101,8 +101,8 @@ func (f *Folder) isFile(entry fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && !slices.Contains([]string{".", f.dir}, filepath.Dir(target))
 }
 
-// openAt opens a partition's file at a place, and finds out what is unknown of the place. It returns errReplaced if the
-// file does not begin with what was read, and a [fs.PathError] if it cannot be read.
+// openAt opens a partition's file at a place and resolves the place's unknown fields. It returns errReplaced if the
+// file no longer starts with the content already read, and a [fs.PathError] if the file is unreadable.
 func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.File, from Place, err error) {
 	path := filepath.Join(f.dir, name)
 	if name != filepath.Base(name) || isIgnored(name) { // Names also come from etcd, and may be paths.
@@ -146,8 +146,7 @@ func (f *Folder) close(file *os.File) {
 	f.open.Add(-1)
 }
 
-// Lag returns how many complete lines a partition has after a place. It counts each line once, however often it is
-// called.
+// Lag returns the number of complete lines after a place. Repeated calls count each line only once.
 func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64, err error) {
 	file, at, err := f.openAt(ctx, name, from)
 	if errors.Is(err, errReplaced) {
@@ -167,8 +166,8 @@ func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64,
 	return end.Line - at.Line, err
 }
 
-// Read calls each with the complete lines of a partition from a place on, some at a time. It returns at the size that
-// the file has now, even if it keeps growing.
+// Read calls each with batches of a partition's complete lines, starting at from. It stops at the file's current size,
+// even if the file keeps growing.
 func (f *Folder) Read(ctx context.Context, name string, from Place, each func([]Line) error) error {
 	file, at, err := f.openAt(ctx, name, from)
 	if err != nil {

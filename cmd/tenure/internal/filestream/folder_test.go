@@ -68,7 +68,7 @@ func TestNamesCannotLeaveTheFolder(t *testing.T) {
 	}
 }
 
-// The lag of a large file is requested often, also if its partition is not read for a while.
+// The lag of a large file is requested often, even if its partition is not read for a while.
 func TestLagReadsEachLineOnce(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)

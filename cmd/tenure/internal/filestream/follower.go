@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	pollInterval  = 50 * time.Millisecond  // between two looks at a file
-	pollPause     = 100 * time.Microsecond // added for each open file, so that thousands need little processor time
-	retryInterval = time.Second            // between two attempts to open a file
+	pollInterval  = 50 * time.Millisecond  // between polls of a file
+	pollPause     = 100 * time.Microsecond // added per open file, so that thousands need little CPU time
+	retryInterval = time.Second            // between attempts to open a file
 
 	// saveTime is how long a file may be missing or incomplete while a program saves it.
 	saveTime = time.Second
@@ -29,14 +29,14 @@ type Follower struct {
 	name   string
 	at     Place // the next line to return
 
-	last    *part    // that was read; nil if there were no more complete lines
+	last    *part    // the part read last; nil if there were no more complete lines
 	file    *os.File // nil while it is closed
 	info    fs.FileInfo
 	size    int64     // the file's size when there were no more complete lines
-	changed time.Time // since when the partition's file is missing, or does not begin with what was read
+	changed time.Time // when the file was first found missing or replaced
 }
 
-// Follow returns a follower that begins at a place of a partition. It waits while the partition's file does not exist.
+// Follow returns a follower that starts at a place in a partition. It waits for the partition's file to exist.
 func (f *Folder) Follow(ctx context.Context, name string, from Place) (*Follower, error) {
 	follower := &Follower{folder: f, name: name, at: from}
 	for follower.file == nil {
@@ -53,8 +53,8 @@ func (f *Folder) Follow(ctx context.Context, name string, from Place) (*Follower
 // Place returns the place of the next line.
 func (f *Follower) Place() Place { return f.at }
 
-// Next waits until there are lines, and returns them. They are valid until the next call. It returns ctx's error if ctx
-// ends first.
+// Next waits for lines and returns them. They are valid until the next call. If ctx is canceled first, Next returns its
+// error.
 func (f *Follower) Next(ctx context.Context) ([]Line, error) {
 	for ctx.Err() == nil {
 		if err := f.find(ctx); err != nil {
@@ -63,7 +63,7 @@ func (f *Follower) Next(ctx context.Context) ([]Line, error) {
 		lines, err := f.read()
 		open := f.folder.open.Load()
 		if 4*open > 3*f.folder.maxOpen {
-			f.close() // Other followers need to open theirs, and the caller may need long to handle the lines.
+			f.close() // Other followers need descriptors, and the caller may be slow to handle the lines.
 		}
 		if lines != nil || err != nil {
 			return lines, err
@@ -103,8 +103,8 @@ func (f *Follower) read() ([]Line, error) {
 	return lines, err
 }
 
-// find opens the partition's file, unless it is open already. If another file has the name now, the follower continues
-// in that one if it begins with what was read. Otherwise the follower reads the old file to its end first.
+// find opens the partition's file unless it is already open. If the name now refers to a different file that starts
+// with the content already read, the follower switches to it. Otherwise it first reads the old file to its end.
 func (f *Follower) find(ctx context.Context) error {
 	if f.file != nil {
 		info, err := os.Stat(filepath.Join(f.folder.dir, f.name))

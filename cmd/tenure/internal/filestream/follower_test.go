@@ -39,7 +39,7 @@ func TestNextReturnsNewLinesAtOnce(t *testing.T) {
 		require.Equal(t, []string{"two"}, texts(n.lines))
 		require.LessOrEqual(t, n.after, time.Minute+pollInterval)
 
-		// The unfinished line is returned only when its end has been written.
+		// An incomplete line is returned only once its terminator is written.
 		waiting = s.next(t.Context(), f)
 		passMinute()
 		s.appendTo("file", "e")
@@ -89,8 +89,8 @@ func TestTooLongLineFails(t *testing.T) {
 	}
 }
 
-// A file that begins with what was read of it is the same stream, whichever way it was written. Any other is a new one,
-// and is read from its first line. Both the follower that read the old file and the partition's next owner notice.
+// A file that starts with the content already read is the same stream, however it was written. Any other file is a new
+// stream, and is read from its first line. Both the old file's follower and the partition's next owner detect this.
 func TestReplacedFile(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("the same line\n", hashSize)
@@ -172,7 +172,7 @@ func TestReplacedFile(t *testing.T) {
 // textsOf returns the complete lines of a file's content.
 func textsOf(content string) []string { return texts(linesOf([]byte(content))) }
 
-// A deleted file is read to its end, also if processes still write to it. Then it is closed.
+// A deleted file is read to its end, even if processes still write to it. Then it is closed.
 func TestDeletedFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -203,8 +203,7 @@ func TestDeletedFile(t *testing.T) {
 	})
 }
 
-// A process that does not append continues at its old offset after its file was truncated. Before that, the file then
-// has zeros.
+// A writer without O_APPEND continues at its old offset after its file is truncated, which leaves leading NUL bytes.
 func TestZerosAtTheStart(t *testing.T) {
 	t.Parallel()
 	for _, zeros := range []int{1, readSize, 3*MaxLine + 1} {

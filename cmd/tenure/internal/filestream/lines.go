@@ -14,25 +14,25 @@ import (
 	"strings"
 )
 
-// MaxLine is the maximum size of a line in bytes, including its end. It is about the maximum size of an event in Event
-// Hubs.
+// MaxLine is the maximum size of a line in bytes, including its terminator. It roughly matches the maximum event size
+// of Event Hubs.
 const MaxLine = 1 << 20
 
 const (
 	readSize = 256 << 10 // bytes to read at a time, unless a line is longer
-	hashSize = 1 << 10   // how many bytes at the start of a file, and how many before a place, identify the file
+	hashSize = 1 << 10   // bytes hashed at the start of a file, and before a place, to identify the file
 )
 
 // Line is one line of a file. It is valid until the follower reads the next ones.
 type Line struct {
 	Number int64
-	Offset int64  // after the line's end
-	Text   []byte // without the line's end
+	Offset int64  // after the terminator
+	Text   []byte // without the terminator
 
 	of *part
 }
 
-// part is a part of a file. The next part can be read into the same memory.
+// part is a buffered section of a file. Its memory is reused for the next section.
 type part struct {
 	head  [hashSize]byte // the file's first bytes
 	data  []byte
@@ -40,11 +40,11 @@ type part struct {
 	lines []Line
 }
 
-// errReplaced means that a file does not begin with what was read.
+// errReplaced means that a file no longer starts with the content already read.
 var errReplaced = errors.New("the file does not begin with what was read of it")
 
-// read reads up to size bytes from a place on. It checks afterwards that the file still begins with what was read up to
-// the place. So it never returns bytes of a file that was truncated and written again in the meantime.
+// read reads up to size bytes starting at a place. It verifies the place's hash afterwards, so it never returns bytes
+// from a file that was truncated and rewritten in the meantime.
 func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 	info, err := file.Stat()
 	if err != nil {
@@ -67,9 +67,9 @@ func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 	return p.data[before:], nil
 }
 
-// complete returns the text of the complete lines from a place on: some of them, or none if there are none. It leaves
-// out zeros before the first line, so that the text may begin later. They can be many: a process that does not append
-// continues at its old offset after its file was truncated.
+// complete returns the text of some complete lines starting at a place, or nothing if there are none. It skips leading
+// NUL bytes, so from may be later than at. There can be many: a writer without O_APPEND continues at its old offset
+// after its file is truncated.
 func (p *part) complete(file *os.File, at Place) (text []byte, from Place, err error) {
 	for size := int64(readSize); ; {
 		text, err := p.read(file, at, size)
@@ -110,11 +110,11 @@ func (p *part) next(file *os.File, at Place) ([]Line, error) {
 	return p.lines, nil
 }
 
-// seek returns the first place from which on a line is not before another place. That is after the last complete line
-// if the file ends earlier.
+// seek reads forward from a place and returns the start of the first line that is not before to. If the file ends
+// earlier, it returns the place after the last complete line.
 func seek(ctx context.Context, file *os.File, from, to Place) (Place, error) {
 	for p := (&part{}); ctx.Err() == nil; {
-		if to == Latest() { // Counting lines is enough, and each member counts those of all its files.
+		if to == Latest() { // Counting newlines is faster, and each member does this for all its files.
 			text, at, err := p.complete(file, from)
 			if len(text) == 0 || err != nil {
 				return from, err
@@ -142,7 +142,7 @@ func seek(ctx context.Context, file *os.File, from, to Place) (Place, error) {
 // After returns the place to resume from when the line has been handled.
 func (l Line) After() Place { return l.of.place(l.Number+1, l.Offset) }
 
-// place returns the place with these numbers, which must be in the part.
+// place returns the place with the given line number and offset, which must lie within the part.
 func (p *part) place(line, offset int64) Place {
 	at := Place{Line: line, Offset: offset}
 	if size := min(offset, hashSize); size > 0 {
@@ -158,8 +158,9 @@ func (p *part) place(line, offset int64) Place {
 //
 //	41500@9f86d081884c7d65
 //
-// Before the "@" is the byte offset. After it is a hash of the file's first KiB, and of the KiB before the offset. It
-// shows whether a file still begins with what was read, on any machine. Operators may leave it out.
+// The number before the "@" is the byte offset. The rest is a hash of the file's first KiB and of the KiB before the
+// offset, with which any machine can verify that the file still starts with the content already read. Operators may
+// omit the hash.
 //
 // The zero value is the start of a file.
 type Place struct {
@@ -168,8 +169,8 @@ type Place struct {
 	hash   uint64
 }
 
-// Unknown is a line number or offset that has to be found by reading the file. If both are unknown, the place is after
-// the last complete line.
+// Unknown stands for a line number or offset that must be found by reading the file. If both are unknown, the place is
+// after the last complete line.
 const Unknown = math.MaxInt64
 
 // Latest returns the place after the last complete line.
@@ -186,7 +187,7 @@ func (p Place) String() string {
 	return fmt.Sprintf("%d@%016x", p.Offset, p.hash)
 }
 
-// Parse returns the place of a line from the text that [Place.String] returned. The line's number may be [Unknown].
+// Parse is the inverse of [Place.String]. line is the line number, and may be [Unknown].
 func Parse(line int64, text string) (Place, error) {
 	offset, hash, hasHash := strings.Cut(text, "@")
 	p := Place{Line: line}

@@ -1,4 +1,4 @@
-// Package lines reads lines of a limited size from clients and workers.
+// Package lines reads size-limited lines from clients and workers.
 package lines
 
 import (
@@ -7,11 +7,11 @@ import (
 	"fmt"
 )
 
-// ErrTooLong means that a line is longer than the limit. The next line can be read.
+// ErrTooLong means that a line exceeds the limit. The caller can continue with the next line.
 var ErrTooLong = errors.New("the line is too long")
 
-// Read returns the next line with its newline. If it is longer than limit bytes, Read returns [ErrTooLong]. If there is
-// no newline, it returns the rest and the error of the reader.
+// Read returns the next line, including its newline, or [ErrTooLong] if the line is longer than limit bytes. If the
+// input ends without a newline, Read returns the remaining bytes and the reader's error.
 func Read(from *bufio.Reader, limit int) ([]byte, error) {
 	var line []byte
 	for isLong := false; ; {

@@ -1,4 +1,4 @@
-// Package pipes asks the system about pipes and open files.
+// Package pipes queries the operating system about pipes and file descriptors.
 package pipes
 
 import (
@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxFiles returns how many files this process may have open.
+// MaxFiles returns this process's limit on open files.
 func MaxFiles() int {
 	var limit unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)    // It cannot fail.
@@ -22,7 +22,7 @@ func Control(file syscall.Conn, f func(fd int)) {
 	}
 }
 
-// IsClosed reports whether no process has the other end of a pipe open.
+// IsClosed reports whether all processes have closed the other end of a pipe.
 func IsClosed(end syscall.Conn) (closed bool) {
 	Control(end, func(fd int) {
 		poll := []unix.PollFd{{Fd: int32(fd)}} //nolint:gosec // Descriptors are small numbers.

@@ -16,28 +16,28 @@ as lines to descriptor 3, and reads their outcomes from descriptor 4. docs/worke
 All workers run under a second process, the guard (see package guard), which kills them when the lease can no longer be
 trusted.
 
-Many launchers do not pass descriptors 3 and 4 on to their programs. Those programs open them through the supervisor's
-/proc directory instead. So the supervisor reads on when no process has descriptor 3 open, until all processes of the
-worker's group have exited.
+Many launchers do not pass descriptors 3 and 4 on to their programs, which open them through the supervisor's /proc
+directory instead. The supervisor therefore keeps reading even when no process has descriptor 3 open, until the worker's
+whole process group has exited.
 
 # States
 
-	running ── exits ───────────────────────────► exited ──► group empty ──► descriptor 3 read to its end
+	running ── exits ───────────────────────────► exited ──► group empty ──► descriptor 3 read to EOF
 	  │                                            ▲  ▲
 	  ├── partition draining: SIGTERM ─────────────┘  │
 	  │     SIGKILL when the drain times out          │
 	  └── partition lost: SIGTERM ────────────────────┘
 	        SIGKILL after StopTimeout
 
-A job has the rule of job.Whole: a drain sends no signal, and exit status 0 means that the part is done. The worker is
-signaled only when the ownership ends, and then its exit does not count. Workers that can stop midway
-(Options.Interruptible) get SIGTERM at a drain, and report on descriptor 3 that their part is done. In neither case does
-the meaning of an exit depend on whether a drain had begun.
+Jobs follow the rule of job.Whole: a drain sends no signal, and exit status 0 means that the part is done. The worker is
+signaled only when ownership is lost, and then its exit status is ignored. Workers that can stop midway
+(Options.Interruptible) get SIGTERM on a drain, and report completion on descriptor 3. In neither case does the meaning
+of an exit depend on whether a drain had begun.
 
-When the worker has exited, the other processes of its group get SIGTERM. If a drain has signaled the worker, they have
-until the drain times out, because many launchers exit before their programs do. Otherwise they have a second. The
-partition is released after everything that they wrote to descriptor 3 has been read. A daemon that has left the group
-may still have it open.
+When the worker exits, the rest of its process group gets SIGTERM. If a drain signaled the worker, those processes have
+until the drain timeout, because many launchers exit before their programs do. Otherwise they have one second. The
+partition is released once everything that they wrote to descriptor 3 has been read. A daemon that has left the process
+group may still hold the descriptor open.
 
 # Checkpoints
 
@@ -45,9 +45,9 @@ One checkpoint is written at a time. Lines that arrive during the write are queu
 newest of them. Each line gets its own answer. Unread answers are kept as runs of equal outcomes. When there are more
 than 1,024 runs, the oldest are dropped.
 
-Descriptor 4 ends when the worker can expect no more answers: it has closed descriptor 3, or all its threads wait for
-descriptor 4 although it should exit (see onlyReads). Otherwise a program that reads its answers to the end would never
-exit.
+The supervisor closes descriptor 4 when the worker can expect no more answers: the worker has closed descriptor 3, or it
+should exit but all its threads are blocked on descriptor 4 (see onlyReads). Otherwise a program that reads its answers
+until EOF would never exit.
 
 # Guarantees
 

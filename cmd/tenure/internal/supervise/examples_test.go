@@ -92,7 +92,7 @@ func TestExampleJob(t *testing.T) {
 	printed := func() string {
 		return strings.ReplaceAll(strings.Join(slices.Concat(first.printed.lines(), second.printed.lines()), ""), "a | ", "")
 	}
-	require.Eventually(t, func() bool { return len(printed()) >= text.Len() }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return len(printed()) >= text.Len() }, testTimeout, 10*time.Millisecond)
 	require.Equal(t, text.String(), printed())
 }
 

@@ -23,8 +23,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// patience is how long a test waits for events, even on a busy machine.
-const patience = 30 * time.Second
+// testTimeout is how long a test waits for events, even on a busy machine.
+const testTimeout = 30 * time.Second
 
 // TestMain also runs the guard's process, and a daemon that leaves its worker's process group.
 func TestMain(m *testing.M) {
@@ -146,12 +146,12 @@ func (s *transcript) lines() []string {
 // await waits until a line was printed.
 func (s *transcript) await(t *testing.T, line string) {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for !slices.Contains(s.lines(), line+"\n") {
 		select {
 		case <-s.changed:
 		case <-deadline:
-			t.Fatalf("no line %q after %v in %q", line, patience, s.lines())
+			t.Fatalf("no line %q after %v in %q", line, testTimeout, s.lines())
 		}
 	}
 }
@@ -225,8 +225,8 @@ func (w *workerTest) result() error {
 	w.t.Helper()
 	select {
 	case <-w.returned:
-	case <-time.After(patience):
-		w.t.Fatalf("the handler has not returned after %v", patience)
+	case <-time.After(testTimeout):
+		w.t.Fatalf("the handler has not returned after %v", testTimeout)
 	}
 	return w.err
 }

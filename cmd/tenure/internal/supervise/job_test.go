@@ -44,7 +44,7 @@ func TestExitAfterTheOwnershipDoesNotCount(t *testing.T) {
 		"lost": {}, "drain timeout": {drains: true}, "lost after the report": {interruptible: true},
 	} {
 		w := runScript(t, newFakePartition("0"), script, func(o *Options) {
-			o.Interruptible, o.StopTimeout = test.interruptible, patience
+			o.Interruptible, o.StopTimeout = test.interruptible, testTimeout
 		})
 		w.awaitLine("ready")
 		if test.drains {

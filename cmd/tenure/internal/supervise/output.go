@@ -24,9 +24,9 @@ import (
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
-// lastLines has the last lines that a worker has written to standard error. They often say why it has failed.
+// lastLines keeps the tail of a worker's standard error, which often explains a failure.
 type lastLines struct {
-	read chan struct{} // closed when there are no more
+	read chan struct{} // closed at EOF
 
 	mu    sync.Mutex
 	lines []string
@@ -35,15 +35,15 @@ type lastLines struct {
 func newLastLines() *lastLines { return &lastLines{read: make(chan struct{})} }
 
 const (
-	// lastWidth is the width at which the last lines are cut.
+	// lastWidth is the width at which these lines are truncated.
 	lastWidth = 150
 
-	// A worker's error has its last three lines. The line that says what has failed may be further up, before a stack.
+	// A worker's error includes its last three lines. The actual error message may be further up, above a stack trace.
 	lastShown, lastSearched = 3, 30
 )
 
-// errorLine matches a line that says what has failed, such as "ValueError: no such order", "panic: no such order" or
-// "Exception in thread "main" java.io.IOException: no such order". The lines of a stack are indented.
+// errorLine matches an error message, such as "ValueError: no such order", "panic: no such order" or "Exception in
+// thread "main" java.io.IOException: no such order". It skips stack frames, which are indented.
 var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 
 func (l *lastLines) add(line []byte) {
@@ -56,8 +56,8 @@ func (l *lastLines) add(line []byte) {
 	l.lines = append(l.lines[max(0, len(l.lines)+1-lastSearched):], text)
 }
 
-// explain returns the way in which the worker has ended, followed by the line that says what has failed, and by the
-// last lines if there are more. It hides secrets. The worker must have ended.
+// explain returns the worker's exit reason followed by its error message and, if it wrote more than one line, its last
+// lines. Secrets are redacted. The worker must have exited.
 func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 	select {
 	case <-l.read:
@@ -68,7 +68,7 @@ func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 	if len(l.lines) == 0 {
 		return ended
 	}
-	// Hide the secrets before the lines are cut: a secret can continue on the next line.
+	// Redact before truncating, because a secret can span lines.
 	lines := strings.Split(secrets.Hide(strings.Join(l.lines, "\n")), "\n")
 	cause := lines[len(lines)-1]
 	for _, line := range lines {
@@ -80,52 +80,52 @@ func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 	if len(lines) == 1 {
 		shown = nil
 	}
-	all := []string{ended + ": " + tidyLine(cause)}
+	all := []string{ended + ": " + displayLine(cause)}
 	for _, line := range shown {
-		all = append(all, tidyLine(line))
+		all = append(all, displayLine(line))
 	}
 	return strings.Join(all, "\n")
 }
 
-func tidyLine(line string) string {
+func displayLine(line string) string {
 	return screen.Cut(screen.Printable(strings.TrimSpace(line)), lastWidth)
 }
 
 const (
-	// maxLineSize is the size above which a line is printed in several parts. Each becomes a line, except in a
-	// [NewRawOutput] to which no other worker writes in between.
+	// maxLineSize is the size above which a line is split. Each piece becomes a separate line, except in a [NewRawOutput]
+	// when no other worker writes in between.
 	maxLineSize = 1 << 20
 
-	// stderrPatience is how long a line of standard error may wait to be printed. Then it is dropped, because a full
-	// pipe must not stop the worker.
-	stderrPatience = time.Second
+	// stderrTimeout is how long a line of standard error may wait to be printed. After that, lines are dropped, because a
+	// full pipe must not block the worker.
+	stderrTimeout = time.Second
 
-	// closeTimeout is how long Close waits. It takes that long only if the reader of the output is stuck, or if a process
-	// that has left its worker's process group still has the output open.
+	// closeTimeout bounds Close. It is reached only if the output's reader is stuck, or if a process that has left its
+	// worker's process group still holds the output open.
 	closeTimeout = time.Second
 )
 
-// Output prints what workers write to standard output and standard error, line by line, so that lines of different
-// workers are not mixed.
+// Output prints the standard output and standard error of workers line by line, so that lines from different workers do
+// not interleave.
 type Output struct {
 	stdout, stderr *sink
 	formatFor      func(partition string) func(line []byte) []byte // The line may end with a newline.
-	workers        atomic.Int64                                    // that have been opened
+	workers        atomic.Int64                                    // the number opened so far
 
 	copying sync.WaitGroup
 	closing context.Context //nolint:containedctx // Close cancels it to stop the copying.
 	cancel  context.CancelFunc
 }
 
-// NewPrefixedOutput returns an output that prints each line after the id of its partition. With colour, the prefixes of
-// different partitions have different colours. When a write to stdout or stderr fails, the output calls failed with the
-// error and drops all further lines of that stream.
+// NewPrefixedOutput returns an output that prefixes each line with its partition ID. With color, the prefixes are
+// colored by partition. When a write to stdout or stderr fails, the output calls failed with the error and drops all
+// further lines for that writer.
 func NewPrefixedOutput(
-	stdout, stderr io.Writer, partitions []string, colour bool, failed func(error),
+	stdout, stderr io.Writer, partitions []string, color bool, failed func(error),
 ) *Output {
 	o := NewJSONOutput(stdout, stderr, failed)
 	o.formatFor = func(partition string) func([]byte) []byte {
-		begin := []byte(prefix(partition, partitions, colour))
+		begin := []byte(prefix(partition, partitions, color))
 		return func(line []byte) []byte {
 			return slices.Concat(begin, bytes.TrimSuffix(line, []byte("\n")), []byte("\n"))
 		}
@@ -151,23 +151,23 @@ func NewRawOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 	return o
 }
 
-// open returns a worker's descriptors 1 and 2. started must be called when the guard has copies of them, or could not
-// be started. said gets the last lines of standard error.
-func (o *Output) open(partition string, said *lastLines) (stdout, stderr *os.File, started func(), err error) {
+// open returns a worker's descriptors 1 and 2. The caller must call started once the guard has its copies or has failed
+// to start. tail receives the last lines of standard error.
+func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.File, started func(), err error) {
 	format, worker := o.formatFor(partition), o.workers.Add(1)
 	stdout, err = o.newPipe(func(line []byte) { o.stdout.write(worker, format(line)) }, func() {})
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	printing := blocking.New(stderrPatience, func(dropped int) {
+	printing := blocking.New(stderrTimeout, func(dropped int) {
 		o.stderr.write(worker, format(fmt.Appendf(nil,
 			"tenure: %d lines are missing, because nobody read standard error\n", dropped)))
 	})
 	stderr, err = o.newPipe(func(line []byte) {
-		said.add(line)
+		tail.add(line)
 		text := format(line)
 		printing.Do(func() { o.stderr.write(worker, text) })
-	}, func() { close(said.read) })
+	}, func() { close(tail.read) })
 	if err != nil {
 		return nil, nil, nil, errors.Join(err, stdout.Close())
 	}
@@ -177,22 +177,22 @@ func (o *Output) open(partition string, said *lastLines) (stdout, stderr *os.Fil
 	}, nil
 }
 
-// prefix returns a partition's id, padded to the longest one, and a bar.
-func prefix(partition string, all []string, colour bool) string {
-	const firstColour, colours = 31, 6 // red, green, yellow, blue, magenta, cyan
+// prefix returns a partition's ID, padded to the longest ID and followed by a bar.
+func prefix(partition string, all []string, color bool) string {
+	const firstColor, colors = 31, 6 // red, green, yellow, blue, magenta, cyan
 	width := 0
 	for _, other := range all {
 		width = max(width, utf8.RuneCountInString(other))
 	}
 	prefix := fmt.Sprintf("%-*s | ", width, partition)
-	if colour {
-		prefix = fmt.Sprintf("\x1b[%dm%s\x1b[0m", firstColour+max(slices.Index(all, partition), 0)%colours, prefix)
+	if color {
+		prefix = fmt.Sprintf("\x1b[%dm%s\x1b[0m", firstColor+max(slices.Index(all, partition), 0)%colors, prefix)
 	}
 	return prefix
 }
 
-// newPipe returns the writing end of a pipe, and calls write for each line. This ends when all copies of that end are
-// closed, or when the output is closed. Then newPipe calls ended.
+// newPipe returns the write end of a pipe and calls write for each line written to it. It calls ended once all copies
+// of that end, or the output itself, are closed.
 func (o *Output) newPipe(write func(line []byte), ended func()) (*os.File, error) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -227,7 +227,7 @@ func copyLines(from io.Reader, write func(line []byte)) {
 	}
 }
 
-// jsonFor returns a function that returns a worker's line as a JSON object with the partition.
+// jsonFor returns a function that formats a worker's line as a JSON object with a partition field.
 func jsonFor(partition string) func(line []byte) []byte {
 	name, _ := json.Marshal(partition) //nolint:errchkjson // Every string can be encoded.
 	return func(line []byte) []byte { return jsonLine(slices.Concat([]byte(`{"partition":`), name), line) }
@@ -269,10 +269,11 @@ type sink struct {
 	w      io.Writer
 	failed func(error)
 	broken bool  // a write has failed
-	open   int64 // the worker whose last line is not finished, 0 if there is none
+	open   int64 // the worker whose last line is unterminated, or 0
 }
 
-// write writes a worker's line, unless an earlier write has failed. It first ends an unfinished line of another worker.
+// write writes a worker's line unless an earlier write has failed. It first terminates another worker's incomplete
+// line.
 func (s *sink) write(worker int64, line []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -38,7 +38,7 @@ func TestPrefixedOutput(t *testing.T) {
 	}, slices.Sorted(slices.Values(errs.lines()))), "lines up to maxLineSize are not split")
 }
 
-// Each line becomes a JSON object with the partition, also if it is not JSON.
+// Each line becomes a JSON object with the partition, even if it is not JSON.
 func TestJSONOutput(t *testing.T) {
 	printed := newTranscript()
 	o := NewJSONOutput(printed, printed, func(err error) { panic(err) })
@@ -82,7 +82,7 @@ func (w blockedWriter) Write(line []byte) (int, error) {
 	return w.transcript.Write(line)
 }
 
-// Workers can log while nobody reads standard error. When it is read again, it says how many lines are missing.
+// Workers can log while standard error is not being read. Once it is read again, it reports how many lines are missing.
 func TestWorkersLogWhileNobodyReads(t *testing.T) {
 	errs := blockedWriter{newTranscript(), make(chan struct{})}
 	o := NewPrefixedOutput(io.Discard, errs, []string{"0"}, false, func(err error) { panic(err) })
@@ -129,7 +129,7 @@ func TestCloseWhileOutputIsOpen(t *testing.T) {
 	require.NoError(t, errors.Join(stdout.Close(), stderr.Close()))
 }
 
-// Lines stay as they are, also long ones and those without an end.
+// Lines are unchanged, including long and unterminated ones.
 func TestRawOutput(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
@@ -183,7 +183,7 @@ func TestRawLinesAreWhole(t *testing.T) {
 	require.True(t, maps.Equal(want, got), "%d different lines", len(got))
 }
 
-// A worker ends without ending its line. The next line of another worker is whole, too.
+// A worker exits with an unterminated line. Another worker's next line is still intact.
 func TestRawLineAfterAnUnfinishedOne(t *testing.T) {
 	var printed bytes.Buffer
 	s := &sink{w: &printed}

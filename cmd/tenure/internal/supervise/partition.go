@@ -16,7 +16,7 @@ type Partition interface {
 	memberctx.Call
 
 	Ownership() tenure.Ownership
-	Remaining() time.Duration // of the trust in the lease
+	Remaining() time.Duration // how long the lease can still be trusted
 }
 
 func isDraining(p Partition) bool {
@@ -28,7 +28,7 @@ func isDraining(p Partition) bool {
 	}
 }
 
-// Handler returns the handler of a member whose partitions do not end. It requires that Options.Finishes is not set.
+// Handler returns the handler for partitions that never finish. Options.Finishes must not be set.
 func (s *Supervisor) Handler() balancer.Handler {
 	return func(ctx context.Context, p *balancer.Partition) error {
 		err := s.Handle(p.Owned(), owned{streamCall{p, ctx.Done()}, memberctx.RunOf(ctx)})
@@ -39,7 +39,7 @@ func (s *Supervisor) Handler() balancer.Handler {
 	}
 }
 
-// JobHandler returns the handler of a job. It requires Options.Finishes.
+// JobHandler returns the handler for a job. Options.Finishes must be set.
 func (s *Supervisor) JobHandler() job.Handler {
 	return job.Whole(func(ctx context.Context, _ job.Part) error {
 		return s.Handle(ctx, owned{memberctx.CallOf(ctx), memberctx.RunOf(ctx)})
@@ -56,7 +56,7 @@ type owned struct {
 func (o owned) Ownership() tenure.Ownership { return o.run.Ownership() }
 func (o owned) Remaining() time.Duration    { return o.run.Remaining() }
 
-// streamCall makes the run of a plain handler look like a call of a job's.
+// streamCall adapts a balancer.Handler's partition to [memberctx.Call].
 type streamCall struct {
 	*balancer.Partition
 

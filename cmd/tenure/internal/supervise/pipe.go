@@ -17,7 +17,7 @@ import (
 // through /proc, because many launchers do not pass descriptors on to their programs.
 type workerPipe struct {
 	ours   *os.File
-	theirs *os.File // closed when the worker has it, so that the pipe ends when all its processes have closed theirs
+	theirs *os.File // closed once the worker has it, so that our end sees when its processes have closed theirs
 	path   string   // opens the worker's end; empty if there is no /proc
 }
 
@@ -42,8 +42,8 @@ func newWorkerPipe(workerReads bool) (workerPipe, error) {
 	return p, nil
 }
 
-// toHighDescriptor moves a file to a random high descriptor number, which later files hardly ever get. A process that
-// has left its worker's process group may still open the old path, and must not reach another worker's pipe.
+// toHighDescriptor moves a file to a random high descriptor number, which is unlikely to be reused. A process that has
+// left its worker's process group may still open the old path, and must not reach another worker's pipe.
 func toHighDescriptor(file *os.File) (moved *os.File, fd int, err error) {
 	// Other files get the lowest free number. FilesFor makes sure that the upper half always has room.
 	half := min(pipes.MaxFiles(), 1<<16) / 2
@@ -67,19 +67,18 @@ func (p workerPipe) close() {
 }
 
 const (
-	// reopenInterval is the time between two checks whether a process has opened a pipe that none had open.
+	// reopenInterval is how often to check whether a process has reopened a closed pipe.
 	reopenInterval = 50 * time.Millisecond
 
-	// maxRest limits how much of descriptor 3 is read after all processes of the worker's group have exited. It is the
-	// largest size of a pipe. What follows is from a process that has left the group.
+	// maxRest limits how much is read from descriptor 3 after the worker's process group has exited. It is the maximum
+	// capacity of a pipe, so anything beyond it comes from a process that has left the group.
 	maxRest = 1 << 20
 )
 
-// reports reads descriptor 3 until all processes of the worker's group have exited, and then what they have written
-// before that.
+// reports reads descriptor 3 until the worker's process group has exited, and then reads what remains in the pipe.
 type reports struct {
 	from   *os.File
-	exited <-chan struct{} // closed when the processes have exited; the deadline of from ends after that
+	exited <-chan struct{} // closed when the processes have exited, before the read deadline of from expires
 	rest   int             // bytes read after the exit
 }
 
@@ -104,7 +103,7 @@ func (r *reports) Read(p []byte) (n int, err error) {
 	}
 }
 
-// readRest reads without waiting. It returns [os.ErrDeadlineExceeded] if a process still has the descriptor open.
+// readRest reads without blocking. It returns [os.ErrDeadlineExceeded] if a process still has the descriptor open.
 func (r *reports) readRest(p []byte) (n int, err error) {
 	pipes.Control(r.from, func(fd int) { n, err = unix.Read(fd, p) })
 	r.rest += max(n, 0)

@@ -22,20 +22,22 @@ import (
 )
 
 const (
-	// maxLine is the largest size of a line on descriptor 3, with its newline. The store accepts much larger checkpoints.
+	// maxLine is the maximum size of a line on descriptor 3, including its newline. The store accepts much larger
+	// checkpoints.
 	maxLine = 32 << 10
 
-	// maxRuns limits the memory for answers that the worker does not read. Equal outcomes in a row share a run, so a
-	// million durable checkpoints need only one.
+	// maxRuns bounds the memory for unread answers. Consecutive equal outcomes share a run, so a million durable
+	// checkpoints need only one.
 	maxRuns = 1024
 
-	// answersPerWrite is how many answers are written to descriptor 4 at once.
+	// answersPerWrite is the maximum number of answers in one write to descriptor 4.
 	answersPerWrite = 256
 )
 
 var errUnexpectedDone = errors.New("done is only for workers of tenure run --on-exit finish --interruptible")
 
-// outcome is the state of a line from descriptor 3. Those from durable on are final, and descriptor 4 uses their names.
+// outcome is the state of a line from descriptor 3. All but queued and writing are final, and appear by name on
+// descriptor 4.
 type outcome string
 
 const (
@@ -48,7 +50,7 @@ const (
 	invalid  outcome = "invalid"  // the line is not a checkpoint
 )
 
-// outcomeOf returns the outcome of a checkpoint from the error of its write, and the reason on one line.
+// outcomeOf maps the result of a checkpoint write to an outcome and a single-line reason.
 func outcomeOf(err error) (outcome, string) {
 	result := unknown
 	switch {
@@ -87,7 +89,7 @@ type relay struct {
 	firstLine int              // the number of the first of these lines, counted from 1
 	newest    *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
 	done      bool             // the worker has reported completion
-	ended     bool             // descriptor 3 has reached its end
+	ended     bool             // descriptor 3 has reached EOF
 	answered  bool             // the worker has closed descriptor 3, and all its lines are answered
 }
 
@@ -97,7 +99,7 @@ func newRelay(log *zap.Logger, secrets *redact.Environment) *relay {
 	return r
 }
 
-// readLines reads checkpoints until the end of descriptor 3.
+// readLines reads checkpoints from descriptor 3 until EOF.
 func (r *relay) readLines(from io.Reader) {
 	reader := bufio.NewReader(from)
 	for {
@@ -128,14 +130,14 @@ func (r *relay) readLines(from io.Reader) {
 	}
 }
 
-// shown returns a worker's text for the log, without secrets. The worker may have written its log to descriptor 3.
+// shown redacts and truncates a worker's text for logging. The worker may have written its own log to descriptor 3.
 func (r *relay) shown(text string) string {
-	const enough = 2000 // connlimit.Truncate leaves less.
+	const enough = 2000 // more than connlimit.Truncate keeps
 	return connlimit.Truncate(r.secrets.Hide(text[:min(len(text), enough)]))
 }
 
-// addLine adds a report, or an invalid line with its error. If there are maxRuns runs, it drops the oldest answer. If
-// the oldest line has no outcome yet, it waits. That only happens if a worker mixes checkpoints and other lines.
+// addLine adds a report, or an invalid line with its error. At maxRuns runs, it drops the oldest answers, first waiting
+// for their outcome if necessary. That happens only if a worker mixes checkpoints with other lines.
 func (r *relay) addLine(line report, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -177,8 +179,8 @@ func (r *relay) end(what *bool) {
 	r.changed.Broadcast()
 }
 
-// saveCheckpoints stores the newest checkpoint whenever there is one, until descriptor 3 has ended. A checkpoint that
-// is queued then stays in r.newest, so that it can be stored together with the partition's release.
+// saveCheckpoints keeps storing the newest checkpoint until descriptor 3 reaches EOF. A checkpoint that is still queued
+// then stays in r.newest, to be stored together with the partition's release.
 func (r *relay) saveCheckpoints(p Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -203,7 +205,7 @@ func (r *relay) saveCheckpoints(p Partition) {
 	}
 }
 
-// setOutcome changes the outcome of all lines that have the outcome from. The mutex is held.
+// setOutcome changes the outcome of all lines that have the outcome from. r.mu must be held.
 func (r *relay) setOutcome(from, to outcome, reason string) {
 	all := r.runs
 	r.runs = r.runs[:0]
@@ -226,8 +228,8 @@ func (r *relay) nextLine() int {
 	return r.firstLine
 }
 
-// writeAnswers writes answers, and closes to when there will be no more: when answered is set, and when descriptor 3
-// has ended or all processes of the worker have exited.
+// writeAnswers writes answers, and closes to once there will be no more: when answered is set, descriptor 3 has reached
+// EOF, or all of the worker's processes have exited.
 func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 	defer to.Close() //nolint:errcheck // The worker need not read its answers.
 	for text := r.nextAnswers(); len(text) > 0; {
@@ -239,7 +241,7 @@ func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 		if !errors.Is(err, syscall.EPIPE) {
 			return
 		}
-		select { // The program of a launcher may open the descriptor later.
+		select { // A launcher's child may open the descriptor later.
 		case <-time.After(reopenInterval):
 		case <-exited:
 			return

@@ -19,8 +19,8 @@ type report struct {
 	done bool
 }
 
-// parseReport parses a line from descriptor 3. It rejects unknown fields: a misspelt name would otherwise store a
-// checkpoint without that field.
+// parseReport parses a line from descriptor 3. It rejects unknown fields, because a misspelled name would otherwise
+// store a checkpoint without that field.
 func parseReport(line []byte) (report, error) {
 	found, err := record.Decode[struct {
 		SequenceNumber *int64         `json:"sequence_number"`
@@ -35,7 +35,7 @@ func parseReport(line []byte) (report, error) {
 		r.at = r.at.WithOffset(string(*found.Offset))
 	}
 	var all map[string]jsontext.Value
-	_ = json.Unmarshal(line, &all) // Decode has found all errors.
+	_ = json.Unmarshal(line, &all) // Decode has already reported any error.
 	delete(all, "sequence_number")
 	delete(all, "offset")
 	delete(all, "done")
@@ -49,7 +49,7 @@ func parseReport(line []byte) (report, error) {
 	case strings.ContainsRune(r.at.Offset(), 0):
 		err = errors.New("the offset contains a NUL character, which cannot be passed to the next worker in its environment")
 	}
-	if err != nil { // Logs and answers contain it.
+	if err != nil { // The text ends up in logs and answers.
 		return report{}, fmt.Errorf(`%.250s; write an object such as {"sequence_number":7,"offset":"1234"}`,
 			screen.Printable(err.Error()))
 	}

@@ -16,8 +16,8 @@ import (
 
 // Options configures a [Supervisor]. All fields except Secrets, Finishes, Interruptible and Lock are required.
 type Options struct {
-	// GuardPath is the executable of the guard's process, and GuardArgs are its first arguments, starting with its name.
-	// With them it must call guard.Main with the rest.
+	// GuardPath is the guard's executable, and GuardArgs are its leading arguments, starting with its name. Given those,
+	// the executable must pass the remaining arguments to guard.Main.
 	GuardPath string
 	GuardArgs []string
 
@@ -28,49 +28,48 @@ type Options struct {
 	// Environment is the environment of all workers. Each worker also gets the variables that describe its partition.
 	Environment []string
 
-	// Secrets are further variables, which workers do not get. What workers have written is stored and shown without the
-	// secrets in them and in Environment.
+	// Secrets are additional variables that workers do not inherit. Secrets found here or in Environment are redacted
+	// from worker output before it is stored or shown.
 	Secrets []string
 
-	// StopTimeout is the time between SIGTERM and SIGKILL for a worker whose partition was lost. It must be well below the
-	// time that a balancer.Handler has to return then.
+	// StopTimeout is the time between SIGTERM and SIGKILL for a worker whose partition was lost. It must be well below
+	// the time that a balancer.Handler has to return after a loss.
 	StopTimeout time.Duration
 
-	// Finishes says that the partitions are the parts of a job. A drain then waits for the worker without signaling it,
-	// and exit status 0 means that its part is done. Otherwise a worker that exits without being stopped has failed.
+	// Finishes treats the partitions as the parts of a job. A drain then waits for the worker without signaling it, and
+	// exit status 0 means that its part is done. Otherwise a worker that exits without being stopped has failed.
 	Finishes bool
 
-	// Interruptible says that the workers of a job can stop midway. A drain sends them SIGTERM, and their exit status does
-	// not tell whether the part is done: they report that on descriptor 3.
+	// Interruptible means that a job's workers can stop midway. A drain sends them SIGTERM, and they report completion on
+	// descriptor 3 instead of through their exit status.
 	Interruptible bool
 
-	// Lock stays open until the last worker has ended, even if this process has died before. See package liveness.
+	// Lock stays open until the last worker has exited, even if this process dies first. See package liveness.
 	Lock *os.File
 
 	Output *Output
 	Log    *zap.Logger
 }
 
-// FilesFor returns how many files a process must be able to open to run this number of workers. The same limit is
-// enough for its guard.
+// FilesFor returns the limit on open files that a process needs to run this many workers. The same limit is enough for
+// its guard.
 func FilesFor(workers int) int {
 	return 64 + 6*workers // one end of descriptors 1 to 4, and some of the others until the worker has them
 }
 
-// maxOrdered is how many workers may wait in the guard. It has four descriptors for each, which every process that it
-// starts has to close. The others wait without any.
-const maxOrdered = 16
+// maxQueued limits the workers queued in the guard. The guard holds four descriptors for each, which every process that
+// it starts must close. Workers beyond the limit wait without descriptors.
+const maxQueued = 16
 
 // Supervisor runs workers.
 type Supervisor struct {
 	options Options
 	guard   *guard.Guard
 	secrets *redact.Environment
-	ordered chan struct{} // has an element for each worker that waits in the guard
+	queued  chan struct{} // a semaphore for the workers queued in the guard
 }
 
-// New returns a supervisor. Call [Supervisor.Close] after all calls of [Supervisor.Handle] have returned, or their
-// contexts have ended.
+// New returns a supervisor. Call [Supervisor.Close] after all [Supervisor.Handle] calls have returned or been canceled.
 func New(options Options) *Supervisor {
 	// The supervisor may itself be a worker. Its own workers must not inherit the variables of its partition.
 	inherited := slices.DeleteFunc(slices.Clone(options.Environment), func(variable string) bool {
@@ -81,33 +80,33 @@ func New(options Options) *Supervisor {
 		guard: guard.New(options.GuardPath, slices.Concat(options.GuardArgs, []string{options.Path}, options.Args),
 			inherited, options.Lock),
 		secrets: redact.NewEnvironment(slices.Concat(inherited, options.Secrets)),
-		ordered: make(chan struct{}, maxOrdered),
+		queued:  make(chan struct{}, maxQueued),
 	}
 }
 
-// Close ends all workers and the guard's process.
+// Close stops all workers and the guard process.
 func (s *Supervisor) Close() { s.guard.Close() }
 
 // Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
 // worker's process group have exited, or the guard has given up on them.
 //
-// It returns nil if the worker has done its part of a job, and [memberctx.ErrStopped] if the worker has stopped, or has not
-// started, because the partition is draining. If ctx is canceled, it returns the cause, however the worker has exited.
-// Otherwise the error says how the worker failed.
+// It returns nil if the worker has finished its part of a job, and [memberctx.ErrStopped] if the worker stopped, or
+// never started, because the partition is draining. If ctx is canceled, it returns the cause regardless of the exit
+// status. Any other error describes the worker's failure.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	if err := s.awaitTurn(ctx, p); err != nil {
 		return err
 	}
 	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.Ownership().PartitionID)))
 	if err != nil {
-		<-s.ordered
+		<-s.queued
 		return err
 	}
 	defer w.close()
 	w.startRelay()
 	w.running.Go(func() {
 		w.awaitStart()
-		<-s.ordered
+		<-s.queued
 		w.endUnusedAnswers()
 	})
 	drained := w.awaitExit(ctx)
@@ -115,11 +114,11 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	return w.conclude(ctx, drained)
 }
 
-// awaitTurn adds an element to s.ordered, unless the partition drains or is lost first.
+// awaitTurn acquires a slot in s.queued, unless the partition drains or is lost first.
 func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
 	if !isDraining(p) {
 		select {
-		case s.ordered <- struct{}{}:
+		case s.queued <- struct{}{}:
 			return nil
 		case <-ctx.Done():
 		case <-p.Draining():

@@ -36,8 +36,8 @@ func TestMoreWorkersThanWaitInTheGuard(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const workers = 3 * maxOrdered
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			const workers = 3 * maxQueued
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			s, results := newSupervisor(t, c.change, "/bin/sh", "-c", ":"), make(chan error, workers)
 			for i := range workers {
@@ -59,8 +59,8 @@ func TestAWorkerThatWaitsIsStopped(t *testing.T) {
 	t.Parallel()
 	for _, finishes := range []bool{false, true} {
 		s := newSupervisor(t, func(o *Options) { o.Finishes = finishes }, "/bin/sh", "-c", ":")
-		for range maxOrdered {
-			s.ordered <- struct{}{}
+		for range maxQueued {
+			s.queued <- struct{}{}
 		}
 		drained := newFakePartition("0")
 		drained.drain()

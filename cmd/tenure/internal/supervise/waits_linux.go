@@ -11,9 +11,9 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 )
 
-// onlyReads reports whether a process and its descendants can do nothing before they can read from a pipe. That is,
-// each thread waits for the pipe, for other threads or for children, without a time limit. It returns false if the
-// system does not say what the threads do.
+// onlyReads reports whether a process and its descendants can make no progress until a pipe is readable: every thread
+// is blocked, without a timeout, on the pipe, on other threads or on children. It returns false if the system does not
+// expose the threads' state.
 func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 	for thread := range guard.Threads(pid) {
 		text, _ := os.ReadFile(thread + "/syscall") //nolint:gosec // In /proc.

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// These programs read descriptor 4 to its end, and keep descriptor 3 open. In a job they exit when nothing else is left
+// These programs read descriptor 4 until EOF, and keep descriptor 3 open. In a job they exit when nothing else is left
 // to do, and otherwise when they are drained.
 func TestProgramsThatReadAllAnswers(t *testing.T) {
 	t.Parallel()
@@ -59,7 +59,7 @@ print('{"sequence_number":1}', file=reports)`},
 	}
 }
 
-// A worker that does something else than read its answers gets them all.
+// A worker that does more than read its answers gets all of them.
 func TestAnswersDoNotEndEarly(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; read line <&4

@@ -4,5 +4,5 @@ package supervise
 
 import "os"
 
-// onlyReads returns false, because the system does not say what threads wait for.
+// onlyReads returns false, because the system does not expose what threads are blocked on.
 func onlyReads(int, os.FileInfo) bool { return false }

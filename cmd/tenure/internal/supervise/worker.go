@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// unusedInterval is the time between two checks whether the worker only waits for answers.
+	// unusedInterval is how often to check whether the worker is only waiting for answers.
 	unusedInterval = 500 * time.Millisecond
 
 	// A worker that exits up to stopLag before its partition starts to drain still counts as drained. systemd sends
-	// SIGTERM to all processes of a service at once, so the worker may exit first.
+	// SIGTERM to all processes of a service simultaneously, so the worker may exit first.
 	stopLag = 300 * time.Millisecond
 )
 
@@ -47,10 +47,10 @@ type worker struct {
 	checkpoints workerPipe // descriptor 3
 	answers     workerPipe // descriptor 4
 	relay       *relay
-	said        *lastLines
+	stderrTail  *lastLines
 	secrets     *redact.Environment
 
-	saved   chan struct{} // closed when descriptor 3 has ended and no checkpoint is being written
+	saved   chan struct{} // closed when descriptor 3 has reached EOF and no checkpoint is in flight
 	running sync.WaitGroup
 }
 
@@ -59,7 +59,7 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 	w = &worker{
 		partition: p, from: p.Position(), stopTimeout: s.options.StopTimeout, log: log,
 		finishes: s.options.Finishes, waitedFor: s.options.Finishes && !s.options.Interruptible,
-		relay: newRelay(log, s.secrets), saved: make(chan struct{}), said: newLastLines(), secrets: s.secrets,
+		relay: newRelay(log, s.secrets), saved: make(chan struct{}), stderrTail: newLastLines(), secrets: s.secrets,
 	}
 	w.relay.acceptsDone = s.options.Interruptible
 	s.secrets.Reread() // The worker reads its files now, and they may change before it fails.
@@ -75,7 +75,7 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 	if w.answers, err = newWorkerPipe(true); err != nil {
 		return w, err
 	}
-	stdout, stderr, started, err := s.options.Output.open(p.Ownership().PartitionID, w.said)
+	stdout, stderr, started, err := s.options.Output.open(p.Ownership().PartitionID, w.stderrTail)
 	if err != nil {
 		return w, err
 	}
@@ -90,8 +90,8 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 // variablePrefix is the prefix of all environment variables that describe a worker's partition.
 const variablePrefix = "TENURE_WORKER_"
 
-// beforeFirst is the sequence number of a checkpoint before the first event. Workers do not get it, and start as
-// without a checkpoint. Many would otherwise look for an event with this number.
+// beforeFirst is the sequence number of a checkpoint before the first event. It is not passed to workers, which start
+// as if there were no checkpoint. Many would otherwise look for an event with this number.
 const beforeFirst = -1
 
 // environment returns the variables that describe a worker's partition. docs/worker-protocol.md lists them.
@@ -124,7 +124,7 @@ func (w *worker) startRelay() {
 	w.running.Go(func() { w.relay.writeAnswers(w.answers.ours, w.process.Done()) })
 }
 
-// awaitStart returns when the worker has started, or will not.
+// awaitStart waits until the worker has started or can no longer start.
 func (w *worker) awaitStart() {
 	select {
 	case <-w.process.Started():
@@ -133,11 +133,11 @@ func (w *worker) awaitStart() {
 	}
 }
 
-// endUnusedAnswers ends descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them to
-// the end would never exit.
+// endUnusedAnswers closes descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them
+// until EOF would never exit.
 func (w *worker) endUnusedAnswers() {
 	for before := 0; ; {
-		// All workers are checked at the same moments, because waking the process takes longer than a check.
+		// Checks are aligned across workers, because waking the process costs more than a check.
 		now := guard.Now()
 		select {
 		case <-time.After((now + unusedInterval).Round(unusedInterval) - now):
@@ -148,7 +148,7 @@ func (w *worker) endUnusedAnswers() {
 		if next > 0 && !w.onlyAwaitsAnswers() {
 			next = 0
 		}
-		if next > 0 && next == before { // The first look was not enough, because the worker does not stand still meanwhile.
+		if next > 0 && next == before { // One check is not enough, because the worker keeps running during it.
 			w.relay.end(&w.relay.answered)
 			return
 		}
@@ -156,8 +156,8 @@ func (w *worker) endUnusedAnswers() {
 	}
 }
 
-// onlyAwaitsAnswers reports whether the worker has closed descriptor 3 and not 4, or should exit and only reads. For
-// example, Node does not exit while a stream reads descriptor 4, and Python does not while a thread reads it.
+// onlyAwaitsAnswers reports whether the worker has closed descriptor 3 but not 4, or should exit but is blocked reading
+// descriptor 4. For example, Node does not exit while a Readable is attached to it, nor Python while a thread reads it.
 func (w *worker) onlyAwaitsAnswers() bool {
 	if pipes.IsClosed(w.checkpoints.ours) {
 		return !pipes.IsClosed(w.answers.ours)
@@ -169,8 +169,8 @@ func (w *worker) onlyAwaitsAnswers() bool {
 	return err == nil && onlyReads(w.process.Pid(), pipe)
 }
 
-// awaitExit returns when all processes of the worker's group have exited, and reports whether the partition was
-// draining. It signals the worker when ctx is canceled, and at a drain unless that waits for the worker.
+// awaitExit waits until the worker's process group has exited, and reports whether the partition was draining. It
+// signals the worker when ctx is canceled, and on a drain unless w.waitedFor is set.
 func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	done, draining := w.process.Done(), w.partition.Draining()
 	select {
@@ -182,7 +182,7 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	if drained {
 		w.drain(ctx)
 	}
-	if ctx.Err() != nil && (!drained || w.waitedFor) { // It has not had SIGTERM yet.
+	if ctx.Err() != nil && (!drained || w.waitedFor) { // SIGTERM has not been sent yet.
 		w.process.Terminate()
 		select {
 		case <-done:
@@ -194,8 +194,8 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	return drained
 }
 
-// drain returns when the worker's group has exited, or ctx is canceled. Launchers often exit at SIGTERM before their
-// programs do, so the other processes of the group have as much time as the worker.
+// drain waits until the worker's process group has exited or ctx is canceled. On SIGTERM, launchers often exit before
+// their programs do, so the rest of the process group gets as much time as the worker.
 func (w *worker) drain(ctx context.Context) {
 	if w.waitedFor {
 		w.process.Drain()
@@ -256,12 +256,12 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 	return result
 }
 
-// failure returns the error of a worker that has exited without having done its part, and without having been asked to.
+// failure returns the error for a worker that exited unasked and without finishing its part.
 func (w *worker) failure(ended error) error {
 	switch {
 	case ended != nil:
 		w.secrets.Reread()
-		return errors.New(w.said.explain("the worker failed: "+ended.Error(), w.secrets))
+		return errors.New(w.stderrTail.explain("the worker failed: "+ended.Error(), w.secrets))
 	case w.finishes:
 		return errUnreported
 	}

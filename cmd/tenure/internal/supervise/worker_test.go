@@ -90,8 +90,8 @@ func TestFailedWorkers(t *testing.T) {
 	require.ErrorContains(t, runScript(t, p, ``).result(), "invalid argument")
 }
 
-// What a failed worker has written is stored without the secrets that it has got, also if lines break or cut them. The
-// rest stays. The log has no secrets that the worker writes to descriptor 3 by mistake.
+// A failed worker's output is stored with its secrets redacted, even if they are wrapped or truncated, and the rest is
+// kept. Secrets that the worker writes to descriptor 3 by mistake do not reach the log.
 func TestFailedWorkersKeepSecrets(t *testing.T) {
 	t.Parallel()
 	const key, password = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=", "open-sesame" // made up
@@ -249,7 +249,7 @@ func TestRejectedCheckpoint(t *testing.T) {
 	}
 	w := runScript(t, p, `trap 'exit 1' TERM
 		echo '{"offset":"1"}' >&3; read line <&4 || read line <&4; echo "$line"; while :; do sleep 0.1; done`,
-		func(o *Options) { o.StopTimeout = patience })
+		func(o *Options) { o.StopTimeout = testTimeout })
 	require.ErrorIs(t, w.result(), tenure.ErrOwnershipLost)
 	require.Empty(t, w.checkpoints())
 }
@@ -302,7 +302,7 @@ func TestWorkersMayCloseDescriptor3(t *testing.T) {
 	require.Equal(t, "#2", p.checkpoints()[len(p.checkpoints())-1])
 }
 
-// A worker that has closed descriptor 3 gets all its answers, and then the end of descriptor 4.
+// A worker that has closed descriptor 3 gets all its answers, and then EOF on descriptor 4.
 func TestAnswersEnd(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; done; exec 3>&-
@@ -357,8 +357,8 @@ func TestPathsOfDescriptorsAreNotReused(t *testing.T) {
 	require.NotEqual(t, path, later.path)
 }
 
-// systemd sends SIGTERM to all processes of a service at once. If the worker exits before its partition starts to
-// drain, it still counts as drained, and its children can drain.
+// systemd sends SIGTERM to all processes of a service simultaneously. If the worker exits before its partition starts
+// to drain, it still counts as drained, and its children can drain.
 func TestWorkerStopsBeforeThePartitionDrains(t *testing.T) {
 	draining := filepath.Join(t.TempDir(), "draining")
 	w := runScript(t, newFakePartition("0"), `

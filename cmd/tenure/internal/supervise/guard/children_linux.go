@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clock is the clock of [Now]. It continues while the machine is suspended.
+// clock is the clock behind [Now]. It keeps running while the machine is suspended.
 const clock = unix.CLOCK_BOOTTIME
 
-// Attributes returns the attributes of a worker process: it leads a new session, and so a new process group, and the
-// kernel kills it when the thread that started it ends. A new session has no terminal, so reading from the terminal
-// fails and does not stop the worker.
+// Attributes returns the attributes of a worker process: it leads a new session, and thus a new process group, and the
+// kernel kills it when the thread that started it exits. A new session has no controlling terminal, so reading from the
+// terminal fails instead of suspending the worker.
 func Attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 }
@@ -29,7 +29,7 @@ func Attributes() *syscall.SysProcAttr {
 // setProcessName sets the name that ps shows. It would be "exe" otherwise, because the guard runs /proc/self/exe.
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
-// starterName is the name of the thread that starts workers. A new process also has it until its program is loaded.
+// starterName is the name of the thread that starts workers. A forked child keeps this name until it execs.
 const starterName = "tenure-starter"
 
 func setThreadName() { _ = os.WriteFile("/proc/thread-self/comm", []byte(starterName), 0) }
@@ -38,8 +38,8 @@ func setThreadName() { _ = os.WriteFile("/proc/thread-self/comm", []byte(starter
 // supervisor and would not reap them.
 func becomeSubreaper() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// continueOnMessages makes the kernel send SIGCONT to this process when a message arrives or the supervisor dies. It
-// continues a guard that was stopped.
+// continueOnMessages makes the kernel send SIGCONT to this process when a message arrives or the supervisor dies, which
+// resumes a stopped guard.
 func continueOnMessages(conn *net.UnixConn) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -54,21 +54,22 @@ func continueOnMessages(conn *net.UnixConn) {
 	})
 }
 
-// sleepUntil returns when [Now] reaches a time, also right after the machine was suspended.
+// sleepUntil sleeps until [Now] reaches at. If that happens during a suspend, it returns as soon as the machine
+// resumes.
 func sleepUntil(at time.Duration) {
 	until := unix.NsecToTimespec(at.Nanoseconds())
 	_ = unix.ClockNanosleep(clock, unix.TIMER_ABSTIME, &until, nil) // Signals may interrupt it.
 }
 
-// hasExited reports whether a child has exited. It does not reap the child, so that no other process gets its id.
+// hasExited reports whether a child has exited. It does not reap the child, so that its PID cannot be reused.
 func hasExited(pid int) bool {
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_PID, pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil)
 	return err == nil && info.Signo != 0
 }
 
-// occupiedGroups returns a function that reports whether a process group has members other than its leader. It also
-// reaps orphans that have exited, because they would count as members.
+// occupiedGroups returns a function that reports whether a process group contains processes other than its leader. It
+// also reaps exited orphans, which would otherwise be counted.
 func occupiedGroups(isWorker func(pid, group int) bool) (occupied func(group int) bool) {
 	groups := make(map[int]bool)
 	for _, pid := range processes() {
@@ -83,7 +84,7 @@ func occupiedGroups(isWorker func(pid, group int) bool) (occupied func(group int
 	return func(group int) bool { return groups[group] }
 }
 
-// processes returns the ids of all processes.
+// processes returns the PIDs of all processes.
 func processes() (pids []int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
@@ -94,7 +95,7 @@ func processes() (pids []int) {
 	return pids
 }
 
-// killStarting kills the child whose program is being loaded. That may never finish if the disk does not respond.
+// killStarting kills the child that is between fork and exec. The exec may never finish if the disk hangs.
 func killStarting() {
 	for _, pid := range processes() {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -110,9 +111,9 @@ func killStarting() {
 	}
 }
 
-// killWithGuard makes the kernel kill a process group when this process dies or calls release. The kernel does so when
-// one end of a pipe is closed while the other is still open. Pdeathsig alone is not enough, because a process loses it
-// when it changes its user.
+// killWithGuard makes the kernel kill a process group when this process dies or calls release. The signal fires when
+// one end of a pipe is closed while the other is still open. Pdeathsig alone is not enough, because it is cleared when
+// a process changes its user.
 func killWithGuard(group int) (release func(), err error) {
 	var ends [2]int
 	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
@@ -136,7 +137,7 @@ func reapGroup(group int) {
 	}
 }
 
-// isBusy reports whether a thread of a process or of one of its descendants is runnable.
+// isBusy reports whether any thread of a process or its descendants is runnable.
 func isBusy(pid int) bool {
 	// Most workers have one thread and no children when they start. Listing them would delay each start.
 	id := strconv.Itoa(pid)
@@ -153,13 +154,13 @@ func isBusy(pid int) bool {
 	return false
 }
 
-// stateOf returns whether the thread with this folder in /proc is runnable, and the number of its process's threads.
+// stateOf reports whether a thread, given by its /proc directory, is runnable, and returns its process's thread count.
 func stateOf(thread string) (runnable bool, threads string) {
 	const state, numThreads = 0, 17 // among the fields after the name, see proc_pid_stat(5)
 	stat := readStart(thread + "/stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= numThreads {
-		return false, "" // It has ended.
+		return false, "" // It has exited.
 	}
 	return fields[state] == "R", fields[numThreads]
 }
@@ -177,12 +178,12 @@ func readStart(path string) string {
 	return string(start[:max(n, 0)])
 }
 
-// Threads iterates over the folders in /proc of the threads of a process and of all its descendants. It misses
-// descendants if the kernel does not list children in /proc.
+// Threads iterates over the /proc directories of all threads of a process and its descendants. It misses descendants if
+// the kernel does not list children in /proc.
 func Threads(pid int) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for pids := []string{strconv.Itoa(pid)}; len(pids) > 0; pids = pids[1:] {
-			threads, _ := filepath.Glob("/proc/" + pids[0] + "/task/*") // There are none if the process has ended.
+			threads, _ := filepath.Glob("/proc/" + pids[0] + "/task/*") // empty if the process has exited
 			for _, thread := range threads {
 				children, _ := os.ReadFile(thread + "/children") //nolint:gosec // In /proc.
 				pids = append(pids, strings.Fields(string(children))...)

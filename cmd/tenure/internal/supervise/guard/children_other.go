@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clock is the clock of [Now]. It continues while the machine sleeps.
+// clock is the clock behind [Now]. It keeps running while the machine sleeps.
 const clock = unix.CLOCK_MONOTONIC_RAW
 
-// Attributes returns the attributes of a worker process: it leads a new session, and so a new process group. A new
-// session has no terminal.
+// Attributes returns the attributes of a worker process: it leads a new session, and thus a new process group. A new
+// session has no controlling terminal.
 func Attributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
-// The functions without a body have no equivalent on macOS. See children_linux.go for what they do on Linux.
+// The no-op functions have no equivalent on macOS. See children_linux.go for what they do on Linux.
 
 func setProcessName(string) {}
 
@@ -26,13 +26,13 @@ func setThreadName() {}
 
 func becomeSubreaper() {}
 
-// continueOnMessages does nothing: the supervisor sends SIGCONT after each message. Nothing continues a stopped guard
+// continueOnMessages does nothing: the supervisor sends SIGCONT after each message. Nothing resumes a stopped guard
 // when the supervisor dies.
 func continueOnMessages(*net.UnixConn) {}
 
 func sleepUntil(at time.Duration) { time.Sleep(at - Now()) }
 
-// hasExited reports whether a child has exited. It does not reap the child, so that no other process gets its id.
+// hasExited reports whether a child has exited. It does not reap the child, so that its PID cannot be reused.
 func hasExited(pid int) bool {
 	queue, err := unix.Kqueue()
 	if err != nil {
@@ -47,8 +47,8 @@ func hasExited(pid int) bool {
 	return n > 0 || errors.Is(err, unix.ESRCH) // The kernel does not find a process that has exited.
 }
 
-// occupiedGroups returns a function that reports whether a process group has members other than its leader. The leader
-// must have exited. Process 1 reaps orphans.
+// occupiedGroups returns a function that reports whether a process group contains processes other than its leader. The
+// leader must have exited. PID 1 reaps orphans.
 func occupiedGroups(func(pid, group int) bool) (occupied func(group int) bool) {
 	return func(group int) bool { return unix.Kill(-group, 0) == nil }
 }

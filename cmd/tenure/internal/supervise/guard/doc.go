@@ -11,14 +11,14 @@ executable, which calls [Main]. It starts all workers:
 	           ◄──── reports: started, ended                         │    └─ its children
 	                                                                 └──► worker ...
 
-The supervisor sends the guard a deadline for each worker, and later deadlines while it can ([Guard.Start]). At
-the deadline the guard kills the worker's process group with SIGKILL.
+The supervisor sends the guard a deadline for each worker, and keeps extending it while it can ([Guard.Start]). At the
+deadline, the guard kills the worker's process group with SIGKILL.
 
 # Clocks
 
-A deadline is a reading of [Now]. On Linux this is CLOCK_BOOTTIME, which is the same for all processes of a machine and
-continues while the machine is suspended. On macOS it is CLOCK_MONOTONIC_RAW. Go's timers stop while the machine is
-suspended, so the guard also reads the clock ten times a second, and on Linux at once when the machine resumes.
+A deadline is a reading of [Now]. On Linux this is CLOCK_BOOTTIME, which all processes on a machine share and which
+keeps running during a suspend. On macOS it is CLOCK_MONOTONIC_RAW. Go's timers stop during a suspend, so the guard also
+reads the clock ten times a second and, on Linux, as soon as the machine resumes.
 
 # States of a worker
 
@@ -26,22 +26,21 @@ suspended, so the guard also reads the clock ten times a second, and on Linux at
 	   │           │           │           │
 	   └───────────┴───────────┴───────────┴─── kill order or deadline: SIGKILL to its process group
 
-When a worker exits, the guard sends SIGTERM to the other processes of its group, and SIGKILL after a second unless the
-supervisor has asked the worker to exit. The guard reaps the worker last: until
-then no other process can get its id, so a signal never reaches an unrelated process. The guard adopts orphans of the
-workers and reaps them when they exit.
+When a worker exits, the guard sends SIGTERM to the rest of its process group, and SIGKILL a second later unless the
+supervisor had asked the worker to exit. The guard reaps the worker last: until then its PID cannot be reused, so a
+signal never reaches an unrelated process. The guard adopts the workers' orphans and reaps them when they exit.
 
 # Starts
 
 A single thread starts all workers and lives as long as the guard, because the kernel kills a worker when the thread
-that started it ends. The thread is blocked until the worker's program is loaded, which takes long on a slow disk. Go's
-garbage collector would have to wait for the blocked thread, so the guard disables it and collects garbage between
-starts. The guard enforces deadlines while the thread is blocked.
+that started it exits. The thread blocks until the worker's program is loaded, which can take a long time on a slow
+disk. Go's garbage collector would have to wait for the blocked thread, so the guard disables it and collects garbage
+between starts. The guard keeps enforcing deadlines while the thread is blocked.
 
-A worker has started up when it first waits for something. At most as many workers start up at once as there are
-processors, because the supervisor needs processor time to renew its lease. If the program starts up within
-milliseconds, up to four times as many do. The guard does not start a worker when less than half of the time is left
-that its deadline allowed when the first worker with that deadline was ordered.
+A worker's startup ends when it first blocks. Concurrent startups are limited to the number of CPUs, because the
+supervisor needs CPU time to renew its lease. If the program starts up within milliseconds, the limit grows up to
+fourfold. The guard does not start a worker once more than half of its deadline's time has elapsed, counted from the
+first start order with that deadline.
 
 # Failures
 
@@ -52,9 +51,10 @@ that its deadline allowed when the first worker with that deadline was ordered.
     guard for the next worker.
   - The guard is suspended (SIGSTOP): the supervisor sends SIGCONT with each message, and on Linux the kernel does so
     when the supervisor dies.
-  - A killed process does not exit because it waits for a disk: after a few seconds the guard reports the worker as
-    failed, and the supervisor stops waiting. The process runs no further instruction of its program. If the supervisor
-    is dead, the guard holds its lock until the lease has ended, because a request to the disk may still be carried out.
+  - A killed process does not exit because it is blocked on a disk: after a few seconds the guard reports the worker as
+    failed, and the supervisor stops waiting. The process executes no further instruction of its program. If the
+    supervisor is dead, the guard holds its lock until the lease has expired, because the disk request may still
+    complete.
 
 # Limitations
 

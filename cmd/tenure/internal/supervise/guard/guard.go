@@ -19,8 +19,8 @@ import (
 // deadlineInterval is how often the supervisor sends the deadlines to the guard.
 const deadlineInterval = 200 * time.Millisecond
 
-// Guard starts workers through the guard's process, which kills each one at its deadline. The first [Guard.Start]
-// starts that process. If it has died, the next Start starts another.
+// Guard starts workers through the guard process, which kills each one at its deadline. [Guard.Start] launches that
+// process on first use, and again if it has died.
 type Guard struct {
 	path string
 	args []string
@@ -30,25 +30,25 @@ type Guard struct {
 	running sync.WaitGroup
 
 	mu      sync.Mutex
-	link    *link // to the guard's process; nil while there is none
+	link    *link // to the guard process; nil while there is none
 	workers map[int]*Process
 	lastID  int
 }
 
-// New returns a guard. Its process runs the executable at path with args, which start with its name and end with the
-// path of the workers' program and that program's arguments, starting with its name. With these arguments the
-// executable must call [Main]. env is the environment of the guard's process and of all workers.
+// New returns a guard whose process runs the executable at path, which must call [Main]. args start with the
+// executable's name, and end with the path of the workers' program followed by that program's argv. env is the
+// environment of the guard process and of all workers.
 //
-// The guard's process keeps lock open, unless it is nil, until the last worker has ended. See package liveness.
+// If lock is not nil, the guard process keeps it open until the last worker has exited. See package liveness.
 func New(path string, args, env []string, lock *os.File) *Guard {
 	return &Guard{path: path, args: args, env: env, lock: lock, workers: make(map[int]*Process)}
 }
 
 // Start starts a worker. env is added to the guard's environment. files become the worker's descriptors 1 to 4, and the
-// caller can close them when Start has returned. remaining returns how long the worker may still run. It is called
-// regularly until the worker has ended.
+// caller can close them once Start returns. remaining returns how long the worker may still run, and is polled until
+// the worker exits.
 //
-// The error says why the guard's process could not be started. If the worker cannot be started, [Process.Err] says so.
+// Start fails only if the guard process cannot be started. [Process.Err] reports a failure to start the worker.
 func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func() time.Duration) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -67,8 +67,8 @@ func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func(
 	return p, nil
 }
 
-// Close ends all workers and returns when the guard's process has exited. Workers get SIGTERM, and SIGKILL at their
-// deadlines. Those that got SIGTERM before are killed immediately.
+// Close stops all workers and waits for the guard process to exit. Workers get SIGTERM, and SIGKILL at their deadlines.
+// Those that already got SIGTERM are killed immediately.
 func (g *Guard) Close() {
 	g.mu.Lock()
 	if g.link != nil {
@@ -78,7 +78,7 @@ func (g *Guard) Close() {
 	g.running.Wait()
 }
 
-// startProcess starts the guard's process. The mutex is held.
+// startProcess starts the guard process. g.mu must be held.
 func (g *Guard) startProcess() error {
 	ours, theirs, err := socketPair()
 	if err != nil {
@@ -120,7 +120,7 @@ func socketPair() (ours *net.UnixConn, theirs *os.File, err error) {
 	return ours, theirs, nil
 }
 
-// Now returns the time since the machine was started. All processes of the machine get the same time.
+// Now returns the time since boot, which is the same for all processes on the machine.
 func Now() time.Duration {
 	var now unix.Timespec
 	if err := unix.ClockGettime(clock, &now); err != nil {
@@ -129,15 +129,14 @@ func Now() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// deadlineIn returns the time at which remaining ends. It reads the clock first, so that a delay between the two calls
-// makes the deadline too early and never too late.
+// deadlineIn converts remaining to a deadline. It reads the clock first, so that a delay between the two calls makes
+// the deadline earlier, never later.
 func deadlineIn(remaining func() time.Duration) time.Duration {
 	now := Now()
 	return now + remaining()
 }
 
-// receiveReports handles the reports of the guard's process until that has exited. Then it kills the workers that are
-// left.
+// receiveReports handles reports until the guard process exits, and then kills any remaining workers.
 func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
 	stop := background.Start(context.Background(), func(ctx context.Context) { g.sendDeadlines(ctx, l) })
 	receive(l.conn, func(m message) {
@@ -163,14 +162,14 @@ func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
 		g.running.Go(func() { // in parallel, because a process that waits for a disk delays reapGroup
 			if pid := p.Pid(); pid != 0 {
 				_ = unix.Kill(-pid, unix.SIGKILL) // On Linux the kernel has already done so, unless it lacked permission.
-				reapGroup(pid)                    // If the supervisor is process 1 of a container, it inherits the workers.
+				reapGroup(pid)                    // If the supervisor is PID 1 of a container, it inherits the workers.
 			}
 			p.apply(message{Type: reportEnded, Text: fmt.Sprintf("tenure-guard ended: %s", process.ProcessState)})
 		})
 	}
 }
 
-// sendDeadlines sends the deadlines to the guard until ctx ends.
+// sendDeadlines periodically sends the deadlines to the guard until ctx is canceled.
 func (g *Guard) sendDeadlines(ctx context.Context, l *link) {
 	for background.Pause(ctx, deadlineInterval) {
 		deadlines := make(map[int]time.Duration)

@@ -35,7 +35,7 @@ func superviseWithGuard(t *testing.T, script string) (signal func(unix.Signal), 
 			}
 		}
 		return signalling >= 3
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	return func(s unix.Signal) { require.NoError(t, cmd.Process.Signal(s)) }, p, guard
 }
 
@@ -55,7 +55,7 @@ func TestKernelKillsWorkersWithTheGuard(t *testing.T) {
 	}
 }
 
-// The kernel continues a stopped guard when its supervisor dies, and the guard kills the workers at the deadline.
+// The kernel resumes a stopped guard when its supervisor dies, and the guard kills the workers at the deadline.
 func TestSupervisorDiesWhileTheGuardIsStopped(t *testing.T) {
 	t.Parallel()
 	signal, p, guard := superviseWithGuard(t, withChild)
@@ -108,7 +108,7 @@ func (p *program) awaitDaemon() {
 	require.Eventually(p.t, func() bool {
 		name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", daemon))
 		return err == nil && string(name) == "sleep\n"
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 }
 
 // The guard gives up on a killed worker that does not exit, and the other workers keep running.
@@ -126,7 +126,7 @@ func TestZombieWhoseParentIsOutsideTheGroup(t *testing.T) {
 	require.EqualError(t, other.result(), "exit status 4")
 }
 
-// If a killed worker does not exit, a dead supervisor counts as alive until its lease has ended.
+// If a killed worker does not exit, a dead supervisor counts as alive until its lease has expired.
 func TestLockOfAKilledSupervisorWhoseWorkerDoesNotExit(t *testing.T) {
 	t.Parallel()
 	cmd, p, deadline := supervise(t, killTimeout+2*soon, "", "echo ready >&3; "+leaveZombie+"read line <&4")
@@ -135,6 +135,6 @@ func TestLockOfAKilledSupervisorWhoseWorkerDoesNotExit(t *testing.T) {
 	require.NoError(t, err)
 	p.awaitEnd()
 	require.NoError(t, cmd.Process.Kill())
-	require.Eventually(t, func() bool { return liveness.IsDead(p.lock) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return liveness.IsDead(p.lock) }, testTimeout, time.Millisecond)
 	require.GreaterOrEqual(t, Now(), deadline)
 }

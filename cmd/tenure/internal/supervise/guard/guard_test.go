@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	// patience is how long a test waits for events, even on a busy machine.
-	patience = 30 * time.Second
+	// testTimeout is how long a test waits for events, even on a busy machine.
+	testTimeout = 30 * time.Second
 
-	// Tests wait for a deadline that is soon from now. One that is long from now never passes.
+	// Tests wait for a deadline of soon to pass. A deadline of long never passes.
 	soon = 700 * time.Millisecond
 	long = time.Hour
 )
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// program is a shell script that a guard runs. It writes to descriptor 3, which reaches its end when the script and its
+// program is a shell script that a guard runs. It writes to descriptor 3, which reaches EOF when the script and its
 // children have exited, and reads from descriptor 4.
 type program struct {
 	*Process
@@ -78,7 +78,7 @@ func pipes(t *testing.T) (output, three, four, input *os.File) {
 	four, input, err = os.Pipe()
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = output.Close(); _ = input.Close() })
-	require.NoError(t, output.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, output.SetReadDeadline(time.Now().Add(testTimeout)))
 	return output, three, four, input
 }
 
@@ -107,8 +107,8 @@ func await(t *testing.T, happened <-chan struct{}, what string) {
 	t.Helper()
 	select {
 	case <-happened:
-	case <-time.After(patience):
-		t.Fatalf("not %s after %v", what, patience)
+	case <-time.After(testTimeout):
+		t.Fatalf("not %s after %v", what, testTimeout)
 	}
 }
 
@@ -140,7 +140,7 @@ func (p *program) awaitEnd() time.Duration {
 	return Now()
 }
 
-// result waits until the script and its children have ended, and says how.
+// result waits until the script and its children have exited, and returns the exit reason.
 func (p *program) result() error {
 	p.t.Helper()
 	await(p.t, p.Done(), "done")
@@ -271,7 +271,7 @@ func TestKillWhileTheGuardIsStopped(t *testing.T) {
 	p.awaitLine("ready")
 	await(t, p.Started(), "started")
 	require.NoError(t, p.link.peer.Signal(unix.SIGSTOP))
-	p.Kill() // This continues the guard.
+	p.Kill() // This resumes the guard.
 	p.awaitEnd()
 	require.ErrorContains(t, p.result(), "ended by signal 9")
 }
@@ -280,7 +280,7 @@ func TestKillWhileTheGuardIsStopped(t *testing.T) {
 func TestOrphansAreReaped(t *testing.T) {
 	p := start(t, `(sh -c 'echo $$ >&3' &); read line <&4`, Now()+long)
 	pid := p.readPid()
-	require.Eventually(t, func() bool { return errors.Is(unix.Kill(pid, 0), unix.ESRCH) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return errors.Is(unix.Kill(pid, 0), unix.ESRCH) }, testTimeout, time.Millisecond)
 }
 
 func TestGuardIgnoresSignals(t *testing.T) {

@@ -18,14 +18,14 @@ type messageType string
 const (
 	// Orders from the supervisor.
 	orderStart     messageType = "start"     // start a worker
-	orderDeadlines messageType = "deadlines" // Deadlines replace those of these workers
+	orderDeadlines messageType = "deadlines" // replace the workers' deadlines with Deadlines
 	orderDrain     messageType = "drain"     // do not start the worker if it is queued
 	orderTerminate messageType = "terminate" // send SIGTERM to the worker, or do not start it if it is queued
 	orderKill      messageType = "kill"      // send SIGKILL to the worker's process group
 
 	// Reports from the guard.
-	reportStarted messageType = "started" // Number is the worker's process id
-	reportEnded   messageType = "ended"   // all its processes; Number is the wait status, or Text says why there is none
+	reportStarted messageType = "started" // Number is the worker's PID
+	reportEnded   messageType = "ended"   // the process group exited; Number is the wait status, or Text the failure
 )
 
 // message is an order or a report.
@@ -44,11 +44,11 @@ type message struct {
 // link sends messages over a socket.
 type link struct {
 	conn *net.UnixConn
-	peer *os.Process // the guard's process; nil in that process itself
+	peer *os.Process // the guard process; nil in that process itself
 
 	mu      sync.Mutex // held while sending a message
 	encoder *gob.Encoder
-	rights  []byte // the files of the message
+	rights  []byte // the message's descriptors, as SCM_RIGHTS
 }
 
 func newLink(conn *net.UnixConn, peer *os.Process) *link {
@@ -71,8 +71,8 @@ func (l *link) send(m message) {
 	_ = l.encoder.Encode(m) // receive notices when the other side has closed the socket.
 }
 
-// order sends a message to the guard, and continues the guard if it is stopped. If the guard does not read the message
-// for reapTimeout, order kills it.
+// order sends a message to the guard, and resumes the guard if it is stopped. It kills a guard that does not read the
+// message within reapTimeout.
 func (l *link) order(m message) {
 	stuck := time.AfterFunc(reapTimeout, func() { _ = l.peer.Kill() })
 	defer stuck.Stop()
@@ -80,7 +80,7 @@ func (l *link) order(m message) {
 	_ = l.peer.Signal(unix.SIGCONT) // It may have exited.
 }
 
-// Write writes a part of a message for the encoder.
+// Write implements io.Writer for the encoder. It attaches the message's descriptors to the first write.
 func (l *link) Write(text []byte) (int, error) {
 	n, _, err := l.conn.WriteMsgUnix(text, l.rights, nil)
 	l.rights = nil

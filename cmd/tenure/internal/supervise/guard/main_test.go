@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// While the lease is not renewed no worker starts, also if it is ordered only then.
+// No worker starts while lease renewals are overdue, even one that is ordered during that time.
 func TestNoWorkerStartsWhileRenewalsAreOverdue(t *testing.T) {
 	t.Parallel()
 	g := &guard{starter: &starter{}, workers: make(map[int]*worker)}

@@ -25,16 +25,16 @@ type Process struct {
 	failure error
 }
 
-// Drain keeps a worker from starting if it is still queued. One that has started continues without a signal, but is
-// killed immediately if the supervisor dies, as after [Process.Terminate].
+// Drain cancels the worker's start if it is still queued. A running worker gets no signal, but is killed immediately if
+// the supervisor dies, as after [Process.Terminate].
 func (p *Process) Drain() { p.link.order(message{Type: orderDrain, Worker: p.id}) }
 
 // Terminate sends SIGTERM to the worker. When it exits, the guard sends SIGTERM to the rest of its process group, which
 // may then run until the deadline. Without Terminate, it is killed after a second.
 func (p *Process) Terminate() { p.link.order(message{Type: orderTerminate, Worker: p.id}) }
 
-// Kill kills the processes of the worker's group that are left. If the guard has not reaped the worker after
-// reapTimeout, Kill also kills the guard, and with it all workers.
+// Kill kills what remains of the worker's process group. If the guard has not reaped the worker within reapTimeout,
+// Kill also kills the guard, and with it all workers.
 func (p *Process) Kill() {
 	select {
 	case <-p.done:
@@ -58,12 +58,11 @@ func (p *Process) Started() <-chan struct{} { return p.started }
 // given up on them.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Err says how the worker has ended, or why it was not started. It is nil if the exit status is 0. Call it after
+// Err returns the worker's exit reason, or why it never started. It is nil for exit status 0. Call it after
 // [Process.Done] is closed.
 func (p *Process) Err() error { return p.failure }
 
-// Pid returns the worker's process id, or 0 before it has started. Other processes may get the same id after the worker
-// has ended.
+// Pid returns the worker's PID, or 0 before it has started. The PID may be reused after the worker exits.
 func (p *Process) Pid() int {
 	select {
 	case <-p.started:
@@ -73,7 +72,7 @@ func (p *Process) Pid() int {
 	}
 }
 
-// apply updates the process from a report of the guard.
+// apply updates the process from one of the guard's reports.
 func (p *Process) apply(m message) {
 	switch m.Type { //nolint:exhaustive // The others are orders.
 	case reportStarted:

@@ -18,25 +18,25 @@ const (
 	// workerFiles is the number of descriptors that a worker gets, not counting standard input.
 	workerFiles = 4
 
-	// gcInterval is the time between two garbage collections, which also return memory to the system.
+	// gcInterval is the time between garbage collections, which also return memory to the system.
 	gcInterval = 10 * time.Second
 
-	// minStartPause and maxStartPause limit the time between two checks whether a worker has started up.
+	// minStartPause and maxStartPause bound the polling interval while a worker starts up.
 	minStartPause, maxStartPause = 200 * time.Microsecond, 20 * time.Millisecond
 
-	// startTimeLimit is when a worker counts as started up even if it has not waited for anything yet.
+	// startTimeLimit is the time after which a worker counts as started up even if it has never blocked.
 	startTimeLimit = 3 * time.Second
 
-	// With each worker in a row that has started up within quickStartup, one more may start up at once, up to quickFactor
-	// times as many as usual. The processors would otherwise be idle between the checks.
+	// Each consecutive worker that starts up within quickStartup raises the limit on concurrent startups by one, up to
+	// quickFactor times the base limit. Otherwise the CPUs would idle between polls.
 	quickStartup = 25 * time.Millisecond
 	quickFactor  = 4
 )
 
-// starter starts workers one after the other on a thread that lives as long as the guard, because the kernel kills a
-// worker when the thread that started it ends. The thread is blocked until the worker's program is loaded, which takes
-// long on a slow disk. Go's garbage collector would have to wait for it and block all other goroutines. So the guard
-// disables it, and this thread collects garbage between starts.
+// starter starts workers sequentially on a thread that lives as long as the guard, because the kernel kills a worker
+// when the thread that started it exits. The thread blocks until the worker's program is loaded, which can take a long
+// time on a slow disk. Go's garbage collector would have to wait for it, stalling all other goroutines, so the guard
+// disables the collector, and this thread collects garbage between starts.
 type starter struct {
 	program []string // the path and the arguments
 	starts  chan *worker
@@ -51,32 +51,32 @@ type startResult struct {
 	err     error
 }
 
-// newStarter returns a starter of workers that run a program.
+// newStarter returns a starter whose workers run program.
 func newStarter(program []string) *starter {
 	s := &starter{program: program, starts: make(chan *worker), done: make(chan startResult)}
-	atOnce := runtime.GOMAXPROCS(0)
-	runtime.GOMAXPROCS(4) // The blocked thread occupies one of Go's processors.
+	baseLimit := runtime.GOMAXPROCS(0)
+	runtime.GOMAXPROCS(4) // The blocked thread occupies one of the scheduler's Ps.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1 << 62)
-	go s.run(atOnce) // for as long as the guard lives
+	go s.run(baseLimit) // for as long as the guard lives
 	return s
 }
 
-// run starts workers, of which at most atOnce start up at a time. Loading a program takes milliseconds of processor
-// time if it is written in C, and often a second in Python or JavaScript. If all workers did that at once, the
-// supervisor could not renew its lease in time. A worker has started up when it and all its descendants first wait for
-// something.
-func (s *starter) run(atOnce int) {
+// run starts workers, limiting concurrent startups to baseLimit unless they are quick. Loading a program takes
+// milliseconds of CPU time if it is written in C, and often a second in Python or JavaScript. If all workers loaded
+// concurrently, the supervisor could not renew its lease in time. A startup ends when the worker and all its
+// descendants first block.
+func (s *starter) run(baseLimit int) {
 	runtime.LockOSThread()
 	setThreadName()
 	var starting []startup // oldest first
-	for gc, limit := time.NewTicker(gcInterval), atOnce; ; {
+	for gc, limit := time.NewTicker(gcInterval), baseLimit; ; {
 		for len(starting) >= limit {
 			i := awaitStartup(starting)
 			if Now()-starting[i].began < quickStartup {
-				limit = min(limit+1, quickFactor*atOnce)
+				limit = min(limit+1, quickFactor*baseLimit)
 			} else {
-				limit = atOnce
+				limit = baseLimit
 			}
 			starting = slices.Delete(starting, i, i+1)
 		}
@@ -93,7 +93,7 @@ func (s *starter) run(atOnce int) {
 	}
 }
 
-// startup is the time from a worker's start until it first waits for something.
+// startup is the phase from a worker's start until it first blocks.
 type startup struct {
 	pid   int
 	began time.Duration
@@ -111,8 +111,8 @@ func awaitStartup(starting []startup) int {
 	}
 }
 
-// start starts a worker and closes the guard's copies of its descriptors, so that readers notice when the worker closes
-// its own. release must be called when the worker has ended.
+// start starts a worker and closes the guard's copies of its descriptors, so that readers see EOF when the worker
+// closes its own. release must be called after the worker exits.
 func (s *starter) start(w *worker) (pid int, release func(), err error) {
 	defer w.closeFiles()
 	devNull, err := os.Open(os.DevNull)
