@@ -31,7 +31,7 @@ const (
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay
-	logins := &etcdauth.Logins{}
+	logins := &etcdauth.Interceptor{}
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
 		grpc.WithChainUnaryInterceptor(logins.InterceptRequest),

@@ -113,8 +113,8 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer/internal/runstate", "last.go", `			return owned.Release(cleanupctx.Off(ctx), &c)
-`, `			err := owned.Release(cleanupctx.Off(ctx), nil)
+			edit("balancer/internal/runstate", "last.go", `			return owned.Release(cleanupctx.NoExtend(ctx), &c)
+`, `			err := owned.Release(cleanupctx.NoExtend(ctx), nil)
 			if err == nil {
 				_ = owned.Checkpoint(ctx, c)
 			}

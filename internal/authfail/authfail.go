@@ -1,9 +1,8 @@
-// Package authfail makes a process unhealthy if a server refuses it for five minutes. A refusal is a response about a
-// certificate, a password, a key or a permission, which an operator must correct. A server that cannot be reached does
-// not count.
+// Package authfail marks a process unhealthy after five minutes of authentication or authorization failures. Such a
+// failure, called a refusal here, is a server's rejection of a certificate, password, key or permission, which an
+// operator must fix. An unreachable server does not count.
 //
-// A process has a [Log] in its context. Clients report to it when a server refuses or accepts them, with an error that
-// says what is wrong and what to do:
+// A process carries a [Log] in its context. Clients report each outcome to it, with an actionable error for a refusal:
 //
 //	authfail.Of(ctx).Refused("reading Event Hubs", err)
 //	authfail.Of(ctx).Accepted("reading Event Hubs")
@@ -21,8 +20,8 @@ import (
 	"time"
 )
 
-// Limit is the time between the first and the latest of consecutive refusals after which a process is unhealthy. It
-// allows for a password that changes in one place some minutes before the other.
+// Limit is how long consecutive refusals must span before a process is unhealthy. It leaves time for a password
+// rotation that reaches the server and the client a few minutes apart.
 const Limit = 5 * time.Minute
 
 // Log records refusals. The zero value is ready for use. Its methods are safe for concurrent use.
@@ -54,14 +53,14 @@ func (l *Log) Refused(what string, err error) {
 	l.refusals[what] = r
 }
 
-// Accepted records that a server accepted the operation. This ends the consecutive refusals.
+// Accepted records that a server accepted the operation, which clears its refusals.
 func (l *Log) Accepted(what string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.refusals, what)
 }
 
-// Err returns an error with all operations that were refused for [Limit], or nil if there are none.
+// Err returns an error that lists all operations refused for at least [Limit], or nil if there are none.
 func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -79,7 +78,7 @@ type key struct{}
 // With returns a context that carries a log.
 func With(ctx context.Context, l *Log) context.Context { return context.WithValue(ctx, key{}, l) }
 
-// Of returns the log of a context. If the context has none, Of returns a new one.
+// Of returns the log that ctx carries, or a new one if it carries none.
 func Of(ctx context.Context) *Log {
 	if l, ok := ctx.Value(key{}).(*Log); ok {
 		return l

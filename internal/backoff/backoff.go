@@ -1,4 +1,4 @@
-// Package backoff has an exponential backoff with jitter.
+// Package backoff implements exponential backoff with jitter.
 package backoff
 
 import (
@@ -14,7 +14,7 @@ type Backoff struct {
 	shortest, longest, next time.Duration
 }
 
-// New returns a backoff whose waits double from shortest to longest. Each is reduced by a random part of up to a half.
+// New returns a backoff whose waits double from shortest to longest. Jitter shortens each wait by up to half.
 func New(shortest, longest time.Duration) *Backoff {
 	return &Backoff{shortest: shortest, longest: longest, next: shortest}
 }
@@ -26,10 +26,10 @@ func (b *Backoff) Next() time.Duration {
 	return wait - Jitter(wait/2)
 }
 
-// Wait waits for the duration that Next returns. If ctx ends first, Wait returns its error.
+// Wait sleeps for the duration that Next returns. If ctx is canceled first, Wait returns its error.
 func (b *Backoff) Wait(ctx context.Context) error { return Sleep(ctx, b.Next()) }
 
-// Sleep waits for a duration. If ctx ends first, it returns its error.
+// Sleep sleeps for d. If ctx is canceled first, Sleep returns its error.
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -39,7 +39,7 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Reset makes the next wait the shortest again. Call it after a success.
+// Reset restarts the backoff at the shortest wait. Call it after a success.
 func (b *Backoff) Reset() {
 	b.next = b.shortest
 }
@@ -53,7 +53,7 @@ func Jitter(limit time.Duration) time.Duration {
 }
 
 // SkewedJitter returns a random duration from 0 to limit that is rarely short. Of a thousand callers, about two get
-// less than a tenth of limit, and half of them get more than nine tenths. So one caller is first without knowing how
+// less than a tenth of limit, and half get more than nine tenths. This lets one caller go first without knowing how
 // many there are.
 func SkewedJitter(limit time.Duration) time.Duration {
 	const log2Callers = 10 // for about a thousand callers

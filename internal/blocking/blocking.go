@@ -1,4 +1,4 @@
-// Package blocking makes calls that can block forever, such as writes to a pipe that nobody reads.
+// Package blocking bounds the wait for calls that can block forever, such as writes to a full pipe.
 package blocking
 
 import (
@@ -6,28 +6,27 @@ import (
 	"time"
 )
 
-// Calls makes calls, and drops them while an earlier one is blocked.
+// Calls runs calls, and drops new ones while an earlier one is blocked.
 type Calls struct {
-	patience time.Duration
-	resumed  func(dropped int)
+	timeout time.Duration
+	resumed func(dropped int)
 
 	mu      sync.Mutex
-	blocked int // calls that take longer than patience
+	blocked int // calls that have exceeded the timeout
 	dropped int
 }
 
-// New returns Calls whose callers wait at most for patience. When calls are no longer blocked, resumed gets the number
-// of those that were dropped, if there are any.
-func New(patience time.Duration, resumed func(dropped int)) *Calls {
-	return &Calls{patience: patience, resumed: resumed}
+// New returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once no
+// call is blocked any more.
+func New(timeout time.Duration, resumed func(dropped int)) *Calls {
+	return &Calls{timeout: timeout, resumed: resumed}
 }
 
-// steps divides the time for which callers wait. While the whole process is paused or gets no processor time, at most
-// one of the steps passes.
+// steps divides the timeout into ticks, so that a pause or CPU starvation of the whole process uses up at most one.
 const steps = 10
 
-// Do runs call, and returns when that has returned or takes too long. In the second case, call goes on, so it must not
-// use what its caller changes afterwards.
+// Do runs call and waits until it returns or times out. After a timeout, call keeps running, so it must not use
+// anything that the caller modifies afterwards.
 func (c *Calls) Do(call func()) {
 	c.mu.Lock()
 	if c.blocked > 0 {
@@ -55,7 +54,7 @@ func (c *Calls) Do(call func()) {
 			c.resumed(dropped)
 		}
 	}()
-	step := time.NewTicker(c.patience / steps)
+	step := time.NewTicker(c.timeout / steps)
 	defer step.Stop()
 	for range steps {
 		select {

@@ -1,5 +1,5 @@
-// Package clientdefaults carries the settings of a deployment in the context of its etcd client. Everything that is created
-// with the client uses them as defaults, so a program cannot forget to pass one.
+// Package clientdefaults carries a deployment's settings in the context of its etcd client. Everything created with
+// that client uses them as defaults, so a program cannot forget to pass one.
 package clientdefaults
 
 import (
@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Values are the settings. A zero field is not set.
+// Values holds the defaults. A zero field is unset.
 type Values struct {
 	Prefix       string
 	OwnerID      string
@@ -25,7 +25,7 @@ func With(ctx context.Context, values Values) context.Context {
 	return context.WithValue(ctx, key{}, values)
 }
 
-// Of returns the values of a client, which may be nil.
+// Of returns a client's defaults. The client may be nil.
 func Of(client *clientv3.Client) Values {
 	if client == nil || client.Ctx() == nil {
 		return Values{}

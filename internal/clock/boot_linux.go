@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot returns the machine's clock. It reads CLOCK_BOOTTIME, which continues while the machine is suspended.
+// Boot returns the machine's clock. It reads CLOCK_BOOTTIME, which keeps running while the machine is suspended.
 func Boot() Clock {
 	var probe unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &probe); err != nil {

@@ -5,14 +5,13 @@ import (
 	"time"
 )
 
-// clockStep is the difference between the wall clock and the monotonic clock, between two readings, above which the
-// machine must have been suspended. Smaller differences come from the wall clock's resolution, or from its gradual
-// correction.
+// clockStep is how far the wall clock must outrun the monotonic clock between two readings to indicate a suspend.
+// Smaller differences come from the wall clock's resolution or from slewing.
 const clockStep = 50 * time.Millisecond
 
 // wallClock returns a clock that starts at 0 and counts forward jumps of the wall clock as elapsed time. On systems
-// whose monotonic clock stops while the machine is suspended, only the wall clock shows the missing time. If somebody
-// sets the wall clock forward, trust ends early, which is safe.
+// whose monotonic clock stops during a suspend, only the wall clock reveals the missing time. If the wall clock is set
+// forward, trust in a lease expires early, which is safe.
 func wallClock() Clock {
 	var mu sync.Mutex
 	var elapsed time.Duration
@@ -27,7 +26,7 @@ func wallClock() Clock {
 	}
 }
 
-// elapsedBetween returns the time between two readings, from the difference that each clock shows.
+// elapsedBetween returns the time between two readings, given the difference on each clock.
 func elapsedBetween(monotonic, wall time.Duration) time.Duration {
 	if wall-monotonic > clockStep {
 		return wall

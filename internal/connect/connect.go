@@ -23,29 +23,30 @@ import (
 )
 
 const (
-	// keepAliveTime and keepAliveTimeout limit how long the client uses a dead connection. gRPC sends a ping at most every
-	// 10 s, and etcd closes connections with more than one ping in 5 s.
+	// keepAliveTime and keepAliveTimeout limit how long the client uses a dead connection. gRPC pings at most every 10 s,
+	// and etcd closes connections that ping more often than every 5 s.
 	keepAliveTime    = 10 * time.Second
 	keepAliveTimeout = 3 * time.Second
 
-	// loginKeepAliveTimeout is the same for clients with a password. An etcd that is busy with logins answers pings late,
-	// after up to a third of the time for all of them. A connection that is closed loses its login.
-	loginKeepAliveTimeout = 40 * time.Second
+	// authKeepAliveTimeout replaces keepAliveTimeout for clients with a password. An etcd that is busy checking passwords
+	// answers pings late, by up to a third of the time for the whole backlog, and closing the connection loses the
+	// authentication.
+	authKeepAliveTimeout = 40 * time.Second
 
-	// loginTimeout is the shortest dial timeout of a member with a password, which tries again anyway. It is long because
-	// all members of a fleet may log in at once, and etcd completes each login that it has begun.
-	loginTimeout = 2 * time.Minute
+	// authTimeout is the minimum dial timeout for a member with a password, which retries anyway. It is long because a
+	// whole fleet may authenticate concurrently, and etcd completes every authentication that it has started.
+	authTimeout = 2 * time.Minute
 
-	// retryDelay is the pause between two attempts to connect.
+	// retryDelay is the delay between connection attempts.
 	retryDelay = 100 * time.Millisecond
 
-	// warnDelay is how long Open waits for etcd before it logs why.
+	// warnDelay is how long Open waits for etcd before it logs a diagnosis.
 	warnDelay = time.Second
 )
 
 // Connection is a connection to an etcd that Tenure can use.
 type Connection struct {
-	// Client is the client. Closing it also stops the monitor.
+	// Client is the etcd client. Closing it also stops the monitor.
 	Client *clientv3.Client
 
 	// Revision is etcd's revision when Open checked it.
@@ -79,7 +80,7 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 
 func (c *Connection) connect(ctx context.Context) (err error) {
 	c.tls = func() *tls.Config { return nil }
-	// HTTPS_PROXY leads to the Internet, and gRPC would use it for an etcd in the local network.
+	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
 	options := append(lease.DialOptions(), grpc.WithNoProxy())
 	if c.settings.usesTLS() {
 		if c.tls, err = reload.Files(c.log, c.settings.tlsConfig); err != nil {
@@ -95,16 +96,16 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 	}
 	timeout := c.settings.DialTimeout
 	if c.settings.Wait && c.settings.User != "" {
-		timeout = max(timeout, loginTimeout)
+		timeout = max(timeout, authTimeout)
 	}
-	patience := keepAliveTimeout
+	pingTimeout := keepAliveTimeout
 	if c.settings.User != "" {
-		patience = loginKeepAliveTimeout
+		pingTimeout = authKeepAliveTimeout
 	}
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer c.warnIfSlow(bounded)()
-	// The client keeps its context until it is closed. New also uses it to log in, which has to end with our context.
+	// The client keeps its context until it is closed. New also authenticates with it, which our context must bound.
 	lifetime, end := context.WithCancel(cmp.Or(c.settings.Values, context.Background()))
 	stop := context.AfterFunc(bounded, end)
 	c.Client, err = clientv3.New(clientv3.Config{
@@ -115,7 +116,7 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 		Context:              lifetime,
 		DialTimeout:          timeout,
 		DialKeepAliveTime:    keepAliveTime,
-		DialKeepAliveTimeout: patience,
+		DialKeepAliveTimeout: pingTimeout,
 		DialOptions:          options,
 		// The client would log every retry of every request. The callers log what matters.
 		Logger: zap.NewNop(),
@@ -131,15 +132,15 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 		return c.explain(ctx, err)
 	}
 	if err == nil && !c.settings.Unmonitored {
-		m := members{Connection: c}
+		m := nodes{Connection: c}
 		m.list(bounded)
 		c.Client.Lease = closeHook{c.Client.Lease, start(context.WithoutCancel(ctx), m.monitor)}
 	}
 	return err
 }
 
-// closeHook makes the client's Close wait for the monitor. The client has no hook of its own, but it closes its Lease
-// before its connection.
+// closeHook makes the client's Close wait for the monitor. The client offers no hook, but it closes its Lease before
+// its connection.
 type closeHook struct {
 	clientv3.Lease
 
@@ -169,7 +170,7 @@ func (c reloadingCredentials) ClientHandshake(
 // Clone implements [credentials.TransportCredentials].
 func (c reloadingCredentials) Clone() credentials.TransportCredentials { return c }
 
-// authenticator makes the client log in with the current password, and not with the one that it was created with.
+// authenticator makes the client authenticate with the current password instead of the one it was created with.
 type authenticator struct {
 	clientv3.Auth
 
@@ -181,8 +182,8 @@ func (a *authenticator) Authenticate(ctx context.Context, user, _ string) (*clie
 	return a.Auth.Authenticate(ctx, user, a.password()) //nolint:wrapcheck // The client expects its own errors.
 }
 
-// warnIfSlow logs what is wrong with the endpoints if connecting takes longer than warnDelay. Open still waits,
-// because etcd may be about to start. The caller must call stop.
+// warnIfSlow logs a diagnosis of the endpoints if connecting takes longer than warnDelay. Open keeps waiting, because
+// etcd may be about to start. The caller must call stop.
 func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
 	return start(ctx, func(ctx context.Context) {
 		if !pause(ctx, warnDelay) {
@@ -244,7 +245,7 @@ type answer struct {
 	err      error
 }
 
-// ask requests the status of all endpoints at the same time. It closes the channel after the last answer.
+// ask requests the status of all endpoints concurrently. It closes the channel after the last answer.
 func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer {
 	answers := make(chan answer, len(endpoints))
 	var requests sync.WaitGroup
@@ -257,10 +258,10 @@ func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer 
 			case status.Header.GetClusterId() == 0:
 				err = c.settings.problem(tenure.ErrUnsupported,
 					endpoint+" is kine (k3s) and not etcd: it lacks the transactions and leases that Tenure needs",
-					"Name the endpoints of an etcd. docs/operations.md lists the supported ones.")
+					"Use the endpoints of a real etcd. docs/operations.md lists the supported ones.")
 			case status.IsLearner:
 				err = c.settings.problem(tenure.ErrUnsupported, endpoint+" is a learner, and a learner serves no requests",
-					"Name voting members in --endpoints (etcdctl member list shows them), or make this one vote: "+
+					"List voting etcd nodes in --endpoints (see etcdctl member list), or promote this one: "+
 						"etcdctl member promote ID")
 			}
 			answers <- answer{endpoint, status, err}
@@ -284,7 +285,7 @@ func start(ctx context.Context, work func(context.Context)) (stop func()) {
 	}
 }
 
-// pause waits for d, and reports whether ctx is still valid.
+// pause sleeps for d and reports whether ctx is still active.
 func pause(ctx context.Context, d time.Duration) bool {
 	return backoff.Sleep(ctx, d) == nil && ctx.Err() == nil
 }

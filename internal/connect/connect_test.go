@@ -108,7 +108,7 @@ func TestInvalidSettings(t *testing.T) {
 	garbage := filepath.Join(t.TempDir(), "garbage.pem")
 	require.NoError(t, os.WriteFile(garbage, []byte("no certificate"), 0o600))
 	_, err = open(t, connect.Settings{Endpoints: one, CACert: garbage})
-	require.ErrorContains(t, err, "holds no certificate")
+	require.ErrorContains(t, err, "contains no PEM certificate")
 }
 
 func TestPlainEtcd(t *testing.T) {
@@ -246,7 +246,7 @@ func TestQuorumLost(t *testing.T) {
 	requireProblem(t, err, tenure.ErrUnreachable, "does not answer", "nothing listens at", "a leader")
 }
 
-// speakTLS makes a member serve TLS with a new self-signed certificate, which is in cert.pem and key.pem in dir.
+// speakTLS makes an etcd node serve TLS with a new self-signed certificate, which is in cert.pem and key.pem in dir.
 func speakTLS(t *testing.T, dir string, wantClient bool) etcdtest.Option {
 	t.Helper()
 	info, err := transport.SelfCert(zap.NewNop(), dir, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
@@ -446,8 +446,8 @@ func TestPasswordChanges(t *testing.T) {
 	require.NoError(t, <-listed)
 }
 
-// The only configured endpoint stops. The other members advertise their addresses, one of which belongs to another
-// etcd.
+// The only configured endpoint stops. The other etcd nodes advertise their addresses, one of which belongs to another
+// cluster.
 func TestClientUsesAdvertisedEndpoints(t *testing.T) {
 	t.Parallel()
 	foreign := etcdtest.Start(t).Member(0).Endpoint()

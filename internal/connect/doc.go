@@ -1,4 +1,4 @@
-// Package connect creates the etcd client of the command and of Go programs, and checks before any work begins that
-// Tenure can use this etcd. The client rereads its certificates for each connection and its password file for each
-// authentication. A monitor follows etcd's members, and reports refusals to the refusal log of the context.
+// Package connect creates the etcd client for the command and for Go programs, and checks up front that Tenure can use
+// this etcd. The client reloads its certificates for each connection and its password file for each authentication. A
+// monitor tracks etcd's nodes and reports authentication failures to the context's authfail.Log.
 package connect

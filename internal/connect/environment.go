@@ -7,20 +7,20 @@ import (
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
-// Environment is [os.LookupEnv].
+// Environment looks up environment variables, like [os.LookupEnv].
 type Environment func(name string) (string, bool)
 
 // Variables returns the environment variables that can set a flag. The first one that is set wins.
 func Variables(flag string) []string {
 	suffix := strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-	switch flag { // etcdctl has these flags, too
+	switch flag { // These flags are shared with etcdctl.
 	case "endpoints", "cacert", "cert", "key", "user", "password", "insecure-skip-tls-verify", "dial-timeout":
 		return []string{"TENURE_" + suffix, "ETCDCTL_" + suffix}
 	}
 	return []string{"TENURE_" + suffix}
 }
 
-// Get returns a variable without the white space around it, which remains if a file or a Secret ends with a line break.
+// Get returns a variable without surrounding white space, such as the trailing newline of a file or a Secret.
 func (lookup Environment) Get(name string) string {
 	value, _ := lookup(name)
 	if slices.Contains(slices.Concat(Variables("password"), Variables("user")), name) {
@@ -39,7 +39,7 @@ func (lookup Environment) Find(flag string) (name, value string) {
 	return "", ""
 }
 
-// SplitList returns the values of a text that are separated by commas or line breaks.
+// SplitList splits a list at commas and line breaks.
 func SplitList(text string) (values []string) {
 	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
 		values = append(values, trim.Space(value))
@@ -47,9 +47,9 @@ func SplitList(text string) (values []string) {
 	return values
 }
 
-// FindPassword sets the password from the environment or, if there is none, from User, and reports the latter.
-// PasswordFile overrides both. As in etcdctl, User is only a name, which may contain colons, if the password is given
-// separately.
+// FindPassword sets the password from the environment or, failing that, from a User of the form name:password. It
+// reports whether it used the latter. PasswordFile overrides both. As in etcdctl, if the password is given separately,
+// User is only a name and may contain colons.
 func (s *Settings) FindPassword(lookup Environment) (wasInUser bool) {
 	if s.PasswordFile != "" || s.User == "" {
 		return false

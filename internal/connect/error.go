@@ -35,7 +35,7 @@ func (e *Error) Is(target error) bool { return target == e.Class }
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// problem returns an error whose texts name the settings as the operator has given them. Callers write them as flags.
+// problem returns an error that names settings the way the operator gave them. Callers spell them as flags.
 func (s Settings) problem(class error, what, do string) *Error {
 	if s.FromVariables {
 		flags := []string{"endpoints", "cacert", "cert", "key", "user", "password-file"}

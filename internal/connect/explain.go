@@ -22,8 +22,8 @@ import (
 // probeTimeout limits each check of an endpoint.
 const probeTimeout = 2 * time.Second
 
-// explain returns an [Error] that says why Open failed. If etcd did not respond, err is only a timeout, so explain
-// probes the endpoints without gRPC to find the reason.
+// explain returns an [Error] with the reason that Open failed. If etcd did not respond, err is just a timeout, so
+// explain probes the endpoints without gRPC to find the reason.
 func (c *Connection) explain(ctx context.Context, err error) error {
 	if known, ok := errors.AsType[*Error](err); ok {
 		return known
@@ -59,7 +59,7 @@ func (s Settings) Rejection(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		what := fmt.Sprintf("etcd does not accept the password of user %q, or has no such user", RedactUser(s.User))
-		if password, _ := s.password(); !trim.Is(password) {
+		if password, _ := s.password(); !trim.IsClean(password) {
 			what += " (the password begins or ends with a space or a quotation mark)"
 		}
 		if s.PasswordFile != "" {
@@ -79,13 +79,12 @@ func (s Settings) Rejection(err error) error {
 		// etcd's own error names neither the user nor the keys.
 		return denied(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
 			fmt.Sprintf("As root: etcdctl role grant-permission ROLE readwrite --prefix=true %s/ (read is enough for a "+
-				"monitor, and for users who only look)", s.Prefix))
+				"monitor, and for read-only users)", s.Prefix))
 	}
 	return nil
 }
 
-// probe connects to an endpoint that does not answer, without gRPC. It returns the reason, and what to do if that is
-// clear.
+// probe connects to an unresponsive endpoint without gRPC. It returns the reason and, if there is a clear one, the fix.
 func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do string) {
 	if strings.HasPrefix(endpoint, "unix") {
 		return endpoint + " does not answer", ""
@@ -122,11 +121,11 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 		return fmt.Sprintf("%s: %v", address, err), ""
 	case isPlain && (err == nil || operation == rejected):
 		return address + " requires TLS",
-			"Write the endpoint as https://" + address + ", and give the authority of its certificate with --cacert."
+			"Write the endpoint as https://" + address + ", and pass its CA certificate with --cacert."
 	case isPlain:
 		return accepts, ""
 	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
-		// An etcd without TLS closes the connection, because it does not recognise the protocol.
+		// An etcd without TLS closes the connection, because it does not recognize the protocol.
 		return address + " does not speak TLS",
 			"Write the endpoint as http://" + address + " and omit --cacert, --cert and --key, or configure TLS in etcd."
 	case errors.As(err, new(x509.CertificateInvalidError)):
@@ -137,7 +136,7 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 			"Write the endpoint with a name in the certificate."
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return fmt.Sprintf("the certificate of %s cannot be verified: %v", address, err),
-			"Give the certificate of its authority with --cacert."
+			"Pass its CA certificate with --cacert."
 	case operation == rejected:
 		return fmt.Sprintf("%s rejects this client's certificate, or requires one: %v", address, err),
 			"Give one that etcd trusts with --cert and --key."

@@ -22,28 +22,28 @@ type Settings struct {
 	CACert, Cert, Key  string
 	InsecureSkipVerify bool
 
-	// User logs in with Password, or with the content of PasswordFile, which is read for each login.
+	// User authenticates with Password, or with the content of PasswordFile, which is reread for each authentication.
 	User, Password string
 	PasswordFile   string
 
 	// Prefix is the prefix of Tenure's keys. Open checks that the user may read them.
 	Prefix string
 
-	// DialTimeout is how long Open waits for etcd. If Wait is set, it then tries again until etcd answers.
+	// DialTimeout is how long Open waits for etcd. If Wait is set, Open then retries until etcd responds.
 	DialTimeout time.Duration
 	Wait        bool
 
-	// Unmonitored disables the monitor, which follows etcd's members and notices refusals.
+	// Unmonitored disables the monitor, which tracks etcd's nodes and detects authentication failures.
 	Unmonitored bool
 
 	// FromVariables makes errors name environment variables instead of flags.
 	FromVariables bool
 
-	// Values has the values of the client's context, and must never be canceled. Defaults to none.
+	// Values supplies the values of the client's context, and must never be canceled. Defaults to none.
 	Values context.Context
 }
 
-// check returns the first mistake that can be found without connecting.
+// check returns the first error that can be detected without connecting.
 func (s Settings) check() error {
 	switch {
 	case len(s.Endpoints) == 0:
@@ -59,7 +59,7 @@ func (s Settings) check() error {
 	}
 	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool {
 		return strings.Contains(endpoint, "@") && !strings.HasPrefix(endpoint, "unix")
-	}) { // This comes before any endpoint is quoted: a comma in a password splits an endpoint.
+	}) { // Check this before quoting any endpoint: a comma in a password splits the endpoint.
 		return s.misuse("--endpoints contain a user or a password (not shown here)",
 			"Write them as HOST:PORT. Give the user with --user, and its password in TENURE_PASSWORD or --password-file.")
 	}
@@ -75,8 +75,8 @@ func (s Settings) check() error {
 	return nil
 }
 
-// endpointProblem returns what is wrong with the form of an endpoint, or "". The client would try to connect to an
-// invalid endpoint until the dial time-out.
+// endpointProblem describes what is malformed in an endpoint, or returns "". The client would otherwise keep dialing an
+// invalid endpoint until the dial timeout.
 func endpointProblem(endpoint string) string {
 	if scheme, path, _ := strings.Cut(endpoint, ":"); scheme == "unix" || scheme == "unixs" {
 		if path = strings.TrimPrefix(path, "//"); path == "" || path[0] == '@' {
@@ -101,7 +101,7 @@ func endpointProblem(endpoint string) string {
 	return ""
 }
 
-// RedactUser returns a user's name for messages. It hides the text after a colon, which may be a password.
+// RedactUser returns a user name that is safe to print. It hides any text after a colon, which may be a password.
 func RedactUser(user string) string {
 	if name, _, found := strings.Cut(user, ":"); found {
 		return name + ":…"
@@ -109,7 +109,7 @@ func RedactUser(user string) string {
 	return user
 }
 
-// Secrets returns the secrets of the connection, or the files with them, as environment variables for package redact.
+// Secrets returns the connection's secrets, or the paths of their files, as environment variables for package redact.
 func (s Settings) Secrets() []string {
 	return []string{"PASSWORD=" + s.Password, "PASSWORD_FILE=" + s.PasswordFile, "KEY_FILE=" + s.Key}
 }
@@ -135,7 +135,7 @@ func (s Settings) password() (string, error) {
 	return password, nil
 }
 
-// usesTLS reports whether a TLS flag or an https endpoint is given. These are the rules of etcdctl.
+// usesTLS reports whether a TLS flag or an https endpoint is given, following etcdctl's rules.
 func (s Settings) usesTLS() bool {
 	return s.CACert != "" || s.Cert != "" || s.InsecureSkipVerify || isTLS(s.Endpoints[0])
 }
@@ -153,7 +153,7 @@ func (s Settings) tlsConfig() (*tls.Config, error) {
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, s.unusable("--cacert "+s.CACert+" holds no certificate in PEM", nil)
+			return nil, s.unusable("--cacert "+s.CACert+" contains no PEM certificate", nil)
 		}
 	}
 	if s.Cert != "" {
@@ -161,7 +161,7 @@ func (s Settings) tlsConfig() (*tls.Config, error) {
 		if err != nil {
 			return nil, s.unusable("--cert and --key cannot be used", err)
 		}
-		// Send the certificate even if etcd lists other authorities: etcd then reports why it rejects the certificate.
+		// Send the certificate even if etcd lists other CAs, so that etcd reports why it rejects the certificate.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	return config, nil

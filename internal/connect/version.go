@@ -12,7 +12,7 @@ import (
 // Tenure needs, but they are not tested, and no longer maintained.
 var minVersion = semver.Version{Major: 3, Minor: 5} //nolint:gochecknoglobals // A constant in all but type.
 
-// fixedIn has, by minor version, the first release that fixes known bugs that can break ownership.
+// fixedIn maps each minor version to the first release that fixes the known bugs that can break ownership.
 var fixedIn = map[int64]semver.Version{ //nolint:gochecknoglobals // A constant in all but type.
 	5: {Major: 3, Minor: 5, Patch: 33},
 	6: {Major: 3, Minor: 6, Patch: 14},

@@ -15,15 +15,15 @@ import (
 	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
-// Connection sends requests over the connection of a client that may have been made without [Logins]. If etcd refuses
-// the client's token, the client logs in and repeats the request. The connection makes one request at a time do that.
-// The others wait, and no timeout cancels the login.
+// Connection wraps the connection of a client that may have been created without an [Interceptor]. When etcd rejects
+// its token, the client authenticates again and repeats the request. Connection lets only one request at a time do
+// that. The others wait, and no caller's timeout cancels the authentication.
 type Connection struct {
 	grpc.ClientConnInterface
 
 	mu      sync.Mutex
-	running chan struct{} // closed when the login in progress has ended; nil if there is none
-	ended   int           // number of logins
+	running chan struct{} // closed when the authentication in progress finishes; nil if there is none
+	ended   int           // number of finished authentications
 }
 
 // ConnectionOf returns the client's connection. For clients with a password, it is a [Connection].
@@ -34,8 +34,8 @@ func ConnectionOf(client *clientv3.Client) grpc.ClientConnInterface { //nolint:i
 	return &Connection{ClientConnInterface: client.ActiveConnection()}
 }
 
-// KV returns a KV that sends its requests over the connection. It returns the client's own if the client has no
-// password, or if somebody has replaced it, as etcd's package namespace does.
+// KV returns a KV that sends its requests over connection. It returns the client's own KV if the client has no
+// password, or if that KV has been replaced, as by etcd's namespace package.
 func KV(client *clientv3.Client, connection grpc.ClientConnInterface) clientv3.KV { //nolint:ireturn // See above.
 	if !HasPassword(client) || reflect.TypeOf(client.KV) != reflect.TypeOf(clientv3.NewKV(client)) {
 		return client.KV
@@ -43,8 +43,8 @@ func KV(client *clientv3.Client, connection grpc.ClientConnInterface) clientv3.K
 	return clientv3.NewKVFromKVClient(pb.NewKVClient(connection), client)
 }
 
-// Invoke implements [grpc.ClientConnInterface]. It returns when ctx ends. But a client that is logging in completes
-// that, and may then send the request. As with a slow network, etcd can apply it after the caller has given up.
+// Invoke implements [grpc.ClientConnInterface]. It returns when ctx is canceled, but an authentication in progress runs
+// to completion and may then send the request. As with a slow network, etcd can apply it after the caller has given up.
 func (c *Connection) Invoke(
 	ctx context.Context, method string, request, answer any, options ...grpc.CallOption,
 ) error {
@@ -56,7 +56,7 @@ func (c *Connection) Invoke(
 	}
 }
 
-// try is one attempt of Invoke. It is to be repeated if etcd has refused the token, and another request logs in.
+// try makes one attempt for Invoke. repeat is true if etcd rejected the token and another request is authenticating.
 func (c *Connection) try(
 	ctx context.Context, method string, request, answer any, options []grpc.CallOption,
 ) (repeat bool, err error) {
@@ -64,25 +64,25 @@ func (c *Connection) try(
 	if err != nil {
 		return false, err
 	}
-	var logsIn, tooLate atomic.Bool
+	var authenticating, tooLate atomic.Bool
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	// gRPC calls this function before the client logs in.
+	// gRPC calls this function before the client authenticates.
 	refused := grpc.OnFinish(func(err error) {
 		switch {
-		case logsIn.Load() || !etcderr.TokenRefused(err):
+		case authenticating.Load() || !etcderr.TokenRefused(err):
 		case c.begin(ended):
-			logsIn.Store(true)
+			authenticating.Store(true)
 			time.AfterFunc(Timeout, cancel)
 		default:
 			tooLate.Store(true)
-			cancel() // so the client does not log in
+			cancel() // so that the client does not authenticate
 		}
 	})
 	end := sync.OnceFunc(c.end)
-	// gRPC calls this function whenever it sends the request: after the login for the second time. The others need not
-	// wait until etcd answers.
+	// gRPC calls this function each time it sends the request, so the second call follows the authentication. Other
+	// requests need not wait for etcd's response.
 	sent := grpc.PerRPCCredentials(onSend(func() {
-		if logsIn.Load() {
+		if authenticating.Load() {
 			end()
 			context.AfterFunc(ctx, cancel)
 		}
@@ -92,7 +92,7 @@ func (c *Connection) try(
 	go func() {
 		defer cancel()
 		err := c.ClientConnInterface.Invoke(sending, method, request, answer, all...)
-		if logsIn.Load() {
+		if authenticating.Load() {
 			end()
 		}
 		result <- err
@@ -100,7 +100,7 @@ func (c *Connection) try(
 	select {
 	case err = <-result:
 	case <-ctx.Done():
-		if logsIn.Load() {
+		if authenticating.Load() {
 			return false, status.FromContextError(ctx.Err()).Err()
 		}
 		cancel()
@@ -121,7 +121,7 @@ func (call onSend) GetRequestMetadata(context.Context, ...string) (map[string]st
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
 func (onSend) RequireTransportSecurity() bool { return false }
 
-// await waits until no login is in progress, and returns how many have ended.
+// await waits until no authentication is in progress, and returns how many have finished.
 func (c *Connection) await(ctx context.Context) (ended int, err error) {
 	for {
 		c.mu.Lock()
@@ -138,7 +138,7 @@ func (c *Connection) await(ctx context.Context) (ended int, err error) {
 	}
 }
 
-// begin begins a login, unless there has been one since the refused request was sent.
+// begin starts an authentication, unless another has started since the rejected request was sent.
 func (c *Connection) begin(ended int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,8 +1,8 @@
-// Package etcdauth keeps the number of logins low that clients with a password send to etcd.
+// Package etcdauth minimizes the Authenticate requests that clients with a password send to etcd.
 //
-// etcd's client logs in for each stream that it opens, and for each request that was sent with an expired token. etcd
-// spends about 70 ms of processor time on a login, also if the client has given up in the meantime. So clients that
-// repeat logins after a timeout can keep etcd busy with nothing else.
+// etcd's client authenticates for each gRPC stream that it opens, and for each request that was sent with an expired
+// token. Each authentication costs etcd about 70 ms of CPU time, even if the client has given up in the meantime, so
+// clients that retry after a timeout can saturate etcd.
 package etcdauth
 
 import (
@@ -24,33 +24,33 @@ import (
 )
 
 const (
-	// Timeout limits a login. It is long because all clients of a fleet log in at once after a restart of etcd.
+	// Timeout bounds an authentication. It is long because a whole fleet authenticates concurrently after etcd restarts.
 	Timeout = 2 * time.Minute
 
-	// TokenReuse is how long new streams may use the token of an earlier login. By default, etcd's tokens are valid for
-	// five minutes, and a stream whose token has expired cannot start watches.
+	// TokenReuse is how long new gRPC streams may use a cached token. By default, etcd's tokens are valid for five
+	// minutes, and a watch stream whose token has expired cannot start watches.
 	TokenReuse = time.Minute
 
-	// refusalReuse is how long a client does not send a refused password again. A refusal costs etcd as much as a login.
+	// refusalReuse is how long a rejected password is not sent again. A rejection costs etcd as much as a success.
 	refusalReuse = 10 * time.Second
 
-	// The delay before a login is repeated that etcd has answered with an error grows between these.
+	// These bound the backoff after etcd fails an authentication with an error.
 	minRetryDelay, maxRetryDelay = 500 * time.Millisecond, 5 * time.Second
 )
 
-// HasPassword reports whether the client logs in.
+// HasPassword reports whether the client authenticates with a password.
 func HasPassword(client *clientv3.Client) bool { return client.Username != "" && client.Password != "" }
 
-// Logins shares logins between the requests and streams of a client.
-type Logins struct {
+// Interceptor shares authentications among a client's requests and gRPC streams.
+type Interceptor struct {
 	running singleflight.Group
 
 	mu     sync.Mutex
-	latest login
+	latest authResult
 }
 
-// login is a login that etcd has answered.
-type login struct {
+// authResult is etcd's response to an authentication.
+type authResult struct {
 	number  int
 	account account
 	at      time.Time
@@ -61,17 +61,18 @@ type login struct {
 	expired bool
 }
 
-// account is whose login it is. The target differs between clients, which may have been given the same options.
+// account identifies who authenticates. It includes the target, because clients of different clusters may share their
+// dial options.
 type account struct{ target, name, password string }
 
-// InterceptRequest answers requests for a login. It also notes whether etcd accepts the token of all others. If it does
-// not, the client logs in and repeats the request.
-func (l *Logins) InterceptRequest(
+// InterceptRequest serves Authenticate requests, from the cache if possible. For all other requests, it expires the
+// cached token if etcd rejects it. The client then authenticates and repeats the request.
+func (l *Interceptor) InterceptRequest(
 	ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	options ...grpc.CallOption,
 ) error {
-	asked, isLogin := request.(*pb.AuthenticateRequest)
-	if !isLogin {
+	asked, isAuth := request.(*pb.AuthenticateRequest)
+	if !isAuth {
 		number := l.current()
 		err := invoke(ctx, method, request, answer, conn, options...)
 		if etcderr.TokenRefused(err) {
@@ -80,8 +81,8 @@ func (l *Logins) InterceptRequest(
 		return err
 	}
 	user := account{conn.Target(), asked.GetName(), asked.GetPassword()}
-	// The login does not end with ctx, because others may wait for it, too. It does not use the caller's options, which
-	// have pointers to the caller's variables.
+	// The authentication outlives ctx, because other callers may be waiting for it. It does not use the caller's options,
+	// which point to the caller's variables.
 	running := l.running.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
 		if earlier := l.recall(user); earlier != nil {
 			return earlier.answer, earlier.err
@@ -91,7 +92,7 @@ func (l *Logins) InterceptRequest(
 		received := &pb.AuthenticateResponse{}
 		for pause := backoff.New(minRetryDelay, maxRetryDelay); ; {
 			err := invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, received, conn)
-			// An etcd that is busy with logins accepts some passwords, but cannot commit the tokens in time.
+			// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time.
 			if errors.Is(etcderr.Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {
 				continue
 			}
@@ -111,11 +112,12 @@ func (l *Logins) InterceptRequest(
 	}
 }
 
-// InterceptStream notes when a stream ends that the client has not canceled. etcd may have been restarted, and new
-// streams then need a new token. Streams also end when etcd has no leader, but then it keeps its tokens.
+// InterceptStream expires the cached token when a gRPC stream fails without having been canceled: etcd may have
+// restarted, in which case new ones need a new token. They also fail when etcd has no leader, but then it keeps its
+// tokens.
 //
 //nolint:ireturn // gRPC demands it.
-func (l *Logins) InterceptStream(
+func (l *Interceptor) InterceptStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
@@ -147,15 +149,15 @@ func (s *observedStream) RecvMsg(message any) error {
 	return err //nolint:wrapcheck // etcd's client expects gRPC's errors.
 }
 
-// current returns the number of the latest login.
-func (l *Logins) current() int {
+// current returns the number of the latest authentication.
+func (l *Interceptor) current() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.latest.number
 }
 
-// expire makes the next request for a login reach etcd, unless there has been one since the given number was current.
-func (l *Logins) expire(number int) {
+// expire makes the next Authenticate request reach etcd, unless number is no longer the latest authentication.
+func (l *Interceptor) expire(number int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.latest.number == number && l.latest.err == nil {
@@ -163,8 +165,8 @@ func (l *Logins) expire(number int) {
 	}
 }
 
-// recall returns the latest login if it may answer another request.
-func (l *Logins) recall(user account) *login {
+// recall returns the cached result if it is still valid for user.
+func (l *Interceptor) recall(user account) *authResult {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	valid := TokenReuse
@@ -178,12 +180,12 @@ func (l *Logins) recall(user account) *login {
 	return &latest
 }
 
-// remember stores the outcome of a login. Other errors than a refusal say nothing about the next attempt.
-func (l *Logins) remember(user account, answer *pb.AuthenticateResponse, err error) {
+// remember caches a success or a rejected password. Other errors do not predict the next attempt.
+func (l *Interceptor) remember(user account, answer *pb.AuthenticateResponse, err error) {
 	if err != nil && !etcderr.PasswordRefused(err) {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.latest = login{number: l.latest.number + 1, account: user, at: time.Now(), answer: answer, err: err}
+	l.latest = authResult{number: l.latest.number + 1, account: user, at: time.Now(), answer: answer, err: err}
 }

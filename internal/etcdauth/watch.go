@@ -14,26 +14,26 @@ import (
 )
 
 const (
-	// MaxWatchDuration is how long a caller of [Watch] may keep one watch. It bounds the number of streams.
+	// MaxWatchDuration is how long a caller of [Watch] may keep one watch. It bounds the number of watch streams.
 	MaxWatchDuration = 11 * time.Minute
 
-	// streamPeriod is how long a stream gets new watches. Its token is then at most TokenReuse older.
+	// streamPeriod is how long a watch stream accepts new watches. Its token may be up to TokenReuse older than that.
 	streamPeriod = 2 * time.Minute
 
-	// streamNames is enough for the streams of all periods that can still have a watch.
+	// streamNames is enough names for the watch streams of all periods that can still have a watch.
 	streamNames = int64(MaxWatchDuration/streamPeriod) + 2
 
-	// creationGrace is how long a canceled watch waits for etcd to confirm it. etcd's client closes a stream when its last
-	// watch ends, but not if that watch was canceled before it was confirmed.
-	creationGrace = 200 * time.Millisecond
+	// creationTimeout is how long a canceled watch waits for etcd to confirm its creation. etcd's client closes a watch
+	// stream when its last watch ends, but not if that watch was canceled before it was confirmed.
+	creationTimeout = 200 * time.Millisecond
 )
 
-// Watch returns the responses of a watch that requires a leader. They end when ctx is canceled or the watch fails.
+// Watch iterates over the responses of a watch that requires a leader, until ctx is canceled or the watch fails.
 // options must include the start revision.
 //
-// The watches of a client share one gRPC stream. With a password they cannot, because etcd checks the token that the
-// stream was opened with whenever a watch starts, and tokens expire. Then the watches that start in the same period
-// share a stream, and a watch whose token is rejected anyway moves to another one.
+// A client's watches normally share one gRPC stream. With a password they cannot, because whenever a watch starts, etcd
+// checks the token that the gRPC stream was opened with, and tokens expire. Instead, watches that start in the same
+// period share a gRPC stream, and a watch whose token is still rejected moves to another.
 func Watch(
 	ctx context.Context, client *clientv3.Client, key string, options ...clientv3.OpOption,
 ) iter.Seq[clientv3.WatchResponse] {
@@ -47,7 +47,7 @@ func Watch(
 	}
 }
 
-// streamFor returns a context that selects a stream: etcd's client has one for each distinct outgoing metadata.
+// streamFor returns a context that selects a watch stream: etcd's client keeps one per distinct outgoing metadata.
 func streamFor(ctx context.Context, client *clientv3.Client, attempt int) context.Context {
 	ctx = clientv3.WithRequireLeader(ctx)
 	if !HasPassword(client) {
@@ -57,14 +57,14 @@ func streamFor(ctx context.Context, client *clientv3.Client, attempt int) contex
 	return metadata.AppendToOutgoingContext(ctx, "tenure", fmt.Sprint(period%streamNames, ".", attempt))
 }
 
-// watchOn runs one watch. It reports whether etcd rejected the stream's token before the first response.
+// watchOn runs one watch. It reports whether etcd rejected the watch stream's token in the first response.
 func watchOn(
 	ctx context.Context, client *clientv3.Client, key string, options []clientv3.OpOption,
 	yield func(clientv3.WatchResponse) bool,
 ) (rejected bool) {
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(creationGrace, cancel) })
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(creationTimeout, cancel) })
 	responses := client.Watch(watching, key, options...)
 	stop()
 	defer context.AfterFunc(ctx, cancel)()

@@ -18,7 +18,8 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Texts that the server sends with code Unknown because its table of gRPC errors lacks them, and texts of gRPC itself.
+// Messages that the server sends with code Unknown because its table of gRPC errors lacks them, and gRPC's own
+// messages.
 const (
 	textNotPrimary       = "not a primary lessor"
 	textProposalDropped  = "raft proposal dropped"
@@ -27,8 +28,8 @@ const (
 	textConnClosing      = "grpc: the client connection is closing"
 )
 
-// Classify wraps err with the matching error of this package, if there is one. A timeout counts as
-// [tenure.ErrUnreachable]. Classify does not change the error of a canceled request.
+// Classify wraps err with the matching sentinel error of package tenure, if any. A timeout counts as
+// [tenure.ErrUnreachable]. The error of a canceled request is returned unchanged.
 func Classify(err error) error {
 	sentinel := sentinelOf(err)
 	if sentinel == nil {
@@ -37,7 +38,7 @@ func Classify(err error) error {
 	return fmt.Errorf("%w: %w", sentinel, err)
 }
 
-// sentinelOf returns the error to wrap err with, or nil if none matches or err already has one.
+// sentinelOf returns the sentinel to wrap err with, or nil if none matches or err is already classified.
 func sentinelOf(err error) error {
 	if err == nil || IsClassified(err) {
 		return nil
@@ -55,7 +56,7 @@ func sentinelOf(err error) error {
 	case text == textNotPrimary, text == textProposalDropped,
 		is(text, rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCNotLeader, rpctypes.ErrGRPCLeaderChanged,
 			rpctypes.ErrGRPCUnhealthy,
-			// A member responded, but had no quorum for the request in time.
+			// An etcd node responded, but could not reach a quorum in time.
 			rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail,
 			rpctypes.ErrGRPCTimeoutDueToConnectionLost, rpctypes.ErrGRPCTimeoutWaitAppliedIndex):
 		return tenure.ErrNoLeader
@@ -66,7 +67,7 @@ func sentinelOf(err error) error {
 	return nil
 }
 
-// IsClassified reports whether err already wraps an error of this package.
+// IsClassified reports whether err already wraps one of the sentinels that [Classify] adds.
 func IsClassified(err error) bool {
 	sentinels := []error{
 		tenure.ErrNoLeader, tenure.ErrUnreachable, tenure.ErrNoSpace, tenure.ErrPermissionDenied, tenure.ErrLeaseGone,
@@ -74,11 +75,11 @@ func IsClassified(err error) bool {
 	return slices.ContainsFunc(sentinels, func(sentinel error) bool { return errors.Is(err, sentinel) })
 }
 
-// Transient reports whether the same request may succeed later: the cluster has no leader or a new one, cannot be
-// reached, is out of space or overloaded, the attempt timed out, or the client's token has expired. A wrong password is
-// also transient: it was right when the client was made, and may change in etcd before it changes in the program, or
-// the reverse. [context.Canceled] is not transient, because the caller gave up. If a request has no timeout of its own,
-// check the caller's context first: Transient cannot distinguish the caller's deadline from that of an attempt.
+// Transient reports whether the same request may succeed later: the cluster has lost or changed its leader, or is
+// unreachable, out of space or overloaded; the attempt timed out; or the client's token has expired. A wrong password
+// is also transient: it was valid when the client was created, and a rotation may reach etcd and the program at
+// different times. [context.Canceled] is not transient, because the caller gave up. If a request has no per-attempt
+// timeout, check the caller's context first: Transient cannot distinguish the caller's deadline from an attempt's.
 func Transient(err error) bool {
 	if err == nil {
 		return false
@@ -86,19 +87,20 @@ func Transient(err error) bool {
 	code, text := describe(err)
 	if is(text, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCAuthFailed,
 		rpctypes.ErrGRPCRequestTooManyRequests,
-		// This member is a learner, or is starting. The next attempt may go to another member.
+		// This etcd node is a learner or is starting. The next attempt may reach another.
 		rpctypes.ErrGRPCNotSupportedForLearner, rpctypes.ErrGRPCNotCapable) {
 		return true
 	}
 	if code == codes.Canceled {
-		// A server that stops cancels its streams. If the caller canceled, or the client is closed, the error is permanent.
+		// A stopping server cancels its gRPC streams. If the caller canceled or the client is closed, the error is
+		// permanent.
 		return !errors.Is(err, context.Canceled) && text != textConnClosing
 	}
 	err = Classify(err)
 	return errors.Is(err, tenure.ErrNoLeader) || errors.Is(err, tenure.ErrUnreachable) || errors.Is(err, tenure.ErrNoSpace)
 }
 
-// PasswordRefused reports whether etcd rejected a login because of the user name or password.
+// PasswordRefused reports whether etcd rejected the user name or password.
 func PasswordRefused(err error) bool {
 	if err == nil {
 		return false
@@ -107,8 +109,8 @@ func PasswordRefused(err error) bool {
 	return is(text, rpctypes.ErrGRPCAuthFailed)
 }
 
-// TokenRefused reports whether etcd does not accept the token that a request or a stream was sent with. The client then
-// logs in again. err can also be the text with which etcd ends a watch.
+// TokenRefused reports whether etcd rejected the token of a request or gRPC stream, after which the client
+// authenticates again. err can also be a watch's cancel reason.
 func TokenRefused(err error) bool {
 	if err == nil {
 		return false
@@ -123,9 +125,8 @@ func TokenRefused(err error) bool {
 // outcome is unknown. Errors count only if etcd returns them before it proposes the write, or before the write's first
 // change.
 //
-// tenure.ErrNoSpace does not count: etcd rejects most writes before it proposes them, but if it finds only while
-// applying a write that the quota is used up, it applies the write and still returns that error (etcdserver/apply,
-// quotaApplierV3).
+// tenure.ErrNoSpace does not count: etcd rejects most writes before proposing them, but if it hits the quota only while
+// applying a write, it applies the write and still returns that error (etcdserver/apply, quotaApplierV3).
 func NotApplied(err error) bool {
 	if err == nil {
 		return false
@@ -145,8 +146,8 @@ func NotApplied(err error) bool {
 		rpctypes.ErrGRPCNotCapable, rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
-// TooLarge reports whether a request or its response exceeded a size limit of the client or the server. It does not say
-// whether a write was applied, see [NotApplied]: gRPC returns the same error for requests and responses.
+// TooLarge reports whether a request or its response exceeded a size limit of the client or the server. gRPC returns
+// the same error for both, so use [NotApplied] to learn whether a write may have been applied.
 func TooLarge(err error) bool {
 	if err == nil {
 		return false
@@ -174,8 +175,8 @@ func describe(err error) (codes.Code, string) {
 	return codes.Unknown, err.Error()
 }
 
-// is reports whether text is the text of one of etcd's errors. Codes would not do, because the server sends some errors
-// without one.
+// is reports whether text is the message of one of the known etcd errors. Codes are not enough, because the server
+// sends some errors without one.
 func is(text string, known ...error) bool {
 	for _, err := range known {
 		if text == rpctypes.ErrorDesc(err) {

@@ -10,20 +10,20 @@ import (
 // MinDefault is the default TTL on an etcd with an election timeout of up to 1.3 s.
 const MinDefault = 10 * time.Second
 
-// ttlPerOutage is the ratio of a TTL to the longest outage of etcd that never stops a handler. Handlers stop 0.8 TTL
-// after the last renewal. That renewal may be 0.37 TTL old when the outage begins, and a retry may wait for 0.1 TTL
-// after it ends. The remaining third is rounded down to leave time for the requests.
+// ttlPerOutage is the ratio of a TTL to the longest etcd outage that never stops a handler. Handlers stop 0.8 TTL after
+// the last renewal. That renewal may be 0.37 TTL old when the outage begins, and a retry may come 0.1 TTL after it
+// ends. The remaining third is rounded down to leave time for the requests.
 const ttlPerOutage = 3.5
 
-// Default returns the default TTL on an etcd that grants no TTL below shortest.
+// Default returns the default TTL for an etcd whose minimum TTL is shortest.
 func Default(shortest time.Duration) time.Duration { return max(MinDefault, ForElection(shortest)) }
 
 // ForElection returns the TTL with which handlers keep running when etcd loses its leader. An election without a split
 // vote takes up to two election timeouts, which is at most shortest × 2 / 1.4.
 func ForElection(shortest time.Duration) time.Duration { return shortest * (ttlPerOutage * 2 / 1.4) }
 
-// ForRestart returns the TTL with which handlers keep running while an etcd with one member restarts, if other clients
-// keep their streams open. etcd waits for those for 5 s and two election timeouts, and then needs about 2 s to start.
+// ForRestart returns the TTL with which handlers keep running while a single-node etcd restarts and other clients keep
+// their gRPC streams open. etcd waits 5 s plus two election timeouts for those, and then needs about 2 s to start.
 func ForRestart(shortest time.Duration) time.Duration {
 	const wait, start = 5, 2 // seconds
 	return ForElection(shortest) + time.Duration(math.Ceil((wait+start)*ttlPerOutage))*time.Second

@@ -1,14 +1,14 @@
 // Package liveness proves that a process on this machine has died, so that its successor need not wait until its lease
 // expires.
 //
-// A process holds a [Lock] on a file, and publishes the lock's name. The kernel releases the lock when the last process
-// that has the file open is dead. Until then, even a paused process holds it. [IsDead] tries to acquire the lock, so
-// the process need not respond.
+// A process holds a [Lock] on a file and publishes the lock's name. The kernel releases the lock when the last process
+// that has the file open dies; until then, even a paused process holds it. [IsDead] tries to acquire the lock, so it
+// needs no response from the process.
 //
-// The files are in memory (/dev/shm), which all processes of a machine share, or those of a pod. A lock's name contains
-// a digest of the machine's boot ID and of the file's device and inode. So a copy, or another file under that name,
-// proves nothing, and this package never changes or deletes it. Without the original file, nothing is known. So it is
-// on systems other than Linux.
+// The files live in /dev/shm, which all processes of a machine or pod share. A lock's name contains a digest of the
+// machine's boot ID and of the file's device and inode. A copy, or another file under that name, therefore proves
+// nothing, and this package never modifies or deletes it. Without the original file, and on systems other than Linux, a
+// process's state is unknown.
 package liveness
 
 import (
@@ -30,8 +30,8 @@ func (l *Lock) Name() string {
 	return l.name
 }
 
-// File returns the locked file, or nil for a nil Lock. The process counts as alive until child processes that inherit
-// the file are dead, too.
+// File returns the locked file, or nil for a nil Lock. The process counts as alive as long as any child that inherited
+// the file is.
 func (l *Lock) File() *os.File {
 	if l == nil {
 		return nil
@@ -39,7 +39,7 @@ func (l *Lock) File() *os.File {
 	return l.file
 }
 
-// Release deletes the file. From then on, nothing is known about the process.
+// Release deletes the file, after which the process's state is unknown.
 func (l *Lock) Release() {
 	if l != nil {
 		Forget(l.name)
@@ -49,10 +49,10 @@ func (l *Lock) Release() {
 
 type key struct{}
 
-// With returns a context that carries a lock. A member that runs with it does not make its own.
+// With returns a context that carries a lock. A member that runs with it uses that lock instead of acquiring one.
 func With(ctx context.Context, l *Lock) context.Context { return context.WithValue(ctx, key{}, l) }
 
-// Of returns the lock that the context carries, and whether it carries one, which may be nil.
+// Of returns the lock that ctx carries, and whether it carries one. A carried lock may be nil.
 func Of(ctx context.Context) (*Lock, bool) {
 	l, carried := ctx.Value(key{}).(*Lock)
 	return l, carried

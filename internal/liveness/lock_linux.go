@@ -19,15 +19,15 @@ const (
 	folder = "/dev/shm"
 	prefix = "tenure-"
 
-	// bootID is random, and changes when the machine starts.
+	// bootID holds a random ID that changes at each boot.
 	bootID = "/proc/sys/kernel/random/boot_id"
 )
 
-// litterAge is how long the file of a dead process is kept after it was found. By then nobody asks about it.
-const litterAge = 24 * time.Hour
+// staleAge is how long a dead process's file is kept after it is first found. By then no successor needs it.
+const staleAge = 24 * time.Hour
 
-// One of startsForEachCleanup processes looks at up to filesForEachCleanup files of others. So each start looks at five
-// on average, and a machine that starts a thousand members at once does not look at all files again and again.
+// One in startsForEachCleanup processes checks up to filesForEachCleanup files of other processes. That is five per
+// start on average, so a machine that starts a thousand members does not scan all files a thousand times.
 const (
 	startsForEachCleanup = 20
 	filesForEachCleanup  = 100
@@ -42,12 +42,12 @@ const (
 // Acquire creates a lock. It fails in sandboxes without a tmpfs at /dev/shm, or without the boot ID.
 func Acquire() (*Lock, error) {
 	var system unix.Statfs_t
-	// On a folder that a virtual machine shares with its host, locks of the other side do not count.
+	// On a folder that a virtual machine shares with its host, locks are not visible across the boundary.
 	if unix.Statfs(folder, &system) != nil || system.Type != unix.TMPFS_MAGIC {
 		return nil, fmt.Errorf("liveness: %s is not in memory: %w", folder, errors.ErrUnsupported)
 	}
 	if mathrand.IntN(startsForEachCleanup) == 0 {
-		deleteLitter(filesForEachCleanup)
+		deleteStale(filesForEachCleanup)
 	}
 	nonce := rand.Text()
 	file, err := os.OpenFile(path(nonce), os.O_CREATE|os.O_EXCL|os.O_RDONLY, made)
@@ -61,8 +61,8 @@ func Acquire() (*Lock, error) {
 	return &Lock{file, name}, nil
 }
 
-// lockAndName locks a new file before it renames it, so that no file has the name of a lock while its live creator does
-// not hold it.
+// lockAndName locks a new file before renaming it, so that a lock's name never refers to an unlocked file while its
+// creator is alive.
 func lockAndName(file *os.File, nonce string) (string, error) {
 	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return "", fmt.Errorf("lock a file: %w", err)
@@ -82,7 +82,7 @@ func lockAndName(file *os.File, nonce string) (string, error) {
 	return name, nil
 }
 
-// nameOf returns the name of a lock, which fits only one file: while a process has the file open, no other file of that
+// nameOf returns a lock's name, which matches only one file: while a process has the file open, no other file on that
 // machine has the same device and inode.
 func nameOf(nonce string, boot []byte, file os.FileInfo) string {
 	stat, _ := file.Sys().(*syscall.Stat_t)
@@ -92,8 +92,8 @@ func nameOf(nonce string, boot []byte, file os.FileInfo) string {
 
 func path(name string) string { return folder + "/" + prefix + name }
 
-// find returns the file that [Acquire] has created for this name and this user. It returns nil if there is no file, or
-// another one, which it does not even open.
+// find returns the file that [Acquire] created for this name and this user. It returns nil if the file is missing or is
+// a different one, which it never opens.
 func find(name string) os.FileInfo {
 	if strings.ContainsRune(name, '/') {
 		return nil
@@ -111,7 +111,7 @@ func find(name string) os.FileInfo {
 	return info
 }
 
-// open opens the file of a lock. It returns nil unless [find] returns that very file.
+// open opens a lock's file. It returns nil unless that is the same file that [find] returns.
 func open(name string) *os.File {
 	found := find(name)
 	if found == nil {
@@ -128,20 +128,20 @@ func open(name string) *os.File {
 	return file
 }
 
-// IsDead reports whether all processes that had the lock with this name have died. It returns false if one of them is
-// alive, or if this process cannot tell.
+// IsDead reports whether all processes that held the named lock have died. It returns false if one of them is alive, or
+// if this process cannot tell.
 func IsDead(name string) bool {
 	file := open(name)
 	if file == nil {
 		return false
 	}
 	defer file.Close() //nolint:errcheck // Nothing was written.
-	// The lock is shared, because others may ask at the same time. If the file is gone by then, a live process has
+	// The lock is shared, because others may be checking concurrently. If the file is gone by then, a live process has
 	// released it.
 	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
 }
 
-// Forget deletes the file of a lock about which no process has to ask any more. It leaves any other file with that name
+// Forget deletes the file of a lock that no process needs to check any more. It leaves any other file with that name
 // alone.
 func Forget(name string) {
 	if find(name) != nil {
@@ -149,15 +149,15 @@ func Forget(name string) {
 	}
 }
 
-// deleteLitter looks at up to n files, from a random one on, and deletes those of processes that were found dead long
-// ago. A file's time is that of the process's start, so a file that is found for the first time gets the present one:
-// its process may have died just now, and then its successor is about to ask.
-func deleteLitter(n int) {
+// deleteStale checks up to n files, starting at a random one, and deletes those whose processes were found dead long
+// ago. A file's mtime is initially its process's start, so it is reset when the process is first found dead: it may
+// have just died, and its successor may be about to check.
+func deleteStale(n int) {
 	files, err := os.Open(folder)
 	if err != nil {
 		return
 	}
-	names, _ := files.Readdirnames(-1) // With an error, it returns those that it has read.
+	names, _ := files.Readdirnames(-1) // On error, it returns the names read so far.
 	_ = files.Close()
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 	if len(names) == 0 {
@@ -165,13 +165,13 @@ func deleteLitter(n int) {
 	}
 	first := mathrand.IntN(len(names))
 	for i := range min(n, len(names)) {
-		deleteIfLitter(strings.TrimPrefix(names[(first+i)%len(names)], prefix))
+		deleteIfStale(strings.TrimPrefix(names[(first+i)%len(names)], prefix))
 	}
 }
 
-func deleteIfLitter(name string) {
+func deleteIfStale(name string) {
 	switch found := find(name); {
-	case found == nil, time.Since(found.ModTime()) < litterAge, !IsDead(name):
+	case found == nil, time.Since(found.ModTime()) < staleAge, !IsDead(name):
 	case found.Mode().Perm() == foundDead:
 		Forget(name)
 	default:
@@ -179,8 +179,8 @@ func deleteIfLitter(name string) {
 	}
 }
 
-// markDead changes the file through a descriptor, because its name may belong to another file by now. If that fails,
-// the next process tries again.
+// markDead modifies the file through a descriptor, because its name may refer to another file by now. If that fails,
+// the next process retries.
 func markDead(name string) {
 	file := open(name)
 	if file == nil {

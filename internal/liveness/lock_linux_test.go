@@ -102,7 +102,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 			require.NoError(t, os.Remove(at))
 			require.NoError(t, plant(t, at))
 			t.Cleanup(func() { _ = os.Remove(at) })
-			old := unix.NsecToTimeval(time.Now().Add(-2 * litterAge).UnixNano())
+			old := unix.NsecToTimeval(time.Now().Add(-2 * staleAge).UnixNano())
 			if name != "a hard link to a dead lock" { // It shares its times with a real lock, which cleanups may change.
 				require.NoError(t, unix.Lutimes(at, []unix.Timeval{old, old}))
 			}
@@ -110,7 +110,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 			require.NoError(t, err)
 
 			require.False(t, IsDead(alive.Name()))
-			deleteIfLitter(alive.Name())
+			deleteIfStale(alive.Name())
 			alive.Release()
 			after, err := os.Lstat(at)
 			require.NoError(t, err)
@@ -134,12 +134,12 @@ func TestAFileOfAnotherMachineProvesNothing(t *testing.T) {
 
 func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
 	t.Parallel()
-	old := time.Now().Add(-2 * litterAge)
+	old := time.Now().Add(-2 * staleAge)
 	for _, name := range []string{"etcd-password-" + rand.Text(), rand.Text()} {
 		require.NoError(t, os.WriteFile(path(name), nil, foundDead))
 		t.Cleanup(func() { _ = os.Remove(path(name)) })
 		require.NoError(t, os.Chtimes(path(name), old, old))
-		deleteIfLitter(name)
+		deleteIfStale(name)
 		require.FileExists(t, path(name))
 	}
 }
@@ -147,16 +147,16 @@ func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
 func TestOldFilesOfDeadProcessesAreDeleted(t *testing.T) {
 	t.Parallel()
 	alive, recent, old := acquire(t), acquire(t), acquire(t)
-	before := time.Now().Add(-2 * litterAge)
+	before := time.Now().Add(-2 * staleAge)
 	for _, l := range []*Lock{alive, old} {
 		require.NoError(t, os.Chtimes(path(l.Name()), before, before))
 	}
 	require.NoError(t, recent.File().Close())
 	require.NoError(t, old.File().Close())
-	deleteLitter(math.MaxInt)
+	deleteStale(math.MaxInt)
 	require.True(t, IsDead(old.Name()), "it may have died just now, and its successor is about to ask")
 	require.NoError(t, os.Chtimes(path(old.Name()), before, before))
-	deleteLitter(math.MaxInt)
+	deleteStale(math.MaxInt)
 	require.FileExists(t, path(alive.Name()))
 	require.FileExists(t, path(recent.Name()))
 	require.NoFileExists(t, path(old.Name()))

@@ -1,6 +1,6 @@
-// Package loglimit keeps logging from doing harm. It limits how often a warning or error is logged, because while etcd
-// refuses writes, for example, there is one for each checkpoint. And nobody waits for a log that is blocked, such as a
-// pipe that nobody reads: a process must not lose its lease because of that.
+// Package loglimit keeps logging from harming the process. It rate-limits warnings and errors, which would otherwise
+// repeat for every checkpoint while etcd rejects writes, for example. It also stops callers from waiting for a blocked
+// log, such as a full pipe, which must not cost a process its lease.
 package loglimit
 
 import (
@@ -20,15 +20,14 @@ const (
 	interval = 10 * time.Second
 )
 
-// patience is how long a caller waits for a line to be written.
-const patience = 250 * time.Millisecond
+// writeTimeout is how long a caller waits for a line to be written.
+const writeTimeout = 250 * time.Millisecond
 
-// New returns a logger that writes each warning and error at most ten times in a row, and then once every ten seconds.
-// The field not_logged of such a line has the number of those that were not written before it. Loggers that are derived
-// from the returned one share its limits, except for those with other names. If log is nil, warnings and errors are
-// written to standard error.
+// New returns a logger that writes each warning and error in bursts of at most ten, and then once every ten seconds.
+// The field not_logged counts the lines suppressed since the previous one. Derived loggers share these limits unless
+// they have a different name. If log is nil, warnings and errors go to standard error.
 //
-// While log is blocked, the returned logger drops all lines. When log works again, it writes how many.
+// While log is blocked, the returned logger drops all lines. Once it recovers, the logger reports how many.
 func New(log *zap.Logger) *zap.Logger {
 	if log == nil {
 		log = toStandardError()
@@ -38,7 +37,7 @@ func New(log *zap.Logger) *zap.Logger {
 			return to
 		}
 		c := &core{Core: to, limits: &limits{messages: make(map[message]*state)}}
-		c.calls = blocking.New(patience, func(dropped int) {
+		c.calls = blocking.New(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
 			}, []zapcore.Field{notLogged(dropped)})
@@ -47,14 +46,14 @@ func New(log *zap.Logger) *zap.Logger {
 	}))
 }
 
-// toStandardError returns a logger for programs that have not chosen one. A person reads it, so it writes text.
+// toStandardError returns a human-readable logger for programs that have not configured one.
 func toStandardError() *zap.Logger {
 	config := zap.NewDevelopmentEncoderConfig()
 	config.EncodeTime = zapcore.ISO8601TimeEncoder
 	return zap.New(zapcore.NewCore(zapcore.NewConsoleEncoder(config), zapcore.Lock(os.Stderr), zap.WarnLevel))
 }
 
-// Off returns a logger without limits for lines that repeat. Use it if the fields of each line are needed.
+// Off returns a logger without rate limits. Use it when the fields of every line matter.
 func Off(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if limited, is := to.(*core); is {
@@ -99,7 +98,7 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	c.calls.Do(func() {
-		if line := c.Core.Check(entry, nil); line != nil { // A core can be several, with levels of their own.
+		if line := c.Core.Check(entry, nil); line != nil { // A tee's cores can have different levels.
 			line.Write(fields...)
 		}
 	})
@@ -115,13 +114,13 @@ type limits struct {
 
 type message struct{ logger, text string }
 
-// state has what is left of a message's limit.
+// state is a message's token bucket.
 type state struct {
 	full    time.Time // when the message can be written burst times again
 	omitted int
 }
 
-// next reports whether to write a message now, and how many were left out before it.
+// next reports whether to write a message now, and how many were suppressed before it.
 func (l *limits) next(m message, now time.Time) (write bool, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

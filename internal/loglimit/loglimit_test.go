@@ -49,14 +49,14 @@ func TestRepeatedErrorsAreCounted(t *testing.T) {
 	})
 }
 
-// blockedLog is a log that nobody reads until it is closed.
+// blockedLog is a log whose writes block until it is closed.
 type blockedLog chan struct{}
 
 func (b blockedLog) Write(line []byte) (int, error) { <-b; return len(line), nil }
 
 func (b blockedLog) Sync() error { <-b; return nil }
 
-// Nobody waits for a blocked log for long. When it works again, it says how many lines are missing.
+// No caller waits long for a blocked log. Once the log recovers, it reports how many lines are missing.
 func TestABlockedLogHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestABlockedLogHoldsUpNobody(t *testing.T) {
 			Off(log).Warn("last checkpoint lost")
 			log.Debug("is not written")
 		}
-		require.LessOrEqual(t, time.Since(began), patience)
+		require.LessOrEqual(t, time.Since(began), writeTimeout)
 		close(blocked)
 		synctest.Wait()
 		missing := written.FilterMessage("log was blocked, lines are missing").All()

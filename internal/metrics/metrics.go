@@ -1,4 +1,4 @@
-// Package metrics has helpers for the Prometheus metrics of several packages.
+// Package metrics provides Prometheus helpers that several packages share.
 package metrics
 
 import "github.com/prometheus/client_golang/prometheus"

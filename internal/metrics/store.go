@@ -4,7 +4,7 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // The metrics of stores and leases are defined here, because a member must describe them before it has a store.
 
-// Store has the metrics of package etcdstore.
+// Store holds the metrics of package etcdstore.
 type Store struct {
 	Claims, Checkpoints *prometheus.CounterVec
 	Folded              prometheus.Counter
@@ -15,14 +15,14 @@ type Store struct {
 func NewStore() Store {
 	return Store{
 		Claims: Counters("tenure_claims_total",
-			"Claims of partitions by outcome; failed is an error, after which a claim may have succeeded.",
+			"Partition claims by outcome. failed means an error, after which the claim may still have succeeded.",
 			"outcome", "won", "lost", "failed"),
 		Checkpoints: Counters("tenure_checkpoints_total",
 			"Checkpoints by outcome; ownership_lost and conflict were rejected by etcd, unknown may have been written.",
 			"outcome", "durable", "ownership_lost", "conflict", "unknown", "failed"),
 		Folded: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tenure_checkpoints_folded_total",
-			Help: "Checkpoints that were not written because a newer one of the same partition was.",
+			Help: "Checkpoints superseded by a newer one for the same partition before they were written.",
 		}),
 		Latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "tenure_checkpoint_duration_seconds", Buckets: RequestBuckets(),
@@ -30,7 +30,7 @@ func NewStore() Store {
 		}),
 		Batch: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "tenure_checkpoint_batch_partitions", Buckets: prometheus.ExponentialBuckets(1, 2, 9),
-			Help: "Partitions whose checkpoints were sent in one transaction.",
+			Help: "Partitions per checkpoint transaction.",
 		}),
 	}
 }
@@ -43,14 +43,14 @@ func (m Store) With(owned func() float64) Set {
 	return Set{gauge, m.Claims, m.Checkpoints, m.Folded, m.Latency, m.Batch}
 }
 
-// NewResyncs returns the counter of watches that had to list their records again.
+// NewResyncs returns the counter of watches that had to relist their records.
 func NewResyncs() *prometheus.CounterVec {
 	return Counters("tenure_watch_resyncs_total",
-		"Times that a watched range was listed again: lost with the watch, periodic in case etcd lost events.",
+		"Relists of a watched range by reason: lost after a failed watch, periodic in case etcd dropped events.",
 		"reason", "lost", "periodic")
 }
 
-// Lease has the metrics of package lease.
+// Lease holds the metrics of package lease.
 type Lease struct {
 	Granted, Failures prometheus.Counter
 	Lost              *prometheus.CounterVec
@@ -64,15 +64,15 @@ func NewLease() Lease {
 			Name: "tenure_lease_grants_total", Help: "Leases granted: one at the start, and one for each that was lost.",
 		}),
 		Lost: Counters("tenure_lease_losses_total",
-			"Leases that could no longer be trusted, by what had become of them.", "reason",
+			"Leases that could no longer be trusted, by reason.", "reason",
 			"lease_gone", "cluster_changed", "no_space", "permission_denied", "no_leader", "unreachable"),
 		Renewals: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "tenure_lease_renewal_duration_seconds", Buckets: RequestBuckets(),
-			Help: "How long confirmed renewals of the lease took, the quorum read that confirms them included.",
+			Help: "Duration of confirmed lease renewals, including the confirming quorum read.",
 		}),
 		Failures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tenure_lease_renewal_failures_total",
-			Help: "Renewals of the lease that failed. The next follows soon, and trust lasts from the last confirmed one.",
+			Help: "Failed lease renewals. They are retried, and trust is measured from the last confirmed renewal.",
 		}),
 	}
 }
@@ -81,7 +81,7 @@ func NewLease() Lease {
 func (m Lease) With(remaining func() float64) Set {
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tenure_lease_trust_remaining_seconds",
-		Help: "For how long the lease can be trusted unless it is renewed. 0 means that no partition is handled.",
+		Help: "How long the lease can be trusted without another renewal. 0 means that no partition is handled.",
 	}, remaining)
 	return Set{gauge, m.Granted, m.Lost, m.Renewals, m.Failures}
 }

@@ -1,5 +1,5 @@
-// Package redact hides secrets in texts that Tenure stores, logs or shows to others. These are mostly errors, and what
-// failing programs have written.
+// Package redact hides secrets in text that Tenure stores, logs or displays, mostly errors and the output of failing
+// programs.
 package redact
 
 import (
@@ -14,9 +14,8 @@ import (
 // mark replaces a secret.
 const mark = "***"
 
-// forms matches secrets that are recognizable without knowing them: in connection strings, URLs and PEM files. The
-// secret is the part that the last group with a match has. No secret includes a quotation mark or a backslash, so that
-// JSON stays valid.
+// forms matches secrets that are recognizable by their context: in connection strings, URLs and PEM files. The secret
+// is the last capture group that matched. It never includes a quotation mark or a backslash, so JSON stays valid.
 var forms = regexp.MustCompile(`(?i)` +
 	`(?:(?:access|account|api|secret|private)_?key|signature|\bsig|password|passwd|pwd|secret|token)=` +
 	`(?:\\?"([^"\\]+)|\\?'([^'\\]+)|([^\s;&"'\\]+))` +
@@ -34,12 +33,10 @@ func Text(text string) string {
 	return b.String() + text[done:]
 }
 
-// searched is how much of a text [Short] looks at. The search takes long in the output of a program, which can have
-// megabytes.
+// searched is how much of its input [Short] searches. A program's output can run to megabytes, and the search is slow.
 const searched = 16 << 10
 
-// Short returns the beginning of a text for a record: without recognizable secrets, valid UTF-8, and not much longer
-// than most bytes.
+// Short truncates text to about most bytes for a record. The result is valid UTF-8 and has recognizable secrets hidden.
 func Short(text string, most int) string {
 	text = strings.ToValidUTF8(Text(text[:min(len(text), searched)]), string(utf8.RuneError))
 	if len(text) <= most {
@@ -51,7 +48,7 @@ func Short(text string, most int) string {
 	return text[:most] + "…"
 }
 
-// find returns where the secrets in a text begin and end.
+// find returns the start and end offsets of the secrets in text.
 func find(text string) (all [][2]int) {
 	if !strings.ContainsAny(text, "=@") && !strings.Contains(text, "-----") {
 		return nil // Each form has one of these, and the search is slow.
@@ -67,22 +64,22 @@ func find(text string) (all [][2]int) {
 }
 
 const (
-	// pieceSize is the length from which a part of a secret is hidden. So it does not matter whether a text has the whole
-	// secret, its beginning, or only the rest that fits on a line.
+	// pieceSize is the minimum length of a secret's substring that is hidden. Matching substrings also catches secrets
+	// that are truncated or wrapped.
 	pieceSize = 8
 
-	// leastSize is the length of the shortest secrets that are hidden. Shorter ones would hide common words.
-	leastSize = 6
+	// minSecretSize is the length of the shortest secret that is hidden. Shorter ones would match common words.
+	minSecretSize = 6
 
-	// leastKeySize is the same for variables such as SORT_KEY, whose values are often no secrets.
-	leastKeySize = 16
+	// minKeySize replaces minSecretSize for variables such as SORT_KEY, whose values are often not secret.
+	minKeySize = 16
 
-	// maxFileSize is the size of the largest files that are read. Secrets are small.
+	// maxFileSize is the size of the largest file that is read. Secrets are small.
 	maxFileSize = 64 << 10
 )
 
-// Variables whose values are secrets, or paths of files with secrets. Connection strings and URLs are not among them,
-// because only parts of them are secret, which forms finds.
+// These match the names of variables that hold secrets or paths of secret files. Connection strings and URLs are
+// excluded, because only parts of them are secret, and forms finds those.
 var (
 	secretNames = regexp.MustCompile(
 		`(?i)(password|passwd|passphrase|_pass|_pwd|secret|token|credentials?|_sas)(_file|_path)?$`)
@@ -94,14 +91,14 @@ var (
 // safe for concurrent use.
 type Environment struct {
 	mu     sync.Mutex
-	named  []*variable     // those whose values may be paths of files
-	pieces map[string]bool // parts of secrets
+	named  []*variable     // variables whose values may be file paths
+	pieces map[string]bool // substrings of secrets
 }
 
 type variable struct {
 	value           string
 	isSecret, isKey bool   // according to its name
-	searched        string // the value, or the content of its file, in which search has found the secrets
+	searched        string // the value or file content that was searched last
 }
 
 // NewEnvironment returns an Environment for variables of the form NAME=VALUE.
@@ -120,7 +117,7 @@ func NewEnvironment(variables []string) *Environment {
 	return e
 }
 
-// Reread reads the files again, because secrets change. Earlier secrets stay hidden.
+// Reread reloads the files, because secrets are rotated. Earlier secrets stay hidden.
 func (e *Environment) Reread() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -129,7 +126,7 @@ func (e *Environment) Reread() {
 		if !isFile && (v.isSecret || v.isKey) {
 			text = v.value
 		}
-		if text != v.searched { // "tenure run" calls Reread for each worker, and the search takes longer than the rest.
+		if text != v.searched { // "tenure run" calls Reread for each worker, and the search dominates its cost.
 			e.search(v, text)
 		}
 	}
@@ -143,7 +140,7 @@ func (e *Environment) search(v *variable, text string) {
 	for _, secret := range found {
 		e.add(text[secret[0]:secret[1]])
 	}
-	if text = text[len("://"):]; len(found) == 0 && (v.isSecret || v.isKey && len(text) >= leastKeySize) {
+	if text = text[len("://"):]; len(found) == 0 && (v.isSecret || v.isKey && len(text) >= minKeySize) {
 		e.add(text)
 	}
 }
@@ -157,7 +154,7 @@ func readFile(path string) (text string, ok bool) {
 	return string(content), err == nil
 }
 
-// add adds the pieces of a secret, also as it is written in URLs.
+// add adds the pieces of a secret and of its URL-encoded and decoded forms.
 func (e *Environment) add(secret string) {
 	secret = strings.TrimSpace(secret)
 	all := []string{secret, url.QueryEscape(secret), url.PathEscape(secret)}
@@ -167,20 +164,20 @@ func (e *Environment) add(secret string) {
 	for _, text := range all {
 		letters, _ := compact(text)
 		size := min(len(letters), pieceSize)
-		if size < leastSize {
+		if size < minSecretSize {
 			continue
 		}
 		for i := range len(letters) - size + 1 {
 			piece := letters[i : i+size]
-			if strings.Count(piece, piece[:1]) < size && !strings.Contains(piece, `"`) { // Lines of dashes are no secrets.
+			if strings.Count(piece, piece[:1]) < size && !strings.Contains(piece, `"`) { // Skip runs, such as dashes.
 				e.pieces[piece] = true
 			}
 		}
 	}
 }
 
-// compact returns a text without white space and backslashes, and where its bytes are in the text. Programs break long
-// lines, and escape characters.
+// compact strips white space and backslashes from text, and returns the original offset of each remaining byte.
+// Programs wrap long lines and escape characters.
 func compact(text string) (letters string, at []int) {
 	kept := make([]byte, 0, len(text))
 	for i := range len(text) {
@@ -191,14 +188,14 @@ func compact(text string) (letters string, at []int) {
 	return string(kept), at
 }
 
-// Hide hides the secrets of the environment, in its files as of the last [Environment.Reread], and those that [Text]
-// hides.
+// Hide hides the environment's secrets, including those in its files as of the last [Environment.Reread], and
+// everything that [Text] hides.
 func (e *Environment) Hide(text string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	letters, at := compact(text)
 	var b strings.Builder
-	done := 0 // what b has of text
+	done := 0 // how much of text has been copied to b
 	for i := 0; i < len(letters); i++ {
 		end := i + e.match(letters[i:])
 		if end == i {
@@ -213,9 +210,9 @@ func (e *Environment) Hide(text string) string {
 	return Text(b.String() + text[done:])
 }
 
-// match returns the length of the piece of a secret that a text begins with, or 0.
+// match returns the length of the secret piece at the start of text, or 0.
 func (e *Environment) match(text string) int {
-	for size := pieceSize; size >= leastSize; size-- {
+	for size := pieceSize; size >= minSecretSize; size-- {
 		if len(text) >= size && e.pieces[text[:size]] {
 			return size
 		}

@@ -45,7 +45,7 @@ func TestSecretsAreRecognized(t *testing.T) {
 	}
 }
 
-// Secrets of the environment are hidden wherever a text has them, also if it has only a part.
+// The environment's secrets are hidden wherever they appear, even in part.
 func TestSecretsOfTheEnvironment(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "token")

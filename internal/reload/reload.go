@@ -1,4 +1,4 @@
-// Package reload reads files that change while the process runs, such as renewed certificates and lists of tokens.
+// Package reload rereads files that change while the process runs, such as renewed certificates and token lists.
 package reload
 
 import (
@@ -7,9 +7,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// Files calls read and returns its error, if any. Otherwise it returns a function that calls read again and returns the
-// current value. If read fails then, for example because a file is only partly written, the function logs the error and
-// returns the last value. It is safe for concurrent use.
+// Files calls read once and, if that succeeds, returns a function that reloads the value on every call. If a reload
+// fails, for example because a file is only partly written, the function logs the error and returns the last good
+// value. It is safe for concurrent use.
 func Files[T any](log *zap.Logger, read func() (T, error)) (latest func() T, err error) {
 	value, err := read()
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package trim removes spaces and line breaks around values, and finds quotation marks. Users often copy these along
-// with a value. A shell removes the quotation marks, but other programs do not.
+// Package trim strips white space from configuration values and detects surrounding quotation marks. Users often copy
+// both along with a value, and only a shell removes the quotation marks.
 package trim
 
 import (
@@ -22,5 +22,5 @@ func HasQuotes(value string) bool {
 
 const quotes = "\"'`“”‘’"
 
-// Is reports whether a value has neither white space nor quotation marks around it.
-func Is(value string) bool { return Space(value) == value && !HasQuotes(value) }
+// IsClean reports whether a value has neither white space nor quotation marks around it.
+func IsClean(value string) bool { return Space(value) == value && !HasQuotes(value) }

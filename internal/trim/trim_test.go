@@ -6,12 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTidy(t *testing.T) {
+func TestSpaceAndIsClean(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "two words", Space("\ufeff two words\r\n"))
-	for value, tidy := range map[string]bool{
+	for value, clean := range map[string]bool{
 		"": true, "$Default": true, "two words": true, "a ": false, "a\n": false, `"a"`: false, "'a": false, "“a”": false,
 	} {
-		require.Equal(t, tidy, Is(value), value)
+		require.Equal(t, clean, IsClean(value), value)
 	}
 }

@@ -13,29 +13,29 @@ import (
 )
 
 const (
-	checkInterval    = 10 * time.Second // between two checks of a working connection
-	recheckInterval  = time.Second      // between two checks of a lost connection
-	endpointInterval = 5 * time.Minute  // between two checks of the configured endpoints
+	checkInterval    = 10 * time.Second // between checks of a working connection
+	recheckInterval  = time.Second      // between checks of a lost connection
+	endpointInterval = 5 * time.Minute  // between checks of the configured endpoints
 )
 
-// refusalSubject names the connection in the process's log of refusals.
+// refusalSubject names the connection in the process's [authfail.Log].
 const refusalSubject = "the connection to etcd"
 
-// members keeps the client's endpoints up to date with etcd's members.
+// nodes keeps the client's endpoints in sync with the etcd cluster's nodes.
 //
-// The client uses the configured endpoints, except those that now belong to another cluster. While one of them does not
-// answer, the client also uses the addresses that the members advertise, if the same cluster answers there
+// The client uses the configured endpoints, except those that now belong to another cluster. While any of them is down,
+// it also uses the addresses that the nodes advertise, provided that the same cluster responds there
 // (docs/decisions/0038-members-are-asked-who-they-are.md).
-type members struct {
+type nodes struct {
 	*Connection
 
-	clusterID  uint64    // 0 behind a gRPC proxy, which does not list members
-	advertised []string  // the members' addresses, sorted
+	clusterID  uint64    // 0 behind a gRPC proxy, which does not list nodes
+	advertised []string  // the nodes' client URLs, sorted
 	askedAt    time.Time // when the endpoints were last checked
 }
 
-// monitor checks the connection until ctx ends: whether etcd refuses it, and which endpoints to use.
-func (m *members) monitor(ctx context.Context) {
+// monitor checks for authentication failures and updates the endpoints until ctx is canceled.
+func (m *nodes) monitor(ctx context.Context) {
 	for isLost := false; ctx.Err() == nil; {
 		if isLost || time.Since(m.askedAt) > endpointInterval || m.list(ctx) {
 			m.chooseEndpoints(ctx)
@@ -50,8 +50,8 @@ func (m *members) monitor(ctx context.Context) {
 	}
 }
 
-// checkRefusal checks whether etcd refuses the process, and reports that to the log of refusals.
-func (m *members) checkRefusal(ctx context.Context) {
+// checkRefusal checks whether etcd rejects this process, and reports the result to the [authfail.Log].
+func (m *nodes) checkRefusal(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err := m.read(bounded)
@@ -65,8 +65,8 @@ func (m *members) checkRefusal(ctx context.Context) {
 	}
 }
 
-// list lists etcd's members, and reports whether they have changed.
-func (m *members) list(ctx context.Context) bool {
+// list refreshes the list of etcd nodes and reports whether it has changed.
+func (m *nodes) list(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	listed, err := m.Client.MemberList(ctx)
@@ -87,8 +87,8 @@ func (m *members) list(ctx context.Context) bool {
 	return !slices.Equal(m.advertised, previous)
 }
 
-// chooseEndpoints checks all endpoints and chooses those that the client uses. It changes nothing if none answers.
-func (m *members) chooseEndpoints(ctx context.Context) {
+// chooseEndpoints probes all endpoints and selects the client's. It changes nothing if none responds.
+func (m *nodes) chooseEndpoints(ctx context.Context) {
 	m.askedAt = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -109,7 +109,7 @@ func (m *members) chooseEndpoints(ctx context.Context) {
 		m.log.Warn("some etcd endpoints cannot be used, continuing with the others", zap.Errors("errors", failures),
 			zap.Strings("advertised", m.advertised))
 	}
-	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) { // The endpoints have another cluster now.
+	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) { // The cluster was replaced.
 		m.clusterID, m.advertised = 0, nil
 		clear(clusters)
 	}
