@@ -75,7 +75,10 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Check
 
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. If ctx is canceled or has expired, Close still tries for up to 2 s.
-func (c *CheckpointStore) Close(ctx context.Context) error { return c.store.Close(ctx) }
+func (c *CheckpointStore) Close(ctx context.Context) error {
+	c.watchdog.close()
+	return c.store.Close(ctx)
+}
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 	log := loglimit.New(options.Logger)

@@ -17,8 +17,7 @@ const (
 )
 
 // watchdog detects a consumer that has stopped using its store while its process keeps renewing the lease, for example
-// because the Processor's Run has returned. The consumer counts as stopped once it has been idle for the limit. If the
-// timer fires after the store was closed, there is nothing to release.
+// because the Processor's Run has returned. The consumer counts as stopped once it has been idle for the limit.
 type watchdog struct {
 	idleLimit time.Duration
 	stopped   func(idle time.Duration)
@@ -30,6 +29,7 @@ type watchdog struct {
 	longestPause time.Duration
 	timer        *time.Timer // calls check; nil before the first call has ended
 	due          time.Time   // when the timer fires; zero if it is not running
+	closed       bool
 }
 
 // newWatchdog returns a watchdog that calls stopped each time the consumer stops.
@@ -67,7 +67,7 @@ func (w *watchdog) end() {
 // itself, which avoids resetting the timer for each checkpoint. The caller must hold the mutex.
 func (w *watchdog) schedule() {
 	due := w.quietSince.Add(w.limit())
-	if !w.due.IsZero() && !due.Before(w.due) {
+	if w.closed || !w.due.IsZero() && !due.Before(w.due) {
 		return
 	}
 	w.due = due
@@ -75,6 +75,16 @@ func (w *watchdog) schedule() {
 		w.timer = time.AfterFunc(time.Until(due), w.check)
 	} else {
 		w.timer.Reset(time.Until(due))
+	}
+}
+
+// close stops the watchdog for good. A consumer that has closed its store is expected to be idle.
+func (w *watchdog) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closed = true
+	if w.timer != nil {
+		w.timer.Stop()
 	}
 }
 
@@ -90,7 +100,7 @@ func (w *watchdog) check() {
 	w.mu.Lock()
 	w.due = time.Time{}
 	idle := time.Since(w.quietSince)
-	isQuiet, isStopped := w.calls == 0, idle >= w.limit()
+	isQuiet, isStopped := w.calls == 0 && !w.closed, idle >= w.limit()
 	if isQuiet && !isStopped {
 		w.schedule()
 	}

@@ -76,6 +76,18 @@ func TestWatchdogFindsADeadConsumer(t *testing.T) {
 	})
 }
 
+func TestWatchdogIgnoresAConsumerThatHasClosedItsStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newConsumer(0)
+		c.round(10 * time.Second)
+		c.round(0)
+		c.close()
+		c.call()() // a late checkpoint
+		c.rest(24 * time.Hour)
+		require.Empty(t, c.found())
+	})
+}
+
 func TestWatchdogFindsAConsumerThatNeverCameBack(t *testing.T) {
 	for name, begin := range map[string]func(*consumer){
 		"one listing":  func(c *consumer) { c.round(0) },
