@@ -1,5 +1,5 @@
-// Package child runs processes for tests, and reads what they write. On Linux, the kernel kills them when the test's
-// process ends. Elsewhere they find their standard output closed.
+// Package child runs child processes for tests and reads their output. On Linux, the kernel kills them when the test
+// process exits. On other systems, they only see their standard output close.
 package child
 
 import (
@@ -18,15 +18,15 @@ type Process struct {
 	exited chan struct{}
 }
 
-// Stream is what a process writes to one of its files. Line is called for each complete line, in order. A killed
-// process may leave an incomplete one, which does not count as written.
+// Stream is one output of a process, such as its stderr. Line is called for each complete line, in order. A partial
+// line, which a killed process may leave, is discarded.
 type Stream struct {
 	From io.Reader
 	Line func([]byte)
 }
 
-// Start starts a process in its own group, so that it does not receive a terminal's Ctrl-C. It keeps only the
-// Credential of cmd.SysProcAttr.
+// Start starts a process in its own process group, so that it does not receive a terminal's Ctrl-C. It overwrites all
+// fields of cmd.SysProcAttr except Credential.
 func Start(name string, cmd *exec.Cmd, streams ...Stream) (*Process, error) {
 	given := cmd.SysProcAttr
 	cmd.SysProcAttr = attributes()
@@ -52,7 +52,7 @@ func Start(name string, cmd *exec.Cmd, streams ...Stream) (*Process, error) {
 	go func() {
 		defer close(p.exited)
 		reading.Wait()
-		_ = cmd.Wait() // ProcessState has the result.
+		_ = cmd.Wait() // The result is in ProcessState.
 	}()
 	return p, nil
 }

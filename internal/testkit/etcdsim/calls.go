@@ -19,7 +19,7 @@ type result struct {
 	err      error
 }
 
-// invoke sends a request over the link instead of gRPC. If ctx ends, the request still arrives.
+// invoke sends a request over the link instead of gRPC. The request arrives even if ctx is canceled.
 func (l *Link) invoke(
 	ctx context.Context, _ string, request, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
@@ -62,7 +62,7 @@ func waitForReady(options []grpc.CallOption) bool {
 	return wait
 }
 
-// stream is a stream of lease renewals or watches. It has the state of both ends.
+// stream is a keepalive stream or a watch stream. It holds the state of both ends.
 type stream struct {
 	ctx        context.Context
 	connection *connection
@@ -70,10 +70,10 @@ type stream struct {
 
 	// Etcd.mu guards these fields.
 	received []proto.Message
-	notify   chan struct{} // buffers one signal that received has grown
+	notify   chan struct{} // signaled when a message is appended to received
 }
 
-// open opens a stream over the link instead of gRPC.
+// open opens a gRPC stream over the link.
 //
 //nolint:ireturn // gRPC defines the type.
 func (l *Link) open(
@@ -144,7 +144,7 @@ func (s *stream) Context() context.Context     { return s.ctx }
 func (s *stream) Header() (metadata.MD, error) { return metadata.MD{}, nil }
 func (s *stream) Trailer() metadata.MD         { return nil }
 
-// move moves the content of a message to the one that the receiver allocated.
+// move makes a shallow copy of message in to, which the receiver allocated.
 func move(message proto.Message, to any) {
 	reflect.ValueOf(to).Elem().Set(reflect.ValueOf(message).Elem())
 }

@@ -30,7 +30,7 @@ func TestADeadConnectionIsDetected(t *testing.T) {
 	})
 }
 
-// If the client cannot connect, calls wait if their options say so, as those of etcd's client do. Others fail.
+// While the client cannot connect, calls with WaitForReady, which etcd's client sets, wait. Other calls fail.
 func TestCallsWithoutAConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, link := New(t, 1).Client()

@@ -1,10 +1,10 @@
-// Package etcdsim simulates etcd and its network in the time of a testing/synctest bubble. It uses etcd's own key-value
-// store, transactions, watches and leases, but no Raft, disks or processes. Clients are etcd's own, including their
-// retries.
+// Package etcdsim simulates etcd and its network in the virtual time of a testing/synctest bubble. It runs etcd's real
+// key-value store, transactions, watches and leases, without Raft, disks or processes. Clients are real etcd clients,
+// including their retries.
 //
-// There is only one copy of the data, so members never disagree. The package simulates what clients see when a cluster
-// does: the leader changes, and a former leader that was paused still responds to lease renewals. All delays come from
-// a seed.
+// There is only one copy of the data, so etcd nodes never disagree. The package simulates what clients would observe if
+// they did: the leader changes, and a former leader that was paused keeps responding to lease renewals. All delays are
+// derived from a seed.
 //
 // # Connections
 //
@@ -13,15 +13,15 @@
 //   - Messages in one direction of a connection arrive in order. etcd processes requests that arrive at the same time
 //     in random order.
 //   - If a caller cancels a request, the request still arrives, late if the link was cut, and etcd processes it.
-//   - When a connection ends, all its calls fail as unavailable, whether etcd has processed them or not. Messages to
-//     etcd still arrive: all of them if the client closed the connection, and those up to a random moment if it was
-//     reset. Responses do not arrive.
+//   - When a connection breaks, all its calls fail with Unavailable, whether or not etcd has processed them. Messages
+//     to etcd still arrive: all of them if the client closed the connection, and those up to a random moment if it was
+//     reset. Responses are lost.
 //   - If a client receives nothing for 10 s, which is gRPC's minimum, it sends a ping. After 2 s without a response it
 //     closes the connection. It reconnects immediately, and then with a backoff of up to 1 s. Calls wait for the
 //     connection or fail, depending on their options.
 //
-// The package does not simulate flow control, size limits, authentication, clients that shorten a backoff, and the
-// errors for requests without a leader. Such requests wait.
+// The package does not simulate flow control, size limits, authentication, resetting the connection backoff, or
+// "no leader" errors. Requests wait for a leader instead.
 //
-// The conformance tests for stores run on etcdsim and on an embedded etcd, to show that both behave alike.
+// The store conformance tests run against both etcdsim and an embedded etcd, to show that the two behave alike.
 package etcdsim

@@ -26,21 +26,21 @@ type Etcd struct {
 	lessor  lease.Lessor
 	kv      mvcc.WatchableKV
 	started time.Time
-	timer   *time.Timer // for the first event of the agenda
+	timer   *time.Timer // fires when the next event is due
 	stopped chan struct{}
 	running sync.WaitGroup
 
 	mu               sync.Mutex
 	random           *rand.Rand
-	agenda           agenda
+	queue            eventQueue
 	scheduled        uint64 // total number of events
-	term             uint64
+	raftTerm         uint64
 	electing         bool     // There is no leader.
-	waitingForLeader []func() // requests
-	staleTerm        uint64   // of the former leader
+	waitingForLeader []func() // requests that arrived during an election
+	staleRaftTerm    uint64   // the former leader's Raft term
 	staleUntil       time.Duration
 	noSpace          bool
-	leases           int64 // total number
+	leases           int64 // number of lease IDs assigned so far
 }
 
 // electionTimeout is the maximum time without a leader. A new leader also extends all leases by it.
@@ -50,7 +50,7 @@ const electionTimeout = time.Second
 func New(tb testing.TB, seed uint64) *Etcd {
 	tb.Helper()
 	e := &Etcd{
-		tb: tb, log: zap.NewNop(), random: rand.New(rand.NewPCG(seed, 0)), term: 2, stopped: make(chan struct{}),
+		tb: tb, log: zap.NewNop(), random: rand.New(rand.NewPCG(seed, 0)), raftTerm: 2, stopped: make(chan struct{}),
 		started: time.Now(), timer: time.NewTimer(time.Hour),
 	}
 	records := &memory{buckets: make(map[backend.BucketID][]record)}
@@ -80,8 +80,8 @@ func (e *Etcd) randomBelow(limit time.Duration) time.Duration {
 	return time.Duration(e.random.Int64N(int64(limit)))
 }
 
-// Client returns a client with its own network, and closes it when the test ends. Changes of its configuration may add
-// interceptors.
+// Client returns a client with its own network link, and closes it when the test ends. The changes are applied to the
+// client's configuration and may add interceptors.
 func (e *Etcd) Client(changes ...func(*clientv3.Config)) (*clientv3.Client, *Link) {
 	e.tb.Helper()
 	l := &Link{etcd: e, backoff: minBackoff, changed: make(chan struct{})}
@@ -93,7 +93,7 @@ func (e *Etcd) Client(changes ...func(*clientv3.Config)) (*clientv3.Client, *Lin
 	for _, change := range changes {
 		change(&cfg)
 	}
-	// These interceptors are behind all others, such as the client's own, which retry.
+	// These interceptors run after all others, including the client's retry interceptors.
 	cfg.DialOptions = append(cfg.DialOptions,
 		grpc.WithChainUnaryInterceptor(l.invoke), grpc.WithChainStreamInterceptor(l.open))
 	client, err := clientv3.New(cfg)
@@ -105,21 +105,21 @@ func (e *Etcd) Client(changes ...func(*clientv3.Config)) (*clientv3.Client, *Lin
 	return client, l
 }
 
-// MoveLeader replaces the leader. While there is none, requests wait. For the given duration after the election, the
-// former leader still responds to lease renewals from the given links, and from those of earlier calls.
+// MoveLeader triggers a leader election, during which requests wait. Until stale has passed after the election, the
+// former leader keeps responding to lease renewals on the given links and on links passed to earlier calls.
 func (e *Etcd) MoveLeader(stale time.Duration, links ...*Link) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.electing {
 		return
 	}
-	e.electing, e.staleTerm = true, e.term
+	e.electing, e.staleRaftTerm = true, e.raftTerm
 	e.lessor.Demote()
 	for _, l := range links {
 		l.reachesFormerLeader = true
 	}
 	e.after(electionTimeout/2+e.randomBelow(electionTimeout/2), func() {
-		e.term++
+		e.raftTerm++
 		e.staleUntil = e.now() + stale
 		e.lessor.Promote(electionTimeout)
 		e.electing = false
@@ -130,7 +130,7 @@ func (e *Etcd) MoveLeader(stale time.Duration, links ...*Link) {
 	})
 }
 
-// StopFormerLeader ends the former leader's responses to lease renewals.
+// StopFormerLeader makes the former leader stop responding to lease renewals.
 func (e *Etcd) StopFormerLeader() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -167,7 +167,7 @@ func (e *Etcd) Value(key string) []byte {
 func (e *Etcd) Revoke(id int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	_ = e.lessor.Revoke(lease.LeaseID(id)) // fails only if the lease has ended
+	_ = e.lessor.Revoke(lease.LeaseID(id)) // fails only if the lease no longer exists
 }
 
 // expire revokes expired leases.
@@ -184,8 +184,8 @@ func (e *Etcd) expire() {
 	}
 }
 
-// serve calls process when there is a leader. Requests that arrive at the same time are processed in random order. The
-// caller must hold mu, and process is called with it.
+// serve calls process once there is a leader. Requests that arrive at the same time are processed in random order. The
+// caller must hold mu, and process is called with mu held.
 func (e *Etcd) serve(process func()) {
 	e.after(e.randomBelow(100*time.Microsecond), func() {
 		if e.electing {
@@ -200,23 +200,23 @@ func (e *Etcd) header() *pb.ResponseHeader {
 	return e.fillHeader(&pb.ResponseHeader{Revision: e.kv.Rev()})
 }
 
-// fillHeader adds the cluster, member and Raft term to a response header.
+// fillHeader sets the cluster ID, member ID and Raft term of a response header.
 func (e *Etcd) fillHeader(header *pb.ResponseHeader) *pb.ResponseHeader {
-	header.ClusterId, header.MemberId, header.RaftTerm = 1, 1, e.term
+	header.ClusterId, header.MemberId, header.RaftTerm = 1, 1, e.raftTerm
 	return header
 }
 
-// neverClosed is a channel in etcd's client for contexts that never end. It is made outside of the synctest bubble, and
-// the time of a bubble does not advance while a goroutine waits for such a channel. A nil channel has no such effect.
+// neverClosed is the channel that etcd's client uses for contexts that are never canceled. It is created outside the
+// synctest bubble, and virtual time does not advance while a goroutine waits on such a channel. A nil channel is safe.
 //
 //go:linkname neverClosed go.etcd.io/etcd/client/v3.valCtxCh
 var neverClosed chan struct{}
 
-// restoreChunk is how many records etcd's store reads at a time when it starts. It always allocates space for them:
-// 10,000 by default, which is 7 % of the memory of a simulated group. Here there are no records to read.
+// restoreChunk is the number of records that etcd's store reads at a time on startup. It always allocates space for
+// them, and the default of 10,000 would take 7% of a simulated group's memory. Here there are no records to read.
 //
 //go:linkname restoreChunk go.etcd.io/etcd/server/v3/storage/mvcc.restoreChunkKeys
 var restoreChunk int
 
 // Set these in init, because the clients of other tests read neverClosed concurrently.
-func init() { neverClosed, restoreChunk = nil, 100 } //nolint:gochecknoinits // The comment above says why.
+func init() { neverClosed, restoreChunk = nil, 100 } //nolint:gochecknoinits // See the comment above.

@@ -18,7 +18,7 @@ const (
 	ToClient
 )
 
-// Link is the network between a client and the etcd.
+// Link is the network between a client and etcd.
 type Link struct {
 	etcd *Etcd
 
@@ -27,14 +27,14 @@ type Link struct {
 	delay               time.Duration
 	refused             bool
 	silentWatches       bool     // Watches receive no events.
-	reachesFormerLeader bool     // while there is a former leader
-	held                []*event // arrivals of messages that Cut holds
+	reachesFormerLeader bool     // Lease renewals go to the former leader, while there is one.
+	held                []*event // deliveries that Cut is holding back
 
-	connection *connection   // the current one, or the last if it ended
-	connectErr error         // of the latest attempt to connect; nil if it succeeded
-	backoff    time.Duration // before the attempt after the next
-	closed     bool          // by the client
-	changed    chan struct{} // closed and replaced when an attempt to connect ends
+	connection *connection   // the most recent connection, which may be closed
+	connectErr error         // result of the latest connection attempt
+	backoff    time.Duration // delay after the next failed attempt
+	closed     bool          // The client was closed.
+	changed    chan struct{} // closed and replaced when a connection attempt completes
 }
 
 // Cut holds all messages in one direction.
@@ -43,10 +43,10 @@ func (l *Link) Cut(d Direction) { l.change(func() { l.cuts[d] = true }) }
 // Delay adds a delay to every message in both directions.
 func (l *Link) Delay(d time.Duration) { l.change(func() { l.delay = d }) }
 
-// SilenceWatches drops all events for watches. Everything else works.
+// SilenceWatches drops all watch events. Other traffic is unaffected.
 func (l *Link) SilenceWatches() { l.change(func() { l.silentWatches = true }) }
 
-// Heal ends all faults and delivers the held messages.
+// Heal clears all faults and delivers the held messages.
 func (l *Link) Heal() {
 	l.change(func() {
 		l.cuts, l.delay, l.refused, l.silentWatches = [2]bool{}, 0, false, false
@@ -81,7 +81,7 @@ func (l *Link) change(apply func()) {
 	apply()
 }
 
-// The delay of messages without faults.
+// The range of message delays on a healthy link.
 const (
 	minDelay = 100 * time.Microsecond
 	maxDelay = 500 * time.Microsecond
@@ -105,14 +105,14 @@ const (
 type connection struct {
 	link         *Link
 	ready        bool
-	arrivals     [2]time.Duration // of the last message that was sent, by direction
-	lastReceived time.Duration    // from etcd
+	arrivals     [2]time.Duration // arrival time of the last message sent, by direction
+	lastReceived time.Duration    // when the client last heard from etcd
 	lostAfter    time.Duration    // Messages that would reach etcd later are lost.
-	err          error            // why the connection ended for the client; nil while it is open
+	err          error            // why the connection was closed for the client; nil while it is open
 	ended        chan struct{}
 }
 
-// send sends a message, and calls arrive when it arrives. The caller must hold Etcd.mu, and arrive is called with it.
+// send sends a message and calls arrive on delivery. The caller must hold Etcd.mu, and arrive is called with it held.
 func (c *connection) send(d Direction, arrive func()) {
 	l, e := c.link, c.link.etcd
 	if c.err != nil {
@@ -135,7 +135,7 @@ func (c *connection) send(d Direction, arrive func()) {
 	e.schedule(arrival)
 }
 
-// end ends the connection for the client. Messages to etcd may still arrive.
+// end closes the client's side of the connection. Messages to etcd may still arrive.
 func (c *connection) end(err error) {
 	c.err = err
 	close(c.ended)
@@ -182,7 +182,7 @@ func (l *Link) connectLater() {
 	l.backoff = min(l.backoff*8/5, maxBackoff)
 }
 
-// ping ends the connection if the client receives nothing for pingInterval, and no response to a ping.
+// ping closes the connection if the client receives nothing for pingInterval and a ping then times out.
 func (c *connection) ping() {
 	e := c.link.etcd
 	e.after(c.lastReceived+pingInterval-e.now(), func() {
@@ -239,7 +239,7 @@ func (l *Link) connected(ctx context.Context, wait bool) (*connection, error) {
 
 var errClosing = status.Error(codes.Canceled, "grpc: the client connection is closing")
 
-// close ends the connection when the client is closed.
+// close closes the connection when the client is closed.
 func (l *Link) close() {
 	l.etcd.mu.Lock()
 	defer l.etcd.mu.Unlock()

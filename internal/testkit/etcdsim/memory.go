@@ -8,12 +8,11 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 )
 
-// memory replaces the file in which etcd's store keeps its records. It implements only the methods that the store
-// calls.
+// memory is an in-memory backend for etcd's store. It implements only the methods that the store calls.
 //
-// As in etcd's own backend, readers do not wait for a write transaction to end. Otherwise there would be a deadlock:
-// the store takes the watchers' lock before it ends a write transaction, and holds the same lock while it reads missed
-// events. A reader may see records of an unfinished transaction, but never asks for such a late revision.
+// As in etcd's real backend, readers do not wait for a write transaction to finish. Waiting would deadlock: the store
+// takes the watchers' lock before it finishes a write transaction, and holds the same lock while it reads missed
+// events. A reader can see the records of an unfinished transaction, but never asks for a revision that recent.
 type memory struct {
 	backend.Backend
 
@@ -25,41 +24,41 @@ type memory struct {
 
 type record struct{ key, value []byte }
 
-func (m *memory) ReadTx() backend.ReadTx           { return access{m} } //nolint:ireturn // etcd defines the type.
-func (m *memory) ConcurrentReadTx() backend.ReadTx { return access{m} } //nolint:ireturn // etcd defines the type.
-func (m *memory) BatchTx() backend.BatchTx         { return access{m} } //nolint:ireturn // etcd defines the type.
+func (m *memory) ReadTx() backend.ReadTx           { return memoryTx{m} } //nolint:ireturn // etcd defines the type.
+func (m *memory) ConcurrentReadTx() backend.ReadTx { return memoryTx{m} } //nolint:ireturn // etcd defines the type.
+func (m *memory) BatchTx() backend.BatchTx         { return memoryTx{m} } //nolint:ireturn // etcd defines the type.
 func (m *memory) ForceCommit()                     {}
 func (m *memory) Size() int64                      { return 0 }
 func (m *memory) SizeInUse() int64                 { return 0 }
 func (m *memory) OpenReadTxN() int64               { return 0 }
 
-// access is a read or write transaction.
-type access struct{ *memory }
+// memoryTx is a read or write transaction.
+type memoryTx struct{ *memory }
 
-func (a access) Lock()             { a.writing.Lock() }
-func (a access) Unlock()           { a.writing.Unlock() }
-func (a access) LockInsideApply()  { a.writing.Lock() }
-func (a access) LockOutsideApply() { a.writing.Lock() }
-func (a access) RLock()            {}
-func (a access) RUnlock()          {}
-func (a access) Commit()           {}
-func (a access) CommitAndStop()    {}
+func (a memoryTx) Lock()             { a.writing.Lock() }
+func (a memoryTx) Unlock()           { a.writing.Unlock() }
+func (a memoryTx) LockInsideApply()  { a.writing.Lock() }
+func (a memoryTx) LockOutsideApply() { a.writing.Lock() }
+func (a memoryTx) RLock()            {}
+func (a memoryTx) RUnlock()          {}
+func (a memoryTx) Commit()           {}
+func (a memoryTx) CommitAndStop()    {}
 
-func (a access) UnsafeCreateBucket(backend.Bucket) {}
-func (a access) UnsafeDeleteBucket(b backend.Bucket) {
+func (a memoryTx) UnsafeCreateBucket(backend.Bucket) {}
+func (a memoryTx) UnsafeDeleteBucket(b backend.Bucket) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.buckets, b.ID())
 }
 
 // find returns the index of a key in a bucket, or where to insert it. The caller must hold mu.
-func (a access) find(b backend.Bucket, key []byte) (at int, found bool) {
+func (a memoryTx) find(b backend.Bucket, key []byte) (at int, found bool) {
 	return slices.BinarySearchFunc(a.buckets[b.ID()], key, func(r record, key []byte) int {
 		return bytes.Compare(r.key, key)
 	})
 }
 
-func (a access) UnsafePut(b backend.Bucket, key, value []byte) {
+func (a memoryTx) UnsafePut(b backend.Bucket, key, value []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at, found := a.find(b, key)
@@ -70,9 +69,9 @@ func (a access) UnsafePut(b backend.Bucket, key, value []byte) {
 	a.buckets[b.ID()] = slices.Insert(a.buckets[b.ID()], at, record{key, value})
 }
 
-func (a access) UnsafeSeqPut(b backend.Bucket, key, value []byte) { a.UnsafePut(b, key, value) }
+func (a memoryTx) UnsafeSeqPut(b backend.Bucket, key, value []byte) { a.UnsafePut(b, key, value) }
 
-func (a access) UnsafeDelete(b backend.Bucket, key []byte) {
+func (a memoryTx) UnsafeDelete(b backend.Bucket, key []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if at, found := a.find(b, key); found {
@@ -80,7 +79,7 @@ func (a access) UnsafeDelete(b backend.Bucket, key []byte) {
 	}
 }
 
-func (a access) UnsafeRange(b backend.Bucket, key, end []byte, limit int64) (keys, values [][]byte) {
+func (a memoryTx) UnsafeRange(b backend.Bucket, key, end []byte, limit int64) (keys, values [][]byte) {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	at, found := a.find(b, key)
@@ -94,7 +93,7 @@ func (a access) UnsafeRange(b backend.Bucket, key, end []byte, limit int64) (key
 	return keys, values
 }
 
-func (a access) UnsafeForEach(b backend.Bucket, visit func(key, value []byte) error) error {
+func (a memoryTx) UnsafeForEach(b backend.Bucket, visit func(key, value []byte) error) error {
 	a.mu.RLock()
 	records := slices.Clone(a.buckets[b.ID()])
 	a.mu.RUnlock()

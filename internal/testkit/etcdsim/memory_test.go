@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 )
 
-// etcd's store reads the events that a watcher has missed while a transaction writes. The watcher gets each event once,
-// and only after its transaction has ended.
+// etcd's store reads a watcher's missed events during a write transaction. The watcher receives each event once, and
+// only after its transaction has finished.
 func TestAWatcherCatchesUpDuringAWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(t, 1)

@@ -102,7 +102,7 @@ func (e *Etcd) status() *pb.StatusResponse {
 	return response
 }
 
-// maxOps is etcd's default limit for operations on a path through nested transactions.
+// maxOps is etcd's default limit on the number of operations along any path through nested transactions.
 const maxOps = 128
 
 // checkOps returns an error if a path through r has more than limit operations.
@@ -173,7 +173,7 @@ func (e *Etcd) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return &pb.LeaseGrantResponse{Header: e.header(), ID: int64(granted.ID), TTL: granted.TTL()}, nil
 }
 
-// keepAlive renews a lease. If the request reaches a former leader, that responds immediately, but does not renew it.
+// keepAlive renews a lease. A former leader responds immediately without renewing it.
 func (e *Etcd) keepAlive(s *stream, r *pb.LeaseKeepAliveRequest) {
 	response := &pb.LeaseKeepAliveResponse{ID: r.GetID()}
 	if s.connection.link.reachesFormerLeader && (e.electing || e.now() < e.staleUntil) {
@@ -181,14 +181,14 @@ func (e *Etcd) keepAlive(s *stream, r *pb.LeaseKeepAliveRequest) {
 			response.TTL = l.TTL()
 		}
 		response.Header = e.header()
-		response.Header.RaftTerm = e.staleTerm
+		response.Header.RaftTerm = e.staleRaftTerm
 		s.respond(response)
 		return
 	}
 	e.serve(func() {
 		l := e.lessor.Lookup(lease.LeaseID(r.GetID()))
 		if l != nil && l.Remaining() > 0 { // Otherwise expire is about to revoke it.
-			response.TTL, _ = e.lessor.Renew(lease.LeaseID(r.GetID())) // fails only if the lease has ended
+			response.TTL, _ = e.lessor.Renew(lease.LeaseID(r.GetID())) // fails only if the lease no longer exists
 		}
 		response.Header = e.header()
 		s.respond(response)

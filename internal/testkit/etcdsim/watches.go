@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// watch processes a request on a stream of watches. The caller must hold mu.
+// watch processes a request on a watch stream. The caller must hold mu.
 func (e *Etcd) watch(s *stream, r *pb.WatchRequest) {
 	if s.watching == nil {
 		s.watching = e.kv.NewWatchStream()
@@ -46,7 +46,7 @@ func (e *Etcd) watch(s *stream, r *pb.WatchRequest) {
 	}
 }
 
-// sendEvents sends the events of a stream's watches until the stream ends.
+// sendEvents sends the events of a watch stream until it is closed.
 func (e *Etcd) sendEvents(s *stream) {
 	defer s.watching.Close()
 	for {

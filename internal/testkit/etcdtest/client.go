@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// statusTimeout is the timeout for a member's status. A paused member never responds.
+// statusTimeout bounds a status request, because a paused etcd node never responds.
 const statusTimeout = time.Second
 
 // NewClient returns a client that logs nothing, and closes it when the test ends.
@@ -46,23 +46,23 @@ func NewClient(tb testing.TB, endpoints []string, changes ...func(*clientv3.Conf
 	return client
 }
 
-// members are the members of an etcd cluster, as clients see them.
-type members struct {
+// nodes is the client's view of an etcd cluster.
+type nodes struct {
 	tb        testing.TB
 	endpoints []string
 }
 
-// Endpoints returns the members' client URLs.
-func (m *members) Endpoints() []string { return slices.Clone(m.endpoints) }
+// Endpoints returns the client URLs of all etcd nodes.
+func (m *nodes) Endpoints() []string { return slices.Clone(m.endpoints) }
 
-// Client returns a client for all members, and closes it when tb ends.
-func (m *members) Client(tb testing.TB, changes ...func(*clientv3.Config)) *clientv3.Client {
+// Client returns a client for all etcd nodes, and closes it when tb ends.
+func (m *nodes) Client(tb testing.TB, changes ...func(*clientv3.Config)) *clientv3.Client {
 	tb.Helper()
 	return NewClient(tb, m.endpoints, changes...)
 }
 
-// Leader returns the index of the leader, and waits until there is one.
-func (m *members) Leader() int {
+// Leader waits until there is a leader and returns its index.
+func (m *nodes) Leader() int {
 	m.tb.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: m.endpoints, Logger: zap.NewNop()})
 	if err != nil {
@@ -79,7 +79,7 @@ func (m *members) Leader() int {
 	return leader
 }
 
-var errExited = errors.New("the process has ended")
+var errExited = errors.New("the process has exited")
 
 // await polls until ready returns true. It fails if exited is closed first, or after startTimeout.
 func await(exited <-chan struct{}, ready func() bool) error {
@@ -98,14 +98,14 @@ func await(exited <-chan struct{}, ready func() bool) error {
 	return nil
 }
 
-// isHealthy reports whether a member serves requests. It needs a quorum for that.
+// isHealthy reports whether an etcd node is serving requests, which requires a quorum.
 func isHealthy(endpoint string) bool {
 	client := http.Client{Timeout: statusTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	response, err := client.Get(endpoint + "/health?exclude=NOSPACE")
 	return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 }
 
-// findLeader asks all members for the leader, and returns the index of the one with the highest term, or -1.
+// findLeader returns the index of the etcd node that claims leadership with the highest Raft term, or -1.
 func findLeader(client *clientv3.Client) int {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
@@ -119,10 +119,10 @@ func findLeader(client *clientv3.Client) int {
 		})
 	}
 	requests.Wait()
-	leader, term := -1, uint64(0)
+	leader, raftTerm := -1, uint64(0)
 	for i, status := range statuses {
-		if status != nil && status.Leader == status.Header.MemberId && status.RaftTerm > term {
-			leader, term = i, status.RaftTerm
+		if status != nil && status.Leader == status.Header.MemberId && status.RaftTerm > raftTerm {
+			leader, raftTerm = i, status.RaftTerm
 		}
 	}
 	return leader

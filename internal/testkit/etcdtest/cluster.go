@@ -22,24 +22,24 @@ const (
 	maxStartTries = 5
 )
 
-// Cluster is an etcd cluster whose members run in the test's process.
+// Cluster is an etcd cluster whose nodes run in the test process.
 type Cluster struct {
-	members
+	nodes
 
 	all []*Member
 }
 
-// Start runs an etcd with one member until the test ends.
+// Start runs a single-node etcd until the test ends.
 func Start(tb testing.TB, options ...Option) *Cluster {
 	tb.Helper()
 	return StartCluster(tb, 1, options...)
 }
 
-// StartCluster runs an etcd with n members until the test ends.
+// StartCluster runs an etcd cluster of n nodes until the test ends.
 func StartCluster(tb testing.TB, n int, options ...Option) *Cluster {
 	tb.Helper()
-	c := &Cluster{members: members{tb: tb}}
-	// The folder must be removed after the members have stopped: etcd exits the process if its files are missing.
+	c := &Cluster{nodes: nodes{tb: tb}}
+	// The directory must be removed after the nodes have stopped: etcd exits the process if its files are missing.
 	tb.TempDir()
 	tb.Cleanup(c.stop)
 	for try := 1; ; try++ {
@@ -65,8 +65,8 @@ func (c *Cluster) add(cfg *embed.Config) *Member {
 	return m
 }
 
-// stop stops all members, the leader last. A leader first transfers its leadership, and would wait long for a member
-// that is also stopping.
+// stop stops all etcd nodes, the leader last. A stopping leader first transfers leadership, which takes a long time if
+// the recipient is stopping too.
 func (c *Cluster) stop() {
 	var stopping sync.WaitGroup
 	var leaders []*Member
@@ -83,24 +83,24 @@ func (c *Cluster) stop() {
 	}
 }
 
-// Member returns the i-th member.
+// Member returns the i-th etcd node.
 func (c *Cluster) Member(i int) *Member {
 	return c.all[i]
 }
 
-// Member is one member of a cluster.
+// Member is an etcd node.
 type Member struct {
 	tb     testing.TB
 	cfg    *embed.Config
 	server *embed.Etcd
 }
 
-// Endpoint returns the member's client URL.
+// Endpoint returns the node's client URL.
 func (m *Member) Endpoint() string {
 	return m.cfg.ListenClientUrls[0].String()
 }
 
-// Address returns the host and port of the member's client URL.
+// Address returns the host and port of the node's client URL.
 func (m *Member) Address() string {
 	return m.cfg.ListenClientUrls[0].Host
 }
@@ -110,7 +110,7 @@ func (m *Member) Server() *embed.Etcd {
 	return m.server
 }
 
-// Stop stops the member. Calling it again has no effect.
+// Stop stops the node. Calling it again has no effect.
 func (m *Member) Stop() {
 	if m.server != nil {
 		m.server.Close()
@@ -122,7 +122,7 @@ func (m *Member) isLeader() bool {
 	return m.server != nil && m.server.Server.Leader() == m.server.Server.MemberID()
 }
 
-// Restart stops the member if it is running, and starts it again with its data and ports.
+// Restart stops the node if it is running, and starts it again with the same data and ports.
 func (m *Member) Restart() {
 	m.tb.Helper()
 	m.Stop()
@@ -148,7 +148,7 @@ func (m *Member) start() error {
 	}
 }
 
-// AddLearner adds a learner, a member without a vote, and runs it until the test ends.
+// AddLearner adds a learner, a non-voting etcd node, and runs it until the test ends.
 func (c *Cluster) AddLearner() *Member {
 	c.tb.Helper()
 	cfg := configure(c.tb, 1, nil)[0]
@@ -168,10 +168,10 @@ func (c *Cluster) AddLearner() *Member {
 	return m
 }
 
-// filler is the key with which FillUp uses up the space.
+// filler is the key that FillUp writes.
 const filler = "/filler"
 
-// FillUp writes until a cluster with one member is out of space. Give it a small quota.
+// FillUp writes until a single-node cluster is out of space. Start the cluster with a small quota.
 func (c *Cluster) FillUp(tb testing.TB) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
@@ -184,8 +184,8 @@ func (c *Cluster) FillUp(tb testing.TB) {
 	require.ErrorIs(tb, err, rpctypes.ErrNoSpace)
 }
 
-// FreeSpace frees the space of a cluster with one member, as an operator would, and clears its alarm repeatedly until
-// the test ends. Clearing it once is not enough: a request that found no space earlier may still raise it.
+// FreeSpace frees space in a single-node cluster, as an operator would, and keeps clearing the NOSPACE alarm until the
+// test ends. Clearing it once is not enough: a request that ran out of space earlier may still raise it.
 func (c *Cluster) FreeSpace(tb testing.TB) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
@@ -193,7 +193,7 @@ func (c *Cluster) FreeSpace(tb testing.TB) {
 	client := c.Client(tb)
 	deleted, err := client.Delete(ctx, filler)
 	require.NoError(tb, err)
-	// WithCompactPhysical waits until etcd has removed the old revisions. Defragment frees only the space of those.
+	// WithCompactPhysical waits until etcd has removed the old revisions. Only then can Defragment free their space.
 	_, err = client.Compact(ctx, deleted.Header.Revision, clientv3.WithCompactPhysical())
 	require.NoError(tb, err)
 	_, err = client.Defragment(ctx, c.Endpoints()[0])

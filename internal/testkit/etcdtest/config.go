@@ -17,17 +17,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// Option changes a member's configuration before it starts.
+// Option changes an etcd node's configuration before it starts.
 type Option func(*embed.Config)
 
-// Defaults sets etcd's own timing (heartbeats of 100 ms, elections after 1 s, and so leases of at least 2 s) and
-// enables fsync.
+// Defaults restores etcd's default timing (100 ms heartbeats and a 1 s election timeout, so the minimum lease TTL is 2
+// s) and enables fsync.
 func Defaults(cfg *embed.Config) {
 	defaults := embed.NewConfig()
 	cfg.TickMs, cfg.ElectionMs, cfg.UnsafeNoFsync = defaults.TickMs, defaults.ElectionMs, false
 }
 
-// configure returns the configurations of a new cluster of n members.
+// configure returns the configurations for a new cluster of n nodes.
 func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 	tb.Helper()
 	dir := tb.TempDir()
@@ -44,7 +44,7 @@ func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 		cfg.UnsafeNoFsync = true
 		cfg.TickMs, cfg.ElectionMs = 10, 100
 		if n > 1 {
-			// With shorter timeouts, members on a busy machine start elections although the leader is alive.
+			// With shorter timeouts, followers on a busy machine start elections even though the leader is alive.
 			cfg.TickMs, cfg.ElectionMs = 50, 500
 		}
 		cfg.EnableGRPCGateway = false
@@ -64,8 +64,8 @@ func configure(tb testing.TB, n int, options []Option) []*embed.Config {
 	return cfgs
 }
 
-// FreeAddress returns 127.0.0.1 with an unused port. The port stays reserved until the test ends: it is below the range
-// for outgoing connections, and a file lock keeps other test processes from using it.
+// FreeAddress returns 127.0.0.1 with an unused port. The port stays reserved until the test ends: it is below the
+// ephemeral range, and a file lock keeps other test processes from using it.
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
 	locks := filepath.Join(os.TempDir(), "etcdtest-ports")
@@ -86,7 +86,7 @@ func FreeAddress(tb testing.TB) string {
 			errs = append(errs, err, lock.Unlock())
 			continue
 		}
-		tb.Cleanup(func() { _ = lock.Unlock() }) // after the members have stopped
+		tb.Cleanup(func() { _ = lock.Unlock() }) // after the nodes have stopped
 		if err := listener.Close(); err != nil {
 			tb.Fatalf("etcdtest: free a port: %v", err)
 		}

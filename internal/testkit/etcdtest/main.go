@@ -12,16 +12,16 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// leakTimeout is how long findLeaks waits for goroutines to end. Connections between members in the same process
-// outlive them by some seconds.
+// leakTimeout is how long findLeaks waits for goroutines to exit. Connections between embedded etcd nodes outlive the
+// nodes by a few seconds.
 const leakTimeout = 15 * time.Second
 
 // Main is the TestMain of packages that use this one. It calls [Run] and exits.
 func Main(m *testing.M) { os.Exit(Run(m)) }
 
-// Run runs the tests, checks that they leave no goroutines behind, and returns the exit status. Options exclude
-// goroutines from the check. Run also lets [StartProcesses] run members with the test binary. Unlike
-// goleak.VerifyTestMain, it waits long enough for goroutines that etcd leaves for some seconds.
+// Run runs the tests, checks that they leak no goroutines, and returns the exit status. The options exclude goroutines
+// from the check. Run also calls [RunMember], so [StartProcesses] can use the test binary. Unlike
+// goleak.VerifyTestMain, it waits for the goroutines that outlive etcd by a few seconds.
 func Run(m *testing.M, options ...goleak.Option) int {
 	RunMember()
 	testenv.RaiseParallelism()

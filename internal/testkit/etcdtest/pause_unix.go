@@ -7,12 +7,12 @@ import (
 	"syscall"
 )
 
-// Pause pauses the i-th member with SIGSTOP, and returns when it has stopped. Its connections stay open and its clocks
-// continue.
+// Pause sends SIGSTOP to the i-th etcd node and waits until it has stopped. Its connections stay open and its clocks
+// keep running.
 func (p *Processes) Pause(i int) {
 	p.tb.Helper()
 	p.Signal(i, syscall.SIGSTOP)
-	// A busy machine lets a process run on for a moment after the signal was sent, and it could still respond.
+	// On a busy machine, a process can keep running, and responding, for a moment after the signal was sent.
 	var state syscall.WaitStatus
 	for !state.Stopped() {
 		if _, err := syscall.Wait4(p.all[i].child.PID(), &state, syscall.WUNTRACED, nil); err != nil &&
@@ -22,7 +22,7 @@ func (p *Processes) Pause(i int) {
 	}
 }
 
-// Resume resumes a paused member.
+// Resume resumes a paused etcd node.
 func (p *Processes) Resume(i int) {
 	p.tb.Helper()
 	p.Signal(i, syscall.SIGCONT)

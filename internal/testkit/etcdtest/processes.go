@@ -24,11 +24,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
-// memberEnv is the environment variable with the path of a member's configuration file.
+// memberEnv is the environment variable that holds the path of an etcd node's configuration file.
 const memberEnv = "ETCDTEST_MEMBER"
 
-// RunMember runs a member and exits, if [StartProcesses] started this process. Otherwise it returns immediately. Test
-// binaries that use StartProcesses must call it first in their TestMain, as [Main] does.
+// RunMember runs an etcd node and exits if [StartProcesses] started this process. Otherwise it returns immediately.
+// Test binaries that use StartProcesses must call it first in their TestMain, as [Main] does.
 func RunMember() {
 	file := os.Getenv(memberEnv)
 	if file == "" {
@@ -46,7 +46,7 @@ func runMember(file string) error {
 	if err != nil {
 		return fmt.Errorf("read the configuration: %w", err)
 	}
-	// Standard input is closed when the parent closes it or ends for any reason.
+	// Standard input reaches EOF when the parent closes it or exits for any reason.
 	commands := make(chan string)
 	go func() {
 		defer close(commands)
@@ -76,7 +76,7 @@ func runMember(file string) error {
 	}
 }
 
-// Commands for a member's process. The name of another member follows.
+// Commands for an etcd node's process. Each takes the name of a peer.
 const (
 	cutCommand  = "cut "
 	healCommand = "mend "
@@ -93,9 +93,9 @@ func runCommand(server *etcdserver.EtcdServer, command string) {
 	}
 }
 
-// Processes is an etcd cluster whose members run in separate processes.
+// Processes is an etcd cluster whose nodes run in separate processes.
 type Processes struct {
-	members
+	nodes
 
 	all []*process
 }
@@ -110,9 +110,9 @@ type process struct {
 	stderr *strings.Builder
 }
 
-// StartProcesses runs an etcd with n members in separate processes until the test ends. The test binary's TestMain must
-// call [RunMember]. Of the options' changes, only these reach the members: timing, fsync, the snapshot count, the
-// limits for operations, request bytes and the quota, the lifetime of tokens, and the advertised peer URL.
+// StartProcesses runs an etcd cluster of n nodes in separate processes until the test ends. The test binary's TestMain
+// must call [RunMember]. Options can change only these settings: timing, fsync, the snapshot count, the limits on
+// operations and request bytes, the quota, the token lifetime, and the advertised peer URL.
 func StartProcesses(tb testing.TB, n int, options ...Option) *Processes {
 	tb.Helper()
 	binary, err := os.Executable()
@@ -128,18 +128,17 @@ func StartProcessesOf(tb testing.TB, binary string, n int, options ...Option) *P
 	return startProcesses(tb, []string{binary}, n, options)
 }
 
-// StartEtcdBinary is [StartProcesses] with the binary of an etcd server of any version. Tests cannot isolate its
-// members.
+// StartEtcdBinary is [StartProcesses] with an etcd server binary of any version. Its nodes cannot be isolated.
 func StartEtcdBinary(tb testing.TB, binary string, n int, options ...Option) *Processes {
 	tb.Helper()
 	return startProcesses(tb, []string{binary, "--config-file"}, n, options)
 }
 
-// startProcesses passes each member's configuration file as the last argument, and in the environment.
+// startProcesses passes each node's configuration file both as the last argument and in the environment.
 func startProcesses(tb testing.TB, command []string, n int, options []Option) *Processes {
 	tb.Helper()
-	p := &Processes{members: members{tb: tb}}
-	tb.TempDir() // It must be removed after the members have stopped.
+	p := &Processes{nodes: nodes{tb: tb}}
+	tb.TempDir() // It must be removed after the nodes have stopped.
 	tb.Cleanup(p.killAll)
 	for try := 1; ; try++ {
 		p.endpoints, p.all = nil, nil
@@ -158,7 +157,7 @@ func startProcesses(tb testing.TB, command []string, n int, options []Option) *P
 	}
 }
 
-// writeConfig writes a member's configuration in the format of etcd's own command, and returns the path.
+// writeConfig writes a node's configuration in the format of etcd's --config-file, and returns the path.
 func writeConfig(tb testing.TB, cfg *embed.Config) string {
 	tb.Helper()
 	client, peer := cfg.ListenClientUrls[0].String(), cfg.ListenPeerUrls[0].String()
@@ -177,7 +176,7 @@ func writeConfig(tb testing.TB, cfg *embed.Config) string {
 	return file
 }
 
-// startAll starts members, and returns when they have a quorum.
+// startAll starts etcd nodes and waits until they have a quorum.
 func startAll(all []*process) error {
 	for _, m := range all {
 		if err := m.start(); err != nil {
@@ -202,7 +201,7 @@ func (p *Processes) killAll() {
 	}
 }
 
-// Signal sends a signal to the i-th member.
+// Signal sends a signal to the i-th etcd node.
 func (p *Processes) Signal(i int, signal os.Signal) {
 	p.tb.Helper()
 	p.all[i].signal(p.tb, signal)
@@ -217,7 +216,7 @@ func (m *process) signal(tb testing.TB, signal os.Signal) {
 	}
 }
 
-// Isolate disconnects the i-th member from the others. Clients can still reach it. If the member is paused, this takes
+// Isolate disconnects the i-th etcd node from its peers. Clients can still reach it. If the node is paused, this takes
 // effect when it resumes. A restart reconnects it.
 func (p *Processes) Isolate(i int) { p.commandPeers(i, cutCommand) }
 
@@ -232,7 +231,7 @@ func (p *Processes) commandPeers(i int, command string) {
 	}
 }
 
-// CutLink disconnects two members from each other, but not from the others.
+// CutLink disconnects two etcd nodes from each other, but not from the others.
 func (p *Processes) CutLink(i, j int) { p.commandPair(i, j, cutCommand) }
 
 // HealLink reverts [Processes.CutLink].
@@ -243,25 +242,25 @@ func (p *Processes) commandPair(i, j int, command string) {
 	p.all[j].sendCommand(command + p.all[i].cfg.Name)
 }
 
-// sendCommand sends a command to a member's process, if that is running.
+// sendCommand sends a command to the process if it is running.
 func (m *process) sendCommand(command string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.child != nil {
-		_, _ = io.WriteString(m.stdin, command+"\n") // fails if the process is ending
+		_, _ = io.WriteString(m.stdin, command+"\n") // fails if the process is exiting
 	}
 }
 
-// Kill kills the i-th member with SIGKILL and waits until it has ended. Calling it again has no effect.
+// Kill sends SIGKILL to the i-th etcd node and waits until it has exited. Calling it again has no effect.
 func (p *Processes) Kill(i int) {
 	p.all[i].kill()
 }
 
-// stopTimeout is how long Stop waits before it kills a member.
+// stopTimeout is how long Stop waits before it kills an etcd node.
 const stopTimeout = 10 * time.Second
 
-// Stop shuts the i-th member down and waits until it has ended. A leader transfers its leadership first. If the member
-// does not end within stopTimeout, Stop kills it.
+// Stop shuts down the i-th etcd node and waits until it has exited. A leader transfers leadership first. Stop kills a
+// node that does not exit within stopTimeout.
 func (p *Processes) Stop(i int) {
 	p.tb.Helper()
 	p.Signal(i, syscall.SIGTERM)
@@ -272,10 +271,10 @@ func (p *Processes) Stop(i int) {
 	p.Kill(i)
 }
 
-// Dir returns the folder with the i-th member's data.
+// Dir returns the data directory of the i-th etcd node.
 func (p *Processes) Dir(i int) string { return p.all[i].cfg.Dir }
 
-// RestoreFlags returns the flags with which etcdutl restores a snapshot as the i-th member.
+// RestoreFlags returns the etcdutl flags that restore a snapshot as the i-th etcd node.
 func (p *Processes) RestoreFlags(i int) []string {
 	cfg := p.all[i].cfg
 	return []string{
@@ -285,20 +284,20 @@ func (p *Processes) RestoreFlags(i int) []string {
 	}
 }
 
-// RestartAll kills the members that are running, and starts all members again with their data and ports.
+// RestartAll kills the running etcd nodes, and starts all nodes again with the same data and ports.
 func (p *Processes) RestartAll() {
 	p.tb.Helper()
 	p.restart(p.all)
 }
 
-// Restart kills the i-th member if it is running, and starts it again with its data and ports.
+// Restart kills the i-th etcd node if it is running, and starts it again with the same data and ports.
 func (p *Processes) Restart(i int) {
 	p.tb.Helper()
 	p.restart(p.all[i : i+1])
 }
 
-// Replace shuts the i-th member down, and starts it with its data and ports under the binary of another etcd server.
-// The options change its configuration.
+// Replace shuts down the i-th etcd node and restarts it from another binary, with the same data and ports. The options
+// change its configuration.
 func (p *Processes) Replace(i int, binary string, options ...Option) {
 	p.tb.Helper()
 	p.Stop(i)
@@ -310,13 +309,13 @@ func (p *Processes) Replace(i int, binary string, options ...Option) {
 	p.Restart(i)
 }
 
-func (p *Processes) restart(members []*process) {
+func (p *Processes) restart(all []*process) {
 	p.tb.Helper()
-	for _, m := range members {
+	for _, m := range all {
 		m.kill()
 	}
-	if err := startAll(members); err != nil {
-		p.tb.Fatalf("etcdtest: restart members: %v", err)
+	if err := startAll(all); err != nil {
+		p.tb.Fatalf("etcdtest: restart etcd: %v", err)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// shared is the etcd of [Shared]. Run stops it.
+// shared is the etcd that [Shared] returns. Run stops it.
 var shared sharedServer
 
 type sharedServer struct {
@@ -22,10 +22,10 @@ type sharedServer struct {
 	err    error
 }
 
-// Shared returns the endpoint, a host and port, of an etcd that all tests and examples of a package share. It runs
-// until the package's tests have ended. Tests that use it write below keys of their own, and leave the server as it is.
-// It has etcd's own timing, so leases last at least 2 s. Shared panics if etcd does not start, because examples have no
-// testing.TB.
+// Shared returns the endpoint (host and port) of an etcd that all tests and examples of a package share. It runs until
+// the package's tests have finished. Each test must write under its own key prefix and must not disrupt the server. It
+// uses etcd's default timing, so the minimum lease TTL is 2 s. Shared panics if etcd does not start, because examples
+// have no testing.TB.
 func Shared() []string {
 	shared.start.Do(func() { shared.err = shared.run() })
 	if shared.err != nil {
@@ -42,8 +42,8 @@ func (s *sharedServer) run() (err error) {
 	return err
 }
 
-// Launch starts an etcd in this process for programs that are not tests, at any free port of 127.0.0.1. The caller
-// closes it, and deletes dir.
+// Launch starts an embedded etcd on a free port of 127.0.0.1, for programs that are not tests. The caller must close it
+// and delete dir.
 func Launch(dir string) (*embed.Etcd, error) {
 	cfg := embed.NewConfig()
 	cfg.Dir, cfg.UnsafeNoFsync = dir, true

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Held says what happens, when a fault ends, to the bytes that the proxy held back.
+// Held selects what happens to the bytes that the proxy held back when a fault is healed.
 type Held int
 
 const (
@@ -48,7 +48,7 @@ const (
 	toClient
 )
 
-// New starts a proxy for target, a host and port, and closes it when the test ends.
+// New starts a proxy for target (host and port), and closes it when the test ends.
 func New(tb testing.TB, target string) *Proxy {
 	tb.Helper()
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -115,13 +115,13 @@ func (p *Proxy) Reset() {
 	}
 }
 
-// Cut resets all connections, and new ones immediately.
+// Cut resets all connections, and resets new ones as soon as they are accepted.
 func (p *Proxy) Cut() {
 	p.change(func(f *faults) { f.reset = true })
 	p.Reset()
 }
 
-// Heal ends all faults.
+// Heal clears all faults.
 func (p *Proxy) Heal(held Held) {
 	p.change(func(f *faults) {
 		if held == DropHeld {
@@ -172,7 +172,7 @@ func (p *Proxy) accept() {
 	}
 }
 
-// connect forwards a connection until it ends.
+// connect forwards a connection until it is closed.
 func (p *Proxy) connect(client *net.TCPConn) {
 	p.mu.Lock()
 	target := p.target

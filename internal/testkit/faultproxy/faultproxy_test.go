@@ -67,8 +67,8 @@ func receive(t *testing.T, conn net.Conn, want string) {
 	require.Equal(t, want, string(got))
 }
 
-// requireSilence fails if anything arrives within 50 ms. On a slow machine it may miss a fault, but it never fails
-// wrongly.
+// requireSilence fails if anything arrives within 50 ms. On a slow machine it may miss a bug, but it never fails
+// spuriously.
 func requireSilence(t *testing.T, conn net.Conn) {
 	t.Helper()
 	require.NoError(t, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))

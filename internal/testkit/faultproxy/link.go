@@ -25,7 +25,7 @@ type pipe struct {
 	notify chan struct{} // buffers one signal that chunks has grown
 }
 
-// chunk is the result of a read: bytes, or the error that ended the stream.
+// chunk is the result of a read: either bytes or the final error.
 type chunk struct {
 	bytes []byte
 	err   error
@@ -42,7 +42,7 @@ func newLink(client, server *net.TCPConn) *link {
 	}
 }
 
-// run forwards both directions until both streams have ended or the link is reset.
+// run forwards both directions until both have reached EOF or the link is reset.
 func (l *link) run(current func() (faults, <-chan struct{})) {
 	var writing, reading sync.WaitGroup
 	for direction, p := range l.pipes {
@@ -58,7 +58,7 @@ func (l *link) run(current func() (faults, <-chan struct{})) {
 	reading.Wait()
 }
 
-// reset resets both connections. If both streams have ended, it only closes them.
+// reset resets both connections. If both directions have reached EOF, it only closes them.
 func (l *link) reset() {
 	l.closeOnce.Do(func() {
 		close(l.closed)
@@ -73,7 +73,7 @@ func resetConn(conn *net.TCPConn) {
 	_ = conn.Close()
 }
 
-// holdsBytes reports whether a direction with a hold has undelivered bytes.
+// holdsBytes reports whether a held direction has undelivered bytes.
 func (l *link) holdsBytes(hold [2]bool) bool {
 	for direction, p := range l.pipes {
 		p.mu.Lock()
@@ -110,7 +110,7 @@ func (p *pipe) push(c chunk) {
 	}
 }
 
-// write forwards chunks when they are due. It returns true at the end of the stream, and false if the link failed.
+// write forwards chunks when they are due. It returns true at EOF, and false if the link failed.
 func (p *pipe) write(direction int, ended <-chan struct{}, current func() (faults, <-chan struct{})) bool {
 	var free time.Time // when the rate allows the next write
 	for {

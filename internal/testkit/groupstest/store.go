@@ -1,4 +1,4 @@
-// Package groupstest gives tests all records of a group: those of package etcdstore and those of package groups.
+// Package groupstest gives tests access to all records of a group, through packages etcdstore and groups.
 package groupstest
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// Store has both stores of a process, on one session.
+// Store combines a process's two stores, which share one session.
 type Store struct {
 	*groups.Store
 	*ownerships
@@ -21,7 +21,7 @@ type Store struct {
 
 type ownerships = etcdstore.Store
 
-// New returns the stores of a process. Without a keeper they cannot claim, as those of an operator.
+// New returns the stores of a process. If keeper is nil they cannot claim, like an operator's stores.
 func New(client *clientv3.Client, keeper *lease.Keeper, options *etcdstore.Options) (*Store, error) {
 	store, err := etcdstore.NewWithKeeper(client, keeper, options)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package harness has helpers for tests of stores.
+// Package harness provides helpers for store tests.
 package harness
 
 import (
@@ -17,10 +17,10 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// Timeout limits each wait of a test. It is much longer than any wait takes.
+// Timeout bounds each wait in a test. It is much longer than any wait should take.
 const Timeout = 60 * time.Second
 
-// Context returns a context that ends after [Timeout], or with the test.
+// Context returns a context that is canceled after [Timeout] or when the test ends.
 func Context(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)

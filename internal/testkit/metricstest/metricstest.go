@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Read returns what a collector has by name and labels, such as a_total{reason="b"}, in whole numbers; of histograms,
-// how many there were, by their name. It checks that names and help texts are as Prometheus wants them.
+// Read returns a collector's values, rounded to integers and keyed by name and labels, such as a_total{reason="b"}. The
+// value of a histogram is its sample count. Read fails the test if promlint finds a problem.
 func Read(tb testing.TB, collector prometheus.Collector) map[string]int {
 	tb.Helper()
 	registry := prometheus.NewPedanticRegistry()
@@ -33,7 +33,7 @@ func Read(tb testing.TB, collector prometheus.Collector) map[string]int {
 			if len(labels) > 0 {
 				name += "{" + strings.Join(labels, ",") + "}"
 			}
-			// Only one of them is there.
+			// Only one of the three is set.
 			value := metric.GetCounter().GetValue() + metric.GetGauge().GetValue() +
 				float64(metric.GetHistogram().GetSampleCount())
 			values[name] = int(math.Round(value))

@@ -1,4 +1,4 @@
-// Package network puts a bad network between a store and etcd, and counts what arrives.
+// Package network puts a faulty network between a store and etcd, and counts the requests that arrive.
 package network
 
 import (
@@ -112,7 +112,7 @@ func (r *Route) AwaitHeld(t *testing.T, ids []string) {
 		texts[i] = string(quoted(id))
 	}
 	r.awaitText(t, texts)
-	// The client writes one frame after the other. When it has sent the marker, the requests are complete.
+	// The client writes frames in order, so once it has sent the marker, the requests are complete.
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	marker := "/marker/" + crand.Text()
@@ -196,7 +196,7 @@ func (c *firstConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Occurrences returns how often the network has carried an id since Hold.
+// Occurrences returns how many times id was sent since Hold.
 func (r *Route) Occurrences(id string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -192,9 +192,9 @@ func (c *TxnCounter) HasRepeated() bool {
 	return false
 }
 
-// AwaitCopies waits until c has counted every copy of these claims and checkpoints that the network carried. sent has
-// the copies that the client sent. Some of them may never arrive, because a slow client may begin to send a copy on a
-// connection that is then lost.
+// AwaitCopies waits until c has counted every copy of these claims and checkpoints that the network carried. sent
+// counts the copies that the client sent. Some of those may never arrive, because a slow client may start sending a
+// copy on a connection that is then lost.
 func (c *TxnCounter) AwaitCopies(t *testing.T, sent *TxnCounter, r *Route, ids []string) {
 	t.Helper()
 	var missing string
@@ -236,8 +236,8 @@ func (c *TxnCounter) Sum(ids []string) (sum TxnCount) {
 	return sum
 }
 
-// Reset returns the number of transactions, of puts that they applied, and the maximum of transactions in flight. It
-// then resets them.
+// Reset resets and returns the number of transactions, the number of puts that they applied, and the peak number of
+// transactions in flight.
 func (c *TxnCounter) Reset() (requests, puts, peak int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -246,7 +246,7 @@ func (c *TxnCounter) Reset() (requests, puts, peak int) {
 	return requests, puts, peak
 }
 
-// Writes reports whether a transaction can change anything. The others confirm renewals of a lease.
+// Writes reports whether a transaction can change anything. Read-only transactions confirm lease renewals.
 func Writes(req *pb.TxnRequest) bool {
 	return slices.ContainsFunc(slices.Concat(req.GetSuccess(), req.GetFailure()), func(op *pb.RequestOp) bool {
 		return op.GetRequestRange() == nil

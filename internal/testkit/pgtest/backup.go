@@ -6,7 +6,7 @@ import (
 	"os/exec"
 )
 
-// Dump returns a backup of a database, from pg_dump.
+// Dump returns a pg_dump backup of a database.
 func (s *Server) Dump(database string) ([]byte, error) {
 	var problems bytes.Buffer
 	cmd := s.command("pg_dump", "--format=custom", "--dbname", s.URL(database))
@@ -18,8 +18,8 @@ func (s *Server) Dump(database string) ([]byte, error) {
 	return dump, nil
 }
 
-// Restore replaces the tables of a database by those of a dump, in one transaction. After an error, such as a deadlock
-// with a running transaction, nothing has changed.
+// Restore restores a database's tables from a dump, in one transaction. If it fails, for example by deadlocking with a
+// running transaction, nothing has changed.
 func (s *Server) Restore(database string, dump []byte) error {
 	cmd := s.command("pg_restore", "--clean", "--if-exists", "--single-transaction", "--dbname", s.URL(database))
 	cmd.Stdin = bytes.NewReader(dump)
@@ -29,8 +29,7 @@ func (s *Server) Restore(database string, dump []byte) error {
 	return nil
 }
 
-// NewCopy creates a server from a base backup of this one, and starts it. It receives no later changes. The caller
-// closes it.
+// NewCopy starts a new server from a base backup of s. The copy receives no later changes. The caller must close it.
 func (s *Server) NewCopy() (*Server, error) {
 	return create(func(restored *Server) *exec.Cmd {
 		return restored.command("pg_basebackup", "--dbname", s.replicationURL(), "--pgdata", restored.data(),
@@ -38,7 +37,7 @@ func (s *Server) NewCopy() (*Server, error) {
 	})
 }
 
-// Lag keeps a standby from receiving further changes, as a broken network does.
+// Lag stops a standby from receiving further changes, as a network partition would.
 func (s *Server) Lag() error {
 	if err := s.exec(`alter system set primary_conninfo = ''`); err != nil {
 		return err

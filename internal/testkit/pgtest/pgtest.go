@@ -32,25 +32,25 @@ type Server struct {
 	mu                  sync.Mutex
 }
 
-// ErrNone means that this machine has no Postgres.
+// ErrNone means that Postgres is not installed.
 var ErrNone = errors.New("needs the programs of Postgres 14 or later, such as Debian's package postgresql")
 
-// New creates a server with an empty database, and starts it. The caller closes it.
+// New creates and starts a server with an empty database. The caller must close it.
 func New() (*Server, error) {
 	return create(func(s *Server) *exec.Cmd {
 		return s.command("initdb", "--auth=trust", "--username=postgres", "--no-sync", "--pgdata", s.data())
 	})
 }
 
-// create starts a server whose files fill creates.
+// create starts a server after initializing its data directory with the command that fill returns.
 func create(fill func(s *Server) *exec.Cmd) (*Server, error) {
 	s := &Server{}
 	if path, err := exec.LookPath("postgres"); err == nil {
-		if path, err = filepath.EvalSymlinks(path); err != nil { // The link may be the only one of its folder.
+		if path, err = filepath.EvalSymlinks(path); err != nil { // The other binaries may not be linked.
 			return nil, fmt.Errorf("find the programs of Postgres: %w", err)
 		}
 		s.binaries = filepath.Dir(path)
-	} else if found, _ := filepath.Glob("/usr/lib/postgresql/1[4-9]/bin"); len(found) > 0 { // where Debian has them
+	} else if found, _ := filepath.Glob("/usr/lib/postgresql/1[4-9]/bin"); len(found) > 0 { // Debian's location
 		s.binaries = found[len(found)-1]
 	} else {
 		return nil, ErrNone
@@ -66,7 +66,7 @@ func create(fill func(s *Server) *exec.Cmd) (*Server, error) {
 }
 
 func (s *Server) init(fill func(s *Server) *exec.Cmd) error {
-	if err := s.leaveRoot(); err != nil {
+	if err := s.dropRoot(); err != nil {
 		return err
 	}
 	create := fill(s)
@@ -92,8 +92,8 @@ func freePort() (string, error) {
 	return port, nil
 }
 
-// leaveRoot has the server run as another user if this process is root, because Postgres refuses root.
-func (s *Server) leaveRoot() error {
+// dropRoot makes the server run as another user if this process is root, because Postgres refuses to run as root.
+func (s *Server) dropRoot() error {
 	if os.Getuid() != 0 {
 		return nil
 	}
@@ -127,8 +127,8 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Start starts the server again after [Server.Crash] or [Server.Stop], and waits until it accepts connections. A
-// standby also receives changes then.
+// Start restarts the server after [Server.Crash] or [Server.Stop], and waits until it accepts connections. For a
+// standby, it also waits until replication has started.
 func (s *Server) Start() error {
 	cmd := s.command("postgres", "-D", s.data(), "-p", s.port, "-c", "listen_addresses=127.0.0.1",
 		"-c", "unix_socket_directories=", "-c", "max_connections=300", "-c", "wal_retrieve_retry_interval=100ms",
@@ -145,7 +145,7 @@ func (s *Server) Start() error {
 	return err
 }
 
-// startChild starts a process, and returns when it has logged all of some texts.
+// startChild starts a process and waits until it has logged all awaited texts.
 func startChild(name string, cmd *exec.Cmd, log io.Reader, awaited ...string) (*child.Process, error) {
 	ready, last := make(chan struct{}), []byte(nil)
 	process, err := child.Start(name, cmd, child.Stream{From: log, Line: func(line []byte) {
@@ -165,13 +165,13 @@ func startChild(name string, cmd *exec.Cmd, log io.Reader, awaited ...string) (*
 	case <-ready:
 		return process, nil
 	case <-process.Exited():
-		return process, fmt.Errorf("%s has ended: %s", name, last)
+		return process, fmt.Errorf("%s exited: %s", name, last)
 	}
 }
 
-// Crash kills the server, which loses all that is not durable.
+// Crash kills the server, which loses everything that is not durable.
 func (s *Server) Crash() error {
-	err := s.process.Signal(syscall.SIGQUIT) // an "immediate shutdown", which also ends the server's other processes
+	err := s.process.Signal(syscall.SIGQUIT) // an "immediate shutdown", which also stops the server's child processes
 	s.process.Wait()
 	return err
 }
@@ -179,7 +179,7 @@ func (s *Server) Crash() error {
 // Close stops the server and deletes its files.
 func (s *Server) Close() error {
 	if s.process != nil {
-		_ = s.process.Signal(syscall.SIGQUIT) // It may have ended.
+		_ = s.process.Signal(syscall.SIGQUIT) // It may have exited.
 		s.process.Wait()
 	}
 	return os.RemoveAll(s.dir)
@@ -188,10 +188,10 @@ func (s *Server) Close() error {
 // Addr returns the server's host and port.
 func (s *Server) Addr() string { return net.JoinHostPort("127.0.0.1", s.port) }
 
-// URL returns the address of a database for drivers.
+// URL returns the connection URL of a database.
 func (s *Server) URL(database string) string { return URL(s.Addr(), database) }
 
-// URL returns the address of a database for drivers, at the host and port of a server or of what is before it.
+// URL returns the connection URL of a database at addr, the host and port of a server or of a proxy in front of it.
 func URL(addr, database string) string {
 	return "postgres://postgres@" + addr + "/" + database + "?sslmode=disable"
 }
@@ -205,7 +205,7 @@ func (s *Server) NewDatabase() (string, error) {
 	return name, s.exec("create database " + name)
 }
 
-// Open returns a pool of connections that is closed when the test ends.
+// Open returns a connection pool that is closed when the test ends.
 func Open(tb testing.TB, url string) *sql.DB {
 	tb.Helper()
 	db, err := sql.Open("pgx", url)
@@ -216,15 +216,15 @@ func Open(tb testing.TB, url string) *sql.DB {
 	return db
 }
 
-// shared is the server of [Shared].
+// shared is the server that [Shared] returns.
 var shared struct {
 	start  sync.Once
 	server *Server
 	err    error
 }
 
-// Shared returns a server that all tests of a package share. Without Postgres, it fails the test.
-// The package's TestMain calls [CloseShared].
+// Shared returns a server that all tests of a package share. It fails the test if Postgres is not installed. The
+// package's TestMain must call [CloseShared].
 func Shared(tb testing.TB) *Server {
 	tb.Helper()
 	shared.start.Do(func() { shared.server, shared.err = New() })
@@ -234,7 +234,7 @@ func Shared(tb testing.TB) *Server {
 	return shared.server
 }
 
-// CloseShared stops the server of [Shared], if there is one.
+// CloseShared stops the server that [Shared] started, if any.
 func CloseShared() error {
 	if shared.server == nil {
 		return nil

@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// PgBouncer starts PgBouncer before a server, and returns its host and port. It gives each transaction any of the
-// server's connections. Without the program, PgBouncer fails the test.
+// PgBouncer starts PgBouncer in front of a server, in transaction pooling mode, and returns its host and port. It fails
+// the test if PgBouncer is not installed.
 func PgBouncer(tb testing.TB, s *Server) (addr string) {
 	tb.Helper()
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
-		program, err = exec.LookPath("/usr/sbin/pgbouncer") // where Debian has it
+		program, err = exec.LookPath("/usr/sbin/pgbouncer") // Debian's location
 	}
 	if err != nil {
 		tb.Fatal("needs Debian's package pgbouncer")

@@ -9,8 +9,7 @@ import (
 	"syscall"
 )
 
-// NewStandby creates a server that has all of this one's databases and receives their changes, and starts it. The
-// caller closes it.
+// NewStandby creates and starts a streaming replica of s. The caller must close it.
 func (s *Server) NewStandby() (*Server, error) {
 	return create(func(standby *Server) *exec.Cmd {
 		return standby.command("pg_basebackup", "--dbname", s.replicationURL(), "--pgdata", standby.data(),
@@ -18,8 +17,8 @@ func (s *Server) NewStandby() (*Server, error) {
 	})
 }
 
-// AwaitStandby has COMMITs wait until a standby has them too, also on the standbys that are created later and then
-// promoted. So a failover loses no COMMIT that was answered.
+// AwaitStandby enables synchronous replication, so that a failover loses no acknowledged COMMIT. Standbys that are
+// created later inherit the setting, and apply it once they are promoted.
 func (s *Server) AwaitStandby() error {
 	if err := s.exec(`alter system set synchronous_standby_names = '*'`); err != nil {
 		return err
@@ -27,7 +26,7 @@ func (s *Server) AwaitStandby() error {
 	return s.exec(`select pg_reload_conf()`)
 }
 
-// Stop stops the server as an operator does: its standbys have received all changes then.
+// Stop shuts the server down cleanly. When it returns, the standbys have received all changes.
 func (s *Server) Stop() error {
 	err := s.process.Signal(syscall.SIGINT) // a "fast shutdown"
 	s.process.Wait()
@@ -37,7 +36,7 @@ func (s *Server) Stop() error {
 // Promote makes a standby a primary.
 func (s *Server) Promote() error { return s.exec(`select pg_promote()`) }
 
-// StartAsStandbyOf starts the server again after [Server.Stop], as a standby of the server that was promoted instead.
+// StartAsStandbyOf restarts the server after [Server.Stop], as a standby of the newly promoted primary.
 func (s *Server) StartAsStandbyOf(primary *Server) error {
 	settings, err := os.OpenFile(filepath.Join(s.data(), "postgresql.auto.conf"), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// ttl is long because renewals take many seconds on a busy machine, where an embedded etcd gets a quarter of the
-// processor time. ReplaceLease takes up to a third of ttl.
+// ttl is long because renewals can take many seconds on a busy machine, where an embedded etcd gets a quarter of the
+// CPU time. ReplaceLease takes up to a third of ttl.
 const ttl = 20 * time.Second
 
 // Timeouts for closing the keeper. A killed process cannot revoke its lease, so waiting longer is useless.
@@ -35,13 +35,13 @@ type Process struct {
 	killed bool
 }
 
-// Start starts a process, which ends with the test.
+// Start starts a process that runs until the test ends.
 func Start(t *testing.T, endpoints []string, options *etcdstore.Options) *Process {
 	t.Helper()
 	return StartWith(t, func() *clientv3.Client { return etcdtest.NewClient(t, endpoints) }, options)
 }
 
-// StartWith is [Start] with a function that makes the etcd clients.
+// StartWith is [Start] with a function that creates the etcd clients.
 func StartWith(t *testing.T, newClient func() *clientv3.Client, options *etcdstore.Options) *Process {
 	t.Helper()
 	p := &Process{Client: newClient(), admin: newClient()}

@@ -109,9 +109,8 @@ var checkpoints = []test{
 		}
 		require.Equal(t, want, t.positions())
 	}},
-	// It has many callers write to one partition, and a reader beside them. What is read must never have been
-	// overwritten before: no other write may have begun after it was acknowledged and been acknowledged before the reading
-	// began.
+	// Many callers write to one partition while another one reads. A read must never return a stale value: no other
+	// write may have both started after the value was acknowledged and been acknowledged before the read started.
 	{name: "concurrent writes to one partition never go back", run: func(t *scope) {
 		const writers, writes = 32, 8
 		type call struct{ begin, end int64 }

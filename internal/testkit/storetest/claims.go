@@ -246,8 +246,8 @@ func partitionsOf(ownerships []tenure.Ownership) []string {
 	return ids
 }
 
-// contend makes claims from twenty callers at once, half of them on each store. It requires that one of them gets each
-// partition, and that both stores list the same owner.
+// contend makes claims from twenty concurrent callers, half of them on each store. It requires that exactly one wins
+// each partition, and that both stores list the same owner.
 func (t *scope) contend(claims []tenure.Ownership) {
 	const callers = 20
 	won := make([][]tenure.Ownership, callers)

@@ -119,7 +119,7 @@ var names = []test{
 	}},
 }
 
-// spellings are a group and the same with each of its names in upper case.
+// spellings returns a group and its variants with each name in upper case.
 func spellings(g tenure.Group) []tenure.Group {
 	namespace, hub, group := g, g, g
 	namespace.Namespace = strings.ToUpper(g.Namespace)

@@ -191,7 +191,7 @@ var processors = []test{
 	}},
 }
 
-// position is a checkpoint's value as a tool may write it.
+// position returns a checkpoint's value as an external tool might write it.
 func position(sequenceNumber int64) string {
 	return fmt.Sprintf(`{"sequence_number": %d, "offset": "%d00"}`, sequenceNumber, sequenceNumber)
 }

@@ -70,7 +70,7 @@ var records = []test{
 	}},
 }
 
-// Values that are no records.
+// Values that are not valid records.
 var (
 	corruptOwnerships = []string{
 		"", "{", "[]", "null", `"text"`, "7", "\xff", "{}", `{"owner_id": 7}`,

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// scope has the two stores and the group of a test.
+// scope holds a test's two stores and its group.
 type scope struct {
 	*testing.T
 	Capabilities
@@ -129,7 +129,7 @@ func (t *scope) requireOwned(want ...tenure.Ownership) {
 	t.requireListed(t.b, t.group, want...)
 }
 
-// owned lists the test's group without times, which may be those of the listing.
+// owned lists the ownerships of the test's group without their times, which may be the time of the listing.
 func (t *scope) owned() []tenure.Ownership {
 	t.Helper()
 	return withoutTimes(t.list(t.b, t.group))
@@ -218,7 +218,7 @@ func (t *scope) put(kind, partition, value string, leased bool) {
 	require.NoError(t, err)
 }
 
-// vanish deletes an ownership, like the end of its lease.
+// vanish deletes an ownership, as the expiry of its lease would.
 func (t *scope) vanish(partition string) {
 	t.Helper()
 	resp, err := t.Etcd.Delete(t.Context(), t.key(ownershipKind, partition))

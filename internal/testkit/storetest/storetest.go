@@ -21,7 +21,7 @@ type CheckpointStore interface {
 // lease and is closed when t ends.
 type Open func(t *testing.T) CheckpointStore
 
-// Capabilities are the differences between stores. If one excludes a behavior, that behavior is tested without it.
+// Capabilities describes how stores differ. Run skips the tests that do not apply to a store.
 type Capabilities struct {
 	// Adapted means that the store is behind an interface of the Event Hubs SDKs: the names of a group are not
 	// case-sensitive.
@@ -33,13 +33,13 @@ type Capabilities struct {
 	// TimeOfSighting means that the LastModifiedTime of a listed ownership is when the store first saw that record.
 	TimeOfSighting bool
 
-	// Etcd is a client of the etcd that has the store's records.
+	// Etcd is a client of the etcd that holds the store's records.
 	Etcd *clientv3.Client
 
 	// Prefix is the prefix of the records' keys in Etcd. Defaults to "/tenure/v1".
 	Prefix string
 
-	// Kill ends a store like a crash of its process, and returns when its lease and its records are deleted. It is nil if
+	// Kill simulates a crash of the store's process, and returns once its lease and records are deleted. It is nil if
 	// the store does not support this.
 	Kill func(t *testing.T, store CheckpointStore)
 
@@ -48,7 +48,7 @@ type Capabilities struct {
 	Lapse func(t *testing.T, store CheckpointStore)
 }
 
-// need returns the name of a capability that a test needs if the store does not have it, or "".
+// need returns the name of a required capability that the store lacks, or "".
 type need func(Capabilities) string
 
 func missing(is bool, name string) string {

@@ -12,13 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// maxTries is how often a scenario runs at most.
+// maxTries is the maximum number of times that a scenario runs.
 const maxTries = 5
 
-// Within runs a scenario in a subtest, and fails if the duration that it returns is not below the limit. If the time
-// that processes waited for a CPU or a disk explains the excess, Within runs the scenario again. If that is so in every
-// try, the machine is overloaded and cannot decide the limit: Within then skips the test and reports the figures.
-// It also skips the test with -short.
+// Within runs a scenario in a subtest, and fails unless the duration that it returns is below the limit. If CPU or disk
+// stalls explain the excess, Within runs the scenario again. If they do in every try, the machine is too overloaded to
+// check the limit, so Within logs the measurements and skips the test. It also skips the test with -short.
 func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.Duration) {
 	t.Helper()
 	if testing.Short() {
@@ -38,21 +37,21 @@ func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.
 	t.Skipf("the machine was overloaded in all %d tries, so the limit of %v was not checked", maxTries, limit)
 }
 
-// Stopwatch measures how long something takes, without the time in which processes waited for a processor or a disk. So
-// a limit for it also holds on a busy machine, and in virtual time.
+// Stopwatch measures elapsed time, excluding the time in which processes waited for a CPU or a disk. A limit on that
+// time holds even on a busy machine, and in virtual time.
 type Stopwatch struct {
 	began   time.Time
 	stalled time.Duration
 }
 
-// Start returns a stopwatch that runs.
+// Start returns a running stopwatch.
 func Start() Stopwatch { return Stopwatch{time.Now(), stalled()} }
 
 // Elapsed returns the time since the start.
 func (s Stopwatch) Elapsed() time.Duration { return time.Since(s.began) - (stalled() - s.stalled) }
 
-// stalled returns how long, since the machine started, at least one process waited for a processor or a disk. It reads
-// Linux's pressure stall information (https://docs.kernel.org/accounting/psi.html), and returns 0 on other systems.
+// stalled returns the total time since boot in which at least one process waited for a CPU or a disk. It reads Linux's
+// pressure stall information (https://docs.kernel.org/accounting/psi.html), and returns 0 on other systems.
 func stalled() (total time.Duration) {
 	for _, resource := range []string{"cpu", "io"} {
 		pressure, _ := fs.ReadFile(os.DirFS("/proc/pressure"), resource)
