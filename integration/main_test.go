@@ -61,7 +61,7 @@ func memberBinary(t *testing.T) string {
 }
 
 var buildMember = sync.OnceValues(func() (string, error) {
-	return build.Command("integration/internal/member/cast", slowDiskEdits()...)
+	return build.Command("integration/internal/member/testprocess", slowDiskEdits()...)
 })
 
 func binaryOf(t *testing.T, build func() (string, error)) string {

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# node_at_least VERSION FOLDER puts npm and Node of this version or a later one into PATH. If the machine's are older, as
-# Debian 12's, or missing, micromamba installs them in the folder, from conda-forge.
+# node_at_least VERSION FOLDER puts npm and Node VERSION or later in PATH. If the installed ones are missing or older,
+# as on Debian 12, micromamba installs them from conda-forge into FOLDER.
 node_at_least() {
 	export PATH=$2/bin:$PATH
 	local found

@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// concurrency returns defects of the calls that handle one partition at the same time.
+// concurrency returns the defects in concurrent handling within a partition.
 func concurrency() []Defect {
 	const consumer, schedule = "balancer/consumer", "balancer/consumer/internal/schedule"
 	scheduler := func(file, before, after string) []build.Edit {

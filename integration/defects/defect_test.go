@@ -6,7 +6,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 )
 
-// Defect is a mistake that the code could contain.
+// Defect is a seeded bug.
 type Defect struct {
 	Name  string
 	Edits []build.Edit

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/detsched"
 )
 
-// The edits match the code. If you change such a line, change the defect too.
+// Every edit matches the code. If you change a quoted line, update its defect too.
 func TestDefectsFitTheCode(t *testing.T) {
 	t.Parallel()
 	for _, defect := range All() {
@@ -54,7 +54,7 @@ func TestDefectsAreFound(t *testing.T) {
 	}
 }
 
-// runTest runs a test and returns what it found, or "" if the test passed.
+// runTest runs a test and returns its finding, or "" if the test passed.
 func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (found string, took time.Duration) {
 	t.Helper()
 	began := time.Now()

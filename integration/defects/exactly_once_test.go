@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// exactlyOnce returns defects of the effects in a database. Finding them needs Postgres.
+// exactlyOnce returns the defects in package exactlyonce. Finding them requires Postgres.
 func exactlyOnce() []Defect {
 	const recorder = "balancer/exactlyonce"
 	in := func(file, before, after string) []build.Edit {

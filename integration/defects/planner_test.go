@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// planning returns the defects of the rules for several streams, rollouts and failing partitions.
+// planning returns the defects in the planner's rules for multiple streams, rollouts and failing partitions.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{

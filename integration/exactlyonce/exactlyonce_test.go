@@ -31,9 +31,9 @@ import (
 const durationEnv = "TENURE_EXACTLY_ONCE"
 
 const (
-	partitions = 4
-	eventRate  = 400 // for each second
-	patience   = 2 * time.Minute
+	partitions  = 4
+	eventRate   = 400 // for each second
+	waitTimeout = 2 * time.Minute
 
 	// A paused process misses its lease, which takes 10 s to expire.
 	pause = 12 * time.Second
@@ -283,7 +283,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 
 	db := pgtest.Open(t, d.primary.URL("postgres"))
 	last, since := 0, time.Now()
-	for last < sent+parts*rows && time.Since(since) < patience {
+	for last < sent+parts*rows && time.Since(since) < waitTimeout {
 		n := count(t, db, `select (select coalesce(sum(events), 0) from effects) + (select count(*) from rows)`)
 		if n > last {
 			last, since = n, time.Now()

@@ -177,7 +177,7 @@ func consumeWith[Tx any](
 	hub, err := eventhubs.FromConnectionString(os.Getenv(hubEnv), "", azeventhubs.DefaultConsumerGroup, &eventhubs.Options{
 		Key: func(event *azeventhubs.ReceivedEventData) string {
 			var body hubsim.Body
-			_ = json.Unmarshal(event.Body, &body) // The stand-in writes them.
+			_ = json.Unmarshal(event.Body, &body) // The simulated hub generates them.
 			return strconv.FormatInt(body.N%keys, 10)
 		},
 	})

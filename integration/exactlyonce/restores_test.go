@@ -73,7 +73,7 @@ func (d *database) loseCommits(t *testing.T, r restore) error {
 		return err
 	}
 	// After the checkpoint interval, etcd has checkpoints that cover some of them.
-	for began := time.Now(); time.Since(began) < patience; {
+	for began := time.Now(); time.Since(began) < waitTimeout; {
 		<-time.After(6 * time.Second)
 		nowEvents, nowRows, err := d.effects()
 		if err != nil {
@@ -84,7 +84,7 @@ func (d *database) loseCommits(t *testing.T, r restore) error {
 			return goBack()
 		}
 	}
-	return fmt.Errorf("%s: no events or no rows were committed within %v", r.name, patience)
+	return fmt.Errorf("%s: no events or no rows were committed within %v", r.name, waitTimeout)
 }
 
 func (d *database) effects() (events, rows int, err error) {

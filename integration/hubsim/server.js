@@ -1,4 +1,4 @@
-// A stand-in for the Event Hubs endpoint. See README.md.
+// A simulated Event Hubs endpoint. See README.md.
 
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';

@@ -1,11 +1,11 @@
-// Command services starts the services that the examples need on this machine, runs a Go program, and stops them:
+// Command services starts the services that the examples need, runs a Go program, and then stops the services:
 //
 //	go run ./integration/services ./examples/orders
 //
-// The services are an etcd, a simulated event hub that gets 20 events a second, and a Postgres. They need Node 20 and
-// Postgres 14 or later on this machine. The program finds their addresses in TENURE_ENDPOINTS,
-// EVENTHUB_CONNECTION_STRING and DATABASE_URL. A service whose variable is already set is not started. Without a
-// program, the services run until Ctrl-C. The program can belong to another module.
+// The services are etcd, the simulated hub with 20 events per second, and Postgres. They require Node 20 and Postgres
+// 14 or later. The program finds their addresses in TENURE_ENDPOINTS, EVENTHUB_CONNECTION_STRING and DATABASE_URL. A
+// service whose variable is already set is not started. Without a program, the services run until Ctrl-C. The program
+// can belong to another module.
 package main
 
 import (
@@ -43,7 +43,7 @@ func run(args []string, signals <-chan os.Signal) (status int, err error) {
 	var s services
 	defer func() { err = errors.Join(err, s.stop()) }()
 	var program string
-	if len(args) > 0 { // Building takes long the first time, and the services should not be ready before the program.
+	if len(args) > 0 { // Build first: the first build is slow, and the services should not be ready before the program.
 		if program, err = s.build(args[0]); err != nil {
 			return 0, err
 		}
@@ -59,7 +59,7 @@ func run(args []string, signals <-chan os.Signal) (status int, err error) {
 	return s.run(program, args[1:], signals)
 }
 
-// services are those that this command has started, and their addresses.
+// services tracks the started services and their addresses.
 type services struct {
 	variables []string // NAME=VALUE
 	stops     []func() error
@@ -163,7 +163,7 @@ func (s *services) build(folder string) (program string, err error) {
 	return program, nil
 }
 
-// run runs a program until it ends, and returns its exit status.
+// run runs a program until it exits, and returns its exit status.
 func (s *services) run(program string, args []string, signals <-chan os.Signal) (status int, err error) {
 	command := exec.Command(program, args...)
 	command.Env = append(os.Environ(), s.variables...)
@@ -180,7 +180,7 @@ func (s *services) run(program string, args []string, signals <-chan os.Signal) 
 	}()
 	err = command.Wait()
 	if _, exited := errors.AsType[*exec.ExitError](err); exited {
-		err = nil // The program has said why.
+		err = nil // The program has printed its own error.
 	}
 	return max(command.ProcessState.ExitCode(), 0), err
 }

@@ -27,10 +27,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// patience is how long a test waits for a program.
-const patience = 2 * time.Minute
+// waitTimeout is how long a test waits for a program.
+const waitTimeout = 2 * time.Minute
 
-// output is what several processes of a program print to standard output, in the order in which they do.
+// output collects the standard output of several processes of a program, in order of arrival.
 type output struct {
 	mu      sync.Mutex
 	lines   []string
@@ -48,7 +48,7 @@ func (o *output) add(line []byte) {
 // await waits until the lines meet a condition, and returns them.
 func (o *output) await(t *testing.T, enough func(lines []string) bool) []string {
 	t.Helper()
-	late := time.After(patience)
+	late := time.After(waitTimeout)
 	for {
 		o.mu.Lock()
 		lines, changed := slices.Clone(o.lines), o.changed
@@ -64,7 +64,7 @@ func (o *output) await(t *testing.T, enough func(lines []string) bool) []string 
 	}
 }
 
-// prepare builds an example, and returns a function that starts a process of it.
+// prepare builds an example, and returns a function that starts an instance of it.
 func prepare(t *testing.T, s *services, example string) (start func() *child.Process, printed *output) {
 	t.Helper()
 	program, err := s.build("../../examples/" + example)
@@ -89,14 +89,14 @@ func prepare(t *testing.T, s *services, example string) (start func() *child.Pro
 	}, printed
 }
 
-// finish ends a process as a deploy does.
+// finish stops a process gracefully, as a rollout would.
 func finish(t *testing.T, process *child.Process) {
 	t.Helper()
 	require.NoError(t, process.Signal(syscall.SIGTERM))
 	require.Zero(t, process.Wait())
 }
 
-// The examples of the documentation do what they say, when several of their processes start, stop and die.
+// The documentation's examples behave as described while their processes start, stop and crash.
 func TestExamples(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -109,7 +109,7 @@ func TestExamples(t *testing.T) {
 	url, _ := strings.CutPrefix(s.variables[2], "DATABASE_URL=")
 	database := pgtest.Open(t, url)
 
-	// Each partition is counted without gaps and repetitions, although its owner changes.
+	// Each partition is counted without gaps or duplicates, even though its owner changes.
 	t.Run("counting", func(t *testing.T) {
 		t.Parallel()
 		start, printed := prepare(t, s, "counting")
@@ -157,7 +157,7 @@ func TestExamples(t *testing.T) {
 				var orders int
 				err := database.QueryRowContext(t.Context(), `select count(*) from orders`).Scan(&orders)
 				return err == nil && orders >= want // At first, there is no table.
-			}, patience, 50*time.Millisecond)
+			}, waitTimeout, 50*time.Millisecond)
 		}
 		awaitOrders(20)
 		printed.await(t, func(lines []string) bool { return slices.Contains(lines, "order 0 of partition 0") })
@@ -173,7 +173,7 @@ func TestExamples(t *testing.T) {
 		}
 		require.NoError(t, count())
 		awaitOrders(max(400, expected+100))
-		require.Eventually(t, func() bool { return count() == nil && different == expected }, patience,
+		require.Eventually(t, func() bool { return count() == nil && different == expected }, waitTimeout,
 			50*time.Millisecond, "none is missing")
 		finish(t, second)
 		require.NoError(t, count())

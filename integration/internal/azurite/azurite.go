@@ -24,7 +24,8 @@ const (
 
 // Server is a running Azurite.
 type Server struct {
-	// Node is the path of the Node program. Clients is the folder with the packages of Azurite and the JavaScript clients.
+	// Node is the path of the node binary. Clients is the directory in which Azurite and the JavaScript clients are
+	// installed.
 	Node, Clients string
 
 	address string

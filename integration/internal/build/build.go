@@ -1,6 +1,6 @@
-// Package build builds this module's commands and tests, optionally with edits of their source or of a dependency's. It
-// changes no files: the go command reads the edited copies through its -overlay and -modfile flags. So the code needs
-// no switches for tests, such as defects that checks must find.
+// Package build builds this module's commands and tests, optionally with edits to their source or a dependency's. It
+// modifies no files: the go command reads edited copies through its -overlay and -modfile flags. Production code
+// therefore needs no test switches, for example to seed defects.
 package build
 
 import (
@@ -26,7 +26,7 @@ const module = "github.com/tenure-go/tenure/"
 // Std is the Module of Go's standard library.
 const Std = "std"
 
-// Edit is a change of a file.
+// Edit is a text replacement in a source file.
 type Edit struct {
 	Module  string // "" means this module
 	Package string // within the module
@@ -35,9 +35,8 @@ type Edit struct {
 	New     string
 }
 
-// Program builds a package, in the version that the module in a folder of the repository requires. It returns the path
-// of the binary, bin/name. The binary stays there, because linking it takes seconds, and the go command does that again
-// only after a change.
+// Program builds pkg at the version that the module in folder requires, and returns the path of the binary, bin/name.
+// The binary is kept, because linking takes seconds and the go command relinks only after a change.
 func Program(name, folder, pkg string) (string, error) {
 	return InBin(name, func(root, binary string) error {
 		return command("go", "build", "-C", filepath.Join(root, folder), "-o", binary, pkg)
@@ -57,7 +56,7 @@ func Command(command string, edits ...Edit) (string, error) {
 	})
 }
 
-// InBin calls a function that builds bin/name, under a file lock, and returns that path.
+// InBin calls build under a file lock to create bin/name, and returns that path.
 func InBin(name string, build func(root, binary string) error) (string, error) {
 	root, err := root()
 	if err != nil {
@@ -67,7 +66,7 @@ func InBin(name string, build func(root, binary string) error) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(binary), 0o750); err != nil {
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
-	lock := flock.New(binary + ".lock") // The tests of other packages may build it now.
+	lock := flock.New(binary + ".lock") // Tests of other packages may be building it concurrently.
 	if err := lock.Lock(); err != nil {
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
@@ -96,7 +95,7 @@ func CheckEdits(edits ...Edit) error {
 	return nil
 }
 
-// dir returns the folder of the file.
+// dir returns the directory of the file.
 func (e Edit) dir() (string, error) {
 	switch e.Module {
 	case "":
@@ -109,7 +108,7 @@ func (e Edit) dir() (string, error) {
 	}
 }
 
-// root returns the folder of this module. The go command takes a while to tell.
+// root returns this module's directory. The result is cached because the go command is slow.
 var root = sync.OnceValues(func() (string, error) { return output("list", "-m", "-f", "{{.Dir}}") })
 
 func run(dir string, edits []Edit, verb string, args ...string) error {
@@ -161,7 +160,7 @@ func output(args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// sources are edited files by path.
+// sources maps paths to the contents of edited files.
 type sources map[string]string
 
 func (s sources) apply(e Edit) error {
@@ -237,8 +236,8 @@ func (s sources) modfile(dir string, modules []string) (string, error) {
 	return modfile, nil
 }
 
-// copyOf returns a folder with the edited files of a module, and all its others. The same edits get the same folder in
-// bin. In a new one, the go command would compile the module again, and everything that imports it.
+// copyOf returns a directory with an edited copy of a module. The same edits always map to the same directory in bin,
+// because a new path would make the go command recompile the module and everything that imports it.
 func (s sources) copyOf(m string) (string, error) {
 	from, err := output("list", "-m", "-f", "{{.Dir}}", m)
 	if err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// linearizeFor is the timeout for finding an order of a partition's calls.
-const linearizeFor = 2 * time.Minute
+// linearizeTimeout is the timeout for finding an order of a partition's calls.
+const linearizeTimeout = 2 * time.Minute
 
-// never is the end of a call that did not return.
+// never is the end time of a call that did not return.
 const never = time.Duration(math.MaxInt64)
 
 // call is a caller's call, or the part of a listing about one partition.
@@ -43,10 +43,10 @@ func (a *CallStats) Add(b CallStats) {
 	a.Deleted += b.Deleted
 }
 
-// CheckCalls checks that the calls of a group's callers are linearizable. Nobody else may change the group. There must
-// be an order of all calls, expired leases and reclaims that follows etcd's revisions, has each call between its start
-// and its return, and explains each response. If the outcome of a call is unknown, etcd's history shows whether it was
-// applied, possibly much later.
+// CheckCalls checks that the calls of a group's callers are linearizable. No other client may change the group. There
+// must be an order of all calls, lease expiries and reclaims that follows etcd's revisions, places each call between
+// its start and its return, and explains each response. If the outcome of a call is unknown, etcd's history shows
+// whether it was applied, possibly much later.
 func CheckCalls(run Run) (CallStats, Violations) {
 	var stats CallStats
 	var found Violations
@@ -65,7 +65,7 @@ func CheckCalls(run Run) (CallStats, Violations) {
 		changes[c.Partition] = append(changes[c.Partition], c)
 	}
 	for _, id := range run.Partitions {
-		l := &ledger{id: id, calls: callsAbout(id, calls), changes: changes[id], stats: &stats}
+		l := &partitionHistory{id: id, calls: callsAbout(id, calls), changes: changes[id], stats: &stats}
 		l.check()
 		found = append(found, l.violations...)
 	}

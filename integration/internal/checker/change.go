@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The kinds of records that the checks examine, as they occur in keys. Changes of the same revision are in this order.
+// The kinds of records that the checks examine, as they appear in keys. Changes within a revision sort in this order.
 const (
 	Checkpoint = "checkpoint"
 	Failure    = "condition"

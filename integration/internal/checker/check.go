@@ -7,7 +7,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// The names of the checks: the conditions that must hold.
+// The names of the checks. Each states an invariant.
 const (
 	Gapless      = "etcd's history is complete"                                  // a condition for the others
 	OneOwner     = "a partition has at most one owner, on a lease"               // G1
@@ -37,14 +37,14 @@ const (
 type partition struct {
 	id          string
 	changes     []Change
-	checkpoints []written
+	checkpoints []checkpointWrite
 	tenures     []*Tenure
 	run         *Run
 	violations  Violations
 }
 
-// written is a checkpoint in etcd's history.
-type written struct {
+// checkpointWrite is a checkpoint in etcd's history.
+type checkpointWrite struct {
 	Change
 
 	owner string // of the partition at that revision; "" if it was unowned
@@ -91,8 +91,8 @@ func Check(run Run) (Stats, Violations) {
 	return total, append(all, violations...)
 }
 
-// checkOwners checks that nobody claims a partition that another member owns, and lists the checkpoints with their
-// owners.
+// checkOwners checks that no member claims a partition that another member owns, and records the owner at each
+// checkpoint.
 func (p *partition) checkOwners() {
 	var owner Change
 	unowned, first := true, false
@@ -111,7 +111,7 @@ func (p *partition) checkOwners() {
 				p.foundf(Forward, "its checkpoint was deleted at revision %d", c.Revision)
 				continue
 			}
-			w := written{Change: c, first: first}
+			w := checkpointWrite{Change: c, first: first}
 			if !unowned {
 				w.owner, w.fence = owner.OwnerID, owner.Revision
 			}
@@ -120,7 +120,8 @@ func (p *partition) checkOwners() {
 	}
 }
 
-// checkHandlers checks that no tenure begins before the earlier ones have ended, and no event without trust.
+// checkHandlers checks that no tenure begins before the earlier ones have ended, and that no event begins without
+// trust.
 func (p *partition) checkHandlers() {
 	for _, overlap := range Overlaps(p.tenures) {
 		if !p.wasRevoked(overlap) {
@@ -167,7 +168,7 @@ func (p *partition) checkTrust() {
 }
 
 // releasedWithCheckpoint reports whether a tenure ended with a transaction that wrote its last checkpoint and released
-// the partition. The member may not have got the response.
+// the partition. The member may not have received the response.
 func (p *partition) releasedWithCheckpoint(t *Tenure) bool {
 	end := slices.IndexFunc(p.changes, func(c Change) bool { return c.Kind == Ownership && c.Revision > t.Fence })
 	if end < 1 || !p.changes[end].Deleted {

@@ -13,8 +13,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// ledger has the calls and changes of one partition, and checks them.
-type ledger struct {
+// partitionHistory holds the calls and changes of one partition, and checks that they are linearizable.
+type partitionHistory struct {
 	id         string
 	calls      []*call
 	changes    []Change
@@ -22,13 +22,13 @@ type ledger struct {
 	violations Violations
 
 	operations []porcupine.Operation
-	earliest   time.Duration           // when the latest change may have happened at the earliest
+	earliest   time.Duration           // lower bound on the time of the latest change
 	ended      map[int64]time.Duration // when a checkpoint's call returned, by sequence number
 	releasing  map[int64]time.Duration // when the first release of an ownership began, by etag
 	claims     map[string]*call        // by owner
 }
 
-func (l *ledger) foundf(check, format string, args ...any) {
+func (l *partitionHistory) foundf(check, format string, args ...any) {
 	l.violations = append(l.violations, Violation{check, "partition " + l.id + ": " + fmt.Sprintf(format, args...)})
 }
 
@@ -41,14 +41,14 @@ type state struct {
 	fence    int64 // etag under which the checkpoint was written
 }
 
-// step is a change of the state, or a condition for it.
+// step is a state transition or an assertion about the state.
 type step struct {
 	revision int64 // of the change; 0 if there is none
 	text     string
 	apply    func(state) (state, bool) // returns false if the step is impossible in this state
 }
 
-// newModel returns the model of a partition that starts in a state.
+// newModel returns the model of a partition with the given initial state.
 func newModel(start state) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return start },
@@ -61,12 +61,12 @@ func newModel(start state) porcupine.Model {
 	}
 }
 
-func (l *ledger) add(began, ended time.Duration, s step) {
+func (l *partitionHistory) add(began, ended time.Duration, s step) {
 	l.operations = append(l.operations, porcupine.Operation{Call: int64(began), Return: int64(ended), Input: s})
 }
 
 // addChange adds a change in etcd.
-func (l *ledger) addChange(began, ended time.Duration, c Change, text string, do func(state) (state, bool)) {
+func (l *partitionHistory) addChange(began, ended time.Duration, c Change, text string, do func(state) (state, bool)) {
 	l.earliest = max(l.earliest, began)
 	text = fmt.Sprintf("at revision %d %s", c.Revision, text)
 	l.add(began, ended, step{c.Revision, text, func(at state) (state, bool) {
@@ -76,7 +76,7 @@ func (l *ledger) addChange(began, ended time.Duration, c Change, text string, do
 	}})
 }
 
-func (l *ledger) check() {
+func (l *partitionHistory) check() {
 	updates := make(map[int64]*call)
 	l.claims, l.ended, l.releasing = make(map[string]*call), make(map[int64]time.Duration), make(map[int64]time.Duration)
 	for _, c := range l.calls {
@@ -103,7 +103,7 @@ func (l *ledger) check() {
 // isClaimable reports whether a claim succeeds in a state: if the record is the listed one, or gone. A claim without an
 // etag also replaces a record of the same process that no consumer can use: it was released, or reclaimed under an etag
 // that its owner does not know.
-func (l *ledger) isClaimable(at state, c *call) bool {
+func (l *partitionHistory) isClaimable(at state, c *call) bool {
 	owner := l.claims[at.owner]
 	if at.etag == 0 || at.etag == c.etag || c.etag != 0 || owner == nil || processOf(at.owner) != processOf(c.Owner) {
 		return at.etag == 0 || at.etag == c.etag
@@ -112,10 +112,10 @@ func (l *ledger) isClaimable(at state, c *call) bool {
 	return released && since < c.ended || at.etag != owner.won
 }
 
-// checkOrder checks that there is a possible order of all operations. The time and memory for this grow with the square
-// of their number, so it splits them at moments without a running operation. The changes before such a moment determine
-// the state there.
-func (l *ledger) checkOrder() {
+// checkOrder checks that the operations have a valid order. The time and memory for that grow quadratically with their
+// number, so it splits them wherever no operation is in flight. The changes before such a point determine the state at
+// it.
+func (l *partitionHistory) checkOrder() {
 	slices.SortFunc(l.operations, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
 	at := state{sequence: -1}
 	for from := 0; from < len(l.operations); {
@@ -128,16 +128,16 @@ func (l *ledger) checkOrder() {
 	}
 }
 
-// checkGroup checks some operations that start in a state, and returns the state after them.
-func (l *ledger) checkGroup(at state, operations []porcupine.Operation) state {
-	result, info := porcupine.CheckOperationsVerbose(newModel(at), operations, linearizeFor)
+// checkGroup checks a group of operations from an initial state, and returns the final state.
+func (l *partitionHistory) checkGroup(at state, operations []porcupine.Operation) state {
+	result, info := porcupine.CheckOperationsVerbose(newModel(at), operations, linearizeTimeout)
 	switch result {
 	case porcupine.Ok:
 	case porcupine.Illegal:
 		l.foundf(Linear, "no order of %d calls and changes explains all responses: %s",
 			len(operations), explain(at, operations, info.PartialLinearizationsOperations()))
 	case porcupine.Unknown:
-		l.foundf(Linear, "found no order of %d calls and changes within %v", len(operations), linearizeFor)
+		l.foundf(Linear, "found no order of %d calls and changes within %v", len(operations), linearizeTimeout)
 	}
 	var changes []step
 	for _, o := range operations {
@@ -152,7 +152,7 @@ func (l *ledger) checkGroup(at state, operations []porcupine.Operation) state {
 	return at
 }
 
-// explain describes the end of the longest possible order, and the operations that are left.
+// explain describes the end of the longest valid order, and the remaining operations.
 func explain(start state, operations []porcupine.Operation, partial [][][]porcupine.Operation) string {
 	var longest []porcupine.Operation
 	for _, order := range partial[0] {
@@ -193,7 +193,7 @@ func explain(start state, operations []porcupine.Operation, partial [][][]porcup
 }
 
 // addChanges adds all changes in etcd's history.
-func (l *ledger) addChanges(updates map[int64]*call) {
+func (l *partitionHistory) addChanges(updates map[int64]*call) {
 	latest := make(map[string]int64) // the revision of each owner's record
 	var ownership Change
 	for _, c := range l.changes {
@@ -265,8 +265,8 @@ func processOf(owner string) string {
 	return process
 }
 
-// addOwnership adds that an ownership is put.
-func (l *ledger) addOwnership(began, ended time.Duration, c Change, may func(state) bool) {
+// addOwnership adds the put of an ownership record.
+func (l *partitionHistory) addOwnership(began, ended time.Duration, c Change, may func(state) bool) {
 	l.addChange(began, min(ended, c.Received), c, c.OwnerID+" claims it", func(at state) (state, bool) {
 		ok := may(at)
 		at.etag, at.owner = c.Revision, c.OwnerID
@@ -274,8 +274,8 @@ func (l *ledger) addOwnership(began, ended time.Duration, c Change, may func(sta
 	})
 }
 
-// addResponse adds the response of a call as a condition, unless the call's change implies it.
-func (l *ledger) addResponse(c *call) {
+// addResponse adds the response of a call as an assertion, unless the call's change implies it.
+func (l *partitionHistory) addResponse(c *call) {
 	requires := func(holds func(state) bool) {
 		text := fmt.Sprintf("%s gets a response: %s %s %s %d: %q %+v",
 			c.caller, c.Do, c.Owner, c.ETag, c.Sequence, c.outcome, c.listed)
@@ -321,13 +321,13 @@ func (l *ledger) addResponse(c *call) {
 }
 
 // released reports whether a release of the same ownership began before the call returned.
-func (l *ledger) released(c *call) bool {
+func (l *partitionHistory) released(c *call) bool {
 	began, ok := l.releasing[c.etag]
 	return ok && began < c.ended
 }
 
-// checkLate checks that no checkpoint is applied after one whose call began when its own call had returned.
-func (l *ledger) checkLate(updates map[int64]*call) {
+// checkLate checks that no checkpoint is applied after one whose call began after its own call had returned.
+func (l *partitionHistory) checkLate(updates map[int64]*call) {
 	latest := make(map[int64]*call) // by fence: the applied call that began last
 	for _, c := range l.changes {
 		if c.Kind != Checkpoint || updates[c.SequenceNumber] == nil {

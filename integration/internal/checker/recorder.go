@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Recorder records etcd's history, so that it is still known after a compaction.
+// Recorder records etcd's history, so that it remains available after a compaction.
 type Recorder struct {
 	stop    context.CancelFunc
 	stopped chan struct{}
@@ -26,8 +26,8 @@ type Recorder struct {
 // firstKey is the first possible key.
 const firstKey = "\x00"
 
-// Record records the changes under a prefix, from the first revision on. With the prefix "" it records all changes, and
-// a missing revision counts as a gap. now dates the changes, and see is called with new ones.
+// Record records the changes under a prefix, starting at the first revision. With an empty prefix it records all
+// changes, and a missing revision counts as a gap. now timestamps the changes, and see is called with each new batch.
 func Record(client *clientv3.Client, prefix string, now func() time.Duration, see func([]Change)) *Recorder {
 	return RecordFrom(client, prefix, 1, now, see)
 }
@@ -45,7 +45,7 @@ func RecordFrom(
 	go func() {
 		defer close(r.stopped)
 		for lost := error(nil); ctx.Err() == nil && !errors.Is(lost, rpctypes.ErrCompacted); {
-			// The watch ends if its etcd member has no leader.
+			// The watch is canceled if its etcd node has no leader.
 			events := client.Watch(clientv3.WithRequireLeader(ctx), from, to, clientv3.WithRev(max(r.Revision()+1, 1)))
 			for response := range events {
 				if lost = response.Err(); lost != nil {
@@ -97,14 +97,14 @@ func (r *Recorder) Await(ctx context.Context, revision int64) error {
 		r.mu.Unlock()
 		switch {
 		case len(gaps) > 0:
-			return fmt.Errorf("proof: the history has a gap: %s", gaps[0])
+			return fmt.Errorf("checker: the history has a gap: %s", gaps[0])
 		case latest >= revision:
 			return nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("proof: wait for revision %d, latest is %d: %w", revision, latest, ctx.Err())
+			return fmt.Errorf("checker: wait for revision %d, latest is %d: %w", revision, latest, ctx.Err())
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (r *Recorder) Since(revision int64) (after []Change) {
 	return after
 }
 
-// Stop ends the recording and waits for its goroutine.
+// Stop stops recording and waits for the recorder's goroutine.
 func (r *Recorder) Stop() {
 	r.stop()
 	<-r.stopped

@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// Run is the record of a group.
+// Run is the recorded history of a group.
 type Run struct {
 	Partitions []string
 	Reports    map[string][]member.Report // by member
@@ -19,27 +19,28 @@ type Run struct {
 	// TTL is the TTL of the leases.
 	TTL time.Duration
 
-	// Revoked has the times at which another client revoked a member's lease. The member's handlers continue until it
-	// notices, for at most the TTL. An interval ends with the response to the revocation or, without one, when no copy
-	// can arrive any more.
+	// Revoked lists the intervals in which another client revoked a member's lease. The member's handlers continue
+	// until it notices, for at most the TTL. An interval ends with the response to the revocation or, if there was
+	// none, when no copy of the request can still arrive.
 	Revoked map[string][]Interval
 
-	// LeaderResumed has the times at which a paused leader of etcd resumed. It may revoke leases although clients renewed
-	// them with its successor; etcd 3.7.3 does this in a quarter of the cases. An interval ends when none of its requests
-	// can arrive any more.
+	// LeaderResumed lists the intervals in which a paused etcd leader resumed. It may revoke leases even though clients
+	// renewed them with its successor; etcd 3.7.3 does so in a quarter of the cases. An interval ends when none of its
+	// requests can still arrive.
 	LeaderResumed []Interval
 
-	// Killed has the periods in which members were killed. They may handle events until the signal arrives. A
+	// Killed lists the intervals in which members were killed. They may handle events until the signal arrives. A
 	// successor may revoke the lease of a dead process immediately.
 	Killed map[string][]Interval
 
-	// Left are members that left the group and revoked their leases.
+	// Left is the set of members that left the group and revoked their leases.
 	Left map[string]bool
 
-	// Drain is how long a handler may take to drain. With 0, this is not checked.
+	// Drain is how long a handler may take to drain. Zero disables the check.
 	Drain time.Duration
 
-	// NoSpace has the times at which etcd was out of space. A member that leaves then cannot write its last checkpoints.
+	// NoSpace lists the intervals in which etcd was out of space. A member that leaves during one cannot write its last
+	// checkpoints.
 	NoSpace []Interval
 }
 
@@ -57,7 +58,7 @@ func (v Violation) String() string { return v.Check + ": " + v.Text }
 // Violations are the results of a run's checks.
 type Violations []Violation
 
-// String lists the first of them.
+// String lists the first few violations.
 func (v Violations) String() string {
 	const enough = 20
 	var text strings.Builder

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// Overlaps finds tenures that overlap, and no others.
+// Overlaps finds exactly the tenures that overlap.
 func TestOverlapsAreFound(t *testing.T) {
 	t.Parallel()
 	event := func(fence int64, began, at, trusted time.Duration) member.Report {

@@ -52,7 +52,7 @@ func checkTransactions(run Run) (transactions int, found Violations) {
 	return len(all), found
 }
 
-// history has the changes of each record, in order.
+// history holds the changes of each record, in order.
 type history map[record][]Change
 
 func newHistory(changes []Change) history {
@@ -97,7 +97,7 @@ func (h history) at(r member.Record, revision int64) int64 {
 	return last.Revision
 }
 
-// hasChange reports whether a record was changed like this at a revision.
+// hasChange reports whether the history contains the change r at the given revision.
 func (h history) hasChange(r member.Record, revision int64) bool {
 	last := h.last(r, revision)
 	return last.Revision == revision && last.Deleted == r.Deleted

@@ -1,12 +1,12 @@
-// Package detsched makes the scheduling of goroutines in a synctest bubble deterministic: with the same seed, a
-// program that was built with its edits does everything in the same order. The program must use one processor and no
-// garbage collector. Go does not guarantee such an order, so the edits change the runtime of Go 1.26. They do not work
-// with other versions.
+// Package detsched makes goroutine scheduling in a synctest bubble deterministic: given the same seed, a program built
+// with its edits does everything in the same order. The program must run with GOMAXPROCS=1 and without garbage
+// collection. Go guarantees no such order, so the edits patch the runtime of Go 1.26. They do not work with other
+// versions.
 package detsched
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// SeedEnv is the environment variable with the seed of a bubble's randomness. It may be any text.
+// SeedEnv is the environment variable that seeds a bubble's randomness. Its value may be any string.
 const SeedEnv = "TENURE_ORDER_SEED"
 
 // Environment returns the required environment variables. The rest of the environment must also be the same for each
@@ -24,19 +24,19 @@ func Edits() []build.Edit {
 	return []build.Edit{
 		{Package: "integration/internal/detsched", File: "built.go", Old: "Enabled = false", New: "Enabled = true"},
 
-		// Disable preemption after 10 ms, and that a slow system call loses its processor. Both depend on real time.
+		// Disable preemption after 10 ms, and the retaking of a P from a slow system call. Both depend on real time.
 		edit("runtime", "proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n"+
 			"\tif now != 0 {\n\t\treturn 0\n\t}\n"),
 
 		// Disable the starvation mode of mutexes, which begins after a wait of 1 ms.
 		edit("internal/sync", "mutex.go", "starvationThresholdNs = 1e6", "starvationThresholdNs = 1e18"),
 
-		// Never prefer the global run queue. The scheduler does so every 61 goroutines, and also counts the runtime's own,
-		// whose number differs between runs.
+		// Never prefer the global run queue. The scheduler does so every 61 ticks, and the count includes the runtime's
+		// own goroutines, whose number differs between runs.
 		edit("runtime", "proc.go", "if pp.schedtick%61 == 0 && !sched.runq.empty() {", "if false {"),
 
-		// Give each bubble its own randomness. It decides which case a select takes, which of several simultaneous timers
-		// fires first, where a loop over a map begins, and what math/rand returns.
+		// Give each bubble its own random source. It decides which case a select takes, which of several simultaneous
+		// timers fires first, where a map iteration starts, and what math/rand returns.
 		edit("runtime", "synctest.go", "	active  int // other sources of activity\n",
 			"	active  int // other sources of activity\n\n	chance uint64\n"),
 		edit("runtime", "synctest.go", "	bubble := &synctestBubble{\n", `	chance := uint64(14695981039346656037)

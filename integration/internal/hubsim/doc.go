@@ -1,7 +1,6 @@
-// Package hubsim starts the stand-in for the Event Hubs endpoint in integration/hubsim, and speaks to it on its
-// control channel: [Start] for a test, [Launch] for a program. The server is a Node program: where Node is missing,
-// Start fails the test.
+// Package hubsim starts and controls the simulated hub in integration/hubsim. Tests use [Start], and programs use
+// [Launch]. The server is a Node program, so Start fails the test if Node is missing.
 //
-// A server serves one hub whose partitions are logs in memory. It ends with the test, and also when the process that
-// started it dies, since it reads its commands from a pipe that ends with it.
+// A server simulates one event hub whose partitions are in-memory logs. It exits when the test ends, or when its parent
+// process dies and so closes the command pipe.
 package hubsim

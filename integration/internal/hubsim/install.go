@@ -10,10 +10,10 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/node"
 )
 
-// ErrNoNode means that this machine has no Node, or none that can run the server.
+// ErrNoNode means that Node is not installed or cannot run the server.
 var ErrNoNode = node.ErrNone
 
-// install installs the server's packages unless they are there, and returns the server's directory.
+// install installs the server's packages if necessary, and returns the server's directory.
 func install() (string, error) {
 	dir, err := serverDir()
 	if err != nil {
@@ -22,8 +22,8 @@ func install() (string, error) {
 	return dir, node.Install(dir)
 }
 
-// serverDir finds integration/hubsim from this file's place; with -trimpath, from the working directory, which go test
-// sets to the package's.
+// serverDir locates integration/hubsim relative to this source file. With -trimpath, it searches upward from the
+// working directory, which go test sets to the package's directory.
 func serverDir() (string, error) {
 	_, file, _, _ := runtime.Caller(0)
 	dir := filepath.Join(filepath.Dir(file), "..", "..", "hubsim")

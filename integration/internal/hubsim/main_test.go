@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 			"(*Namespace).startNegotiateClaimRenewer.func3"))
 }
 
-// TestServerItself runs the tests that the server has of its own: selectors, and what the SDK cannot ask for.
+// TestServerItself runs the server's JavaScript tests, which cover selectors and requests that the SDK cannot make.
 func TestServerItself(t *testing.T) {
 	t.Parallel()
 	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages
@@ -37,7 +37,7 @@ func TestServerItself(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 }
 
-// testContext ends before the test binary's own time-out would, so that a test that hangs says where.
+// testContext expires before the test binary times out, so that a hanging test reports where it hangs.
 func testContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -45,10 +45,10 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// retry makes the SDK try again at once and not after seconds.
+// retry makes the SDK retry almost immediately instead of after seconds.
 var retry = azeventhubs.RetryOptions{RetryDelay: 10 * time.Millisecond, MaxRetryDelay: 100 * time.Millisecond}
 
-// noRetry makes the SDK hand on the first error.
+// noRetry makes the SDK return the first error.
 var noRetry = azeventhubs.RetryOptions{MaxRetries: -1}
 
 func newConsumer(
@@ -68,7 +68,7 @@ func newReceiver(
 	t.Helper()
 	receiver, err := client.NewPartitionClient(partition, &options)
 	require.NoError(t, err)
-	// A link whose connection has been cut or that has been refused cannot be closed well.
+	// Close fails if the link was refused or its connection was dropped.
 	t.Cleanup(func() { _ = receiver.Close(context.Background()) })
 	return receiver
 }
@@ -86,7 +86,7 @@ func receive(t *testing.T, receiver *azeventhubs.PartitionClient, count int) []*
 	return events
 }
 
-// requireGenerated fails unless the events are the partition's generated ones from sequence number first on.
+// requireGenerated requires that the events are the partition's generated events, starting at sequence number first.
 func requireGenerated(t *testing.T, partition string, first int64, events []*azeventhubs.ReceivedEventData) {
 	t.Helper()
 	for i, event := range events {
@@ -97,7 +97,7 @@ func requireGenerated(t *testing.T, partition string, first int64, events []*aze
 	}
 }
 
-// requireLinks waits until the partition has so many receivers.
+// requireLinks waits until the partition has the given number of receivers.
 func requireLinks(t *testing.T, server *hubsim.Server, partition, links int) {
 	t.Helper()
 	require.Eventually(t, func() bool { return server.Stats()[partition].Links == links },

@@ -78,7 +78,7 @@ func TestUnknown(t *testing.T) {
 	ctx := testContext(t)
 	const notFound = "The messaging entity"
 
-	// The SDK takes these for fatal, so it does not try again although it may.
+	// The SDK treats these errors as fatal, so it does not retry even though retries are enabled.
 	stranger := newConsumer(t, server, "strangers", azeventhubs.DefaultConsumerGroup, retry)
 	_, err := stranger.GetEventHubProperties(ctx, nil)
 	require.ErrorContains(t, err, notFound)

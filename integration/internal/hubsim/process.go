@@ -17,11 +17,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
-// answerTimeout bounds every wait for the server: its start with many events and each of its answers.
-const answerTimeout = 30 * time.Second
+// responseTimeout bounds every wait for the server, including a startup that generates many events.
+const responseTimeout = 30 * time.Second
 
-// Server is a running server. Its methods fail the test when the server does not do what they ask, so they belong in
-// the test's own goroutine; the connection strings may be asked for anywhere.
+// Server is a running simulated hub. Its methods fail the test if a command fails, so call them from the test's
+// goroutine. The methods that return connection strings may be called from any goroutine.
 type Server struct {
 	tb      Caller
 	hub     string
@@ -38,15 +38,15 @@ type Server struct {
 	stderr *strings.Builder // complete once it has stopped
 }
 
-// Caller is the test that uses a server, or the command serve.
+// Caller is the subset of [testing.TB] that a Server uses. Programs implement it themselves.
 type Caller interface {
 	Helper()
 	Logf(format string, args ...any)
 	Fatalf(format string, args ...any)
 }
 
-// Launch starts a server that runs until it is stopped or this process ends. It installs the server's packages first if
-// need be. The error is [ErrNoNode] where there is no Node that can run it.
+// Launch starts a server that runs until it is stopped or this process exits. It installs the server's packages if
+// necessary. It returns [ErrNoNode] if no suitable Node is installed.
 func Launch(tb Caller, options Options) (*Server, error) {
 	if options.Hub == "" {
 		options.Hub = "orders"
@@ -86,7 +86,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		return nil, err
 	}
 	answers, stopping := make(chan []byte), make(chan struct{})
-	running, err := child.Start("the stand-in", cmd, child.Stream{From: stdout, Line: func(line []byte) {
+	running, err := child.Start("the simulated hub", cmd, child.Stream{From: stdout, Line: func(line []byte) {
 		select {
 		case answers <- line:
 		case <-stopping: // The server must not wait for a full pipe.
@@ -105,9 +105,9 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		select {
 		case <-running.Exited():
 			return nil
-		case <-time.After(answerTimeout):
+		case <-time.After(responseTimeout):
 			running.Kill()
-			return fmt.Errorf("it did not stop within %v", answerTimeout)
+			return fmt.Errorf("it did not stop within %v", responseTimeout)
 		}
 	})
 	var ready struct {
@@ -122,26 +122,26 @@ func Launch(tb Caller, options Options) (*Server, error) {
 	return process, nil
 }
 
-// Hub is the event hub's name.
+// Hub returns the event hub's name.
 func (s *Server) Hub() string { return s.hub }
 
-// Address is the host and port that the server listens on.
+// Address returns the host and port that the server listens on.
 func (s *Server) Address() string { return net.JoinHostPort(s.host, strconv.Itoa(s.port)) }
 
-// TLSHost is the host whose port 5671 speaks TLS, or "" if no certificate was given.
+// TLSHost returns the host that serves TLS on port 5671, or "" if no certificate was given.
 func (s *Server) TLSHost() string { return s.tlsHost }
 
-// ConnectionString is one of the namespace: it does not name the hub.
+// ConnectionString returns a connection string for the namespace, without an EntityPath.
 func (s *Server) ConnectionString() string {
 	return "Endpoint=sb://" + s.Address() + ";SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true"
 }
 
-// HubConnectionString is one of the hub: it names the hub as its EntityPath.
+// HubConnectionString returns a connection string whose EntityPath is the event hub.
 func (s *Server) HubConnectionString() string {
 	return s.ConnectionString() + ";EntityPath=" + s.hub
 }
 
-// Append appends generated events to a partition, or in turn to all when the partition is "".
+// Append appends generated events to a partition, or round-robin to all partitions if partition is "".
 func (s *Server) Append(partition string, count int) {
 	s.tb.Helper()
 	command := map[string]any{"command": "append", "count": count}
@@ -151,45 +151,45 @@ func (s *Server) Append(partition string, count int) {
 	s.call(command, nil)
 }
 
-// Grow adds partitions until the hub has so many.
+// Grow increases the number of partitions to the given total.
 func (s *Server) Grow(partitions int) {
 	s.tb.Helper()
 	s.call(map[string]any{"command": "grow", "partitions": partitions}, nil)
 }
 
-// Expire drops a partition's events before that sequence number, as the service does at the end of their retention.
+// Expire drops a partition's events before a sequence number, as Event Hubs does when their retention period ends.
 func (s *Server) Expire(partition string, before int64) {
 	s.tb.Helper()
 	s.call(map[string]any{"command": "expire", "partition": partition, "before": before}, nil)
 }
 
-// Recreate deletes the hub and makes it again, without events, as an operator does.
+// Recreate deletes the event hub and creates it again, empty.
 func (s *Server) Recreate(partitions int) {
 	s.tb.Helper()
 	s.call(map[string]any{"command": "recreate", "partitions": partitions}, nil)
 }
 
-// ReplaceKey has the server accept only the connection strings of that key, as after a key was regenerated, and cuts
-// every connection. Until then it accepts any.
+// ReplaceKey simulates a key rotation: the server drops all connections and from then on accepts only the given key.
+// Until the first call, it accepts any key.
 func (s *Server) ReplaceKey(key string) {
 	s.tb.Helper()
 	s.call(map[string]any{"command": "key", "key": key}, nil)
 }
 
-// PartitionStats tells of one partition.
+// PartitionStats describes one partition.
 type PartitionStats struct {
 	ID string `json:"id"`
 	// LastSequenceNumber is -1 when the partition is empty.
 	LastSequenceNumber int64 `json:"last_sequence_number"`
-	// Sent counts events sent to receivers, each as often as it was sent.
+	// Sent counts the events sent to receivers, including repeats.
 	Sent int64 `json:"sent"`
 	// Links counts the receivers that are attached now.
 	Links int `json:"links"`
-	// Steals counts the receivers that had to make way for one with an epoch.
+	// Steals counts the receivers that were disconnected by a receiver with an epoch.
 	Steals int `json:"steals"`
 }
 
-// Stats tells of each partition, in the order of their ids.
+// Stats returns the statistics of all partitions, ordered by ID.
 func (s *Server) Stats() []PartitionStats {
 	s.tb.Helper()
 	var stats struct{ Partitions []PartitionStats }
@@ -197,7 +197,7 @@ func (s *Server) Stats() []PartitionStats {
 	return stats.Partitions
 }
 
-// Receiver is a receiver that is attached now.
+// Receiver describes an attached receiver.
 type Receiver struct {
 	Partition string `json:"partition"`
 	Group     string `json:"group"`
@@ -207,7 +207,7 @@ type Receiver struct {
 	Epoch *int64 `json:"epoch"`
 }
 
-// Receivers tells of each receiver, in the order in which they were attached.
+// Receivers returns the attached receivers, in the order in which they attached.
 func (s *Server) Receivers() []Receiver {
 	s.tb.Helper()
 	var attached struct{ Receivers []Receiver }
@@ -215,8 +215,8 @@ func (s *Server) Receivers() []Receiver {
 	return attached.Receivers
 }
 
-// DetachLinks ends the link of every receiver with amqp:link:detach-forced, as the service does when it moves a
-// partition, and returns how many there were. The SDK attaches again.
+// DetachLinks detaches every receiver with amqp:link:detach-forced, as Event Hubs does when it moves a partition, and
+// returns their number. The SDK reattaches.
 func (s *Server) DetachLinks() int {
 	s.tb.Helper()
 	var detached struct{ Links int }
@@ -224,13 +224,13 @@ func (s *Server) DetachLinks() int {
 	return detached.Links
 }
 
-// Mute has the links of a partition's receivers stay open and bring nothing more. Those that are opened later do.
+// Mute stops delivery to a partition's current receivers but keeps their links open. Later receivers are unaffected.
 func (s *Server) Mute(partition string) {
 	s.tb.Helper()
 	s.call(map[string]any{"command": "mute", "partition": partition}, nil)
 }
 
-// DropConnections cuts every connection without a word, and returns how many there were.
+// DropConnections closes every connection without an AMQP close frame, and returns their number.
 func (s *Server) DropConnections() int {
 	s.tb.Helper()
 	var dropped struct{ Connections int }
@@ -238,19 +238,19 @@ func (s *Server) DropConnections() int {
 	return dropped.Connections
 }
 
-// Stop stops the server and waits for it. It may be called again.
+// Stop stops the server and waits for it to exit. It is safe to call more than once.
 func (s *Server) Stop() {
 	s.tb.Helper()
 	err := s.stop()
 	if said := s.stderr.String(); said != "" {
-		s.tb.Logf("stand-in, on stderr:\n%s", said)
+		s.tb.Logf("simulated hub stderr:\n%s", said)
 	}
 	if err != nil {
-		s.tb.Fatalf("stand-in: %v", err)
+		s.tb.Fatalf("simulated hub: %v", err)
 	}
 }
 
-// call sends a command and decodes the answer into answer, which may be nil.
+// call sends a command and decodes the response into answer, which may be nil.
 func (s *Server) call(command map[string]any, answer any) {
 	s.tb.Helper()
 	s.mu.Lock()
@@ -263,23 +263,23 @@ func (s *Server) call(command map[string]any, answer any) {
 		err = s.read(answer)
 	}
 	if err != nil {
-		s.tb.Fatalf("stand-in: %s: %v", command["command"], err)
+		s.tb.Fatalf("simulated hub: %s: %v", command["command"], err)
 	}
 }
 
-// read waits for the next answer and decodes it into answer, which may be nil.
+// read waits for the next response and decodes it into answer, which may be nil.
 func (s *Server) read(answer any) error {
 	var line []byte
 	select {
 	case line = <-s.answers:
 	case <-s.exited:
-		return errors.New("the server has ended")
-	case <-time.After(answerTimeout):
-		return fmt.Errorf("no answer within %v", answerTimeout)
+		return errors.New("the server has exited")
+	case <-time.After(responseTimeout):
+		return fmt.Errorf("no response within %v", responseTimeout)
 	}
 	var failure struct{ Error string }
 	if err := json.Unmarshal(line, &failure); err != nil {
-		return fmt.Errorf("not an answer: %q: %w", line, err)
+		return fmt.Errorf("malformed response: %q: %w", line, err)
 	}
 	if failure.Error != "" {
 		return errors.New(failure.Error)
@@ -288,7 +288,7 @@ func (s *Server) read(answer any) error {
 		return nil
 	}
 	if err := json.Unmarshal(line, answer); err != nil {
-		return fmt.Errorf("not the answer expected: %q: %w", line, err)
+		return fmt.Errorf("unexpected response: %q: %w", line, err)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func TestProduceToPartition(t *testing.T) {
 			ContentType:   new("text/plain"),
 			CorrelationID: "c",
 			MessageID:     new("m"),
-			// Types that JavaScript has no match for arrive as they were sent.
+			// Types without a JavaScript equivalent arrive unchanged.
 			Properties: map[string]any{"long": int64(1 << 60), "int": int32(-1), "float": 1.5, "text": "t", "on": true},
 		},
 		{Body: bytes.Repeat([]byte("large "), 100_000)}, // many frames

@@ -67,7 +67,7 @@ func TestStartPositions(t *testing.T) {
 		})
 	}
 
-	// As after the hub was deleted and made again, with the old checkpoints still there.
+	// This happens when old checkpoints remain after the hub was deleted and recreated.
 	for name, position := range map[string]azeventhubs.StartPosition{
 		"offset past the end":   {Offset: new("99999999")},
 		"sequence past the end": {SequenceNumber: new(int64(last + 1))},
@@ -184,7 +184,7 @@ func TestEpochs(t *testing.T) {
 	receive(t, attach(t, "a", nil), 1) // the epoch goes with its link
 }
 
-// TestFaults shows that the SDK goes on after the service's faults, from where it was.
+// TestFaults shows that the SDK resumes at its position after a server fault.
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 100})
@@ -218,7 +218,7 @@ func TestStop(t *testing.T) {
 	require.NotErrorIs(t, err, context.DeadlineExceeded)
 }
 
-// BenchmarkReceive measures the unmodified SDK against the server: 16 partitions, events of some 200 bytes.
+// BenchmarkReceive measures the unmodified SDK against the server, with 16 partitions and events of about 200 bytes.
 func BenchmarkReceive(b *testing.B) {
 	const partitions, events = 16, 200_000
 	server := hubsim.Start(b, hubsim.Options{Partitions: partitions, Events: events, BodySize: 200})

@@ -4,26 +4,26 @@ import (
 	"testing"
 )
 
-// Options says what the server serves.
+// Options configures a server.
 type Options struct {
 	// Hub is the event hub's name. Defaults to "orders".
 	Hub string
 	// Partitions is the number of partitions; their ids are "0", "1" and so on. Defaults to 4.
 	Partitions int
-	// Events is the number of events that are there from the start, in turn over all partitions. Defaults to none.
+	// Events is the number of initial events, distributed round-robin over the partitions. Defaults to none.
 	Events int
-	// AppendRate is the number of events a second that are appended while the server runs, in turn over all partitions.
-	// Defaults to none.
+	// AppendRate is the number of events to append per second, distributed round-robin over the partitions. Defaults to
+	// none.
 	AppendRate int
-	// BodySize is the least size in bytes of a generated event's body. Defaults to no more than what Body needs.
+	// BodySize is the minimum size in bytes of a generated event's body. Defaults to no padding.
 	BodySize int
-	// Groups are the consumer groups beside $Default. Defaults to any that a client names.
+	// Groups lists the consumer groups other than $Default. Defaults to accepting any group.
 	Groups []string
 	// Host is the address to listen on. Defaults to localhost.
 	Host string
-	// Port is the port to listen on. Defaults to any that is free.
+	// Port is the port to listen on. Defaults to a free port.
 	Port int
-	// Cert and Key are files in PEM. With them the server speaks TLS, too, which Python's client needs. Defaults to none.
+	// Cert and Key are paths of PEM files. If set, the server also serves TLS, which the Python client requires.
 	Cert, Key string
 }
 
@@ -33,13 +33,13 @@ type Body struct {
 	N         int64  `json:"n"`
 }
 
-// Start starts a server and stops it when the test ends. It installs the server's packages first if need be. Where
-// there is no Node that can run it, it fails the test.
+// Start starts a server and stops it when the test ends. It installs the server's packages if necessary, and fails the
+// test if no suitable Node is installed.
 func Start(tb testing.TB, options Options) *Server {
 	tb.Helper()
 	server, err := Launch(tb, options)
 	if err != nil {
-		tb.Fatalf("stand-in: %v", err)
+		tb.Fatalf("simulated hub: %v", err)
 	}
 	tb.Cleanup(server.Stop)
 	return server

@@ -1,9 +1,9 @@
 // Package member runs members of a group, and callers of the store, in separate processes, so that tests can kill and
 // pause them.
 //
-// [Start] starts a process with a [Config] in its environment, and [Run] is what the process does. Its handlers handle
-// a stream of numbered events, which every process computes from the stream's start time. They report each handled
-// event with a single write to a pipe, so the report survives however the process ends.
+// [Start] starts a process with a [Config] in its environment, and that process calls [Run]. Its handlers consume a
+// stream of numbered events, which every process derives from the stream's start time. They report each handled event
+// with a single write to a pipe, so the report survives even if the process is killed.
 package member
 
 import (
@@ -32,29 +32,30 @@ type Config struct {
 	// CheckpointEvery is the number of events per checkpoint.
 	CheckpointEvery int64
 
-	// FailOneIn makes a handler fail or panic before one in so many events. With 0, none fails.
+	// FailOneIn makes a handler fail or panic before an event with probability 1/FailOneIn. Zero disables this.
 	FailOneIn int
 
-	// NoDrainOneIn makes one in so many runs of a handler ignore that it should drain. With 0, all drain.
+	// NoDrainOneIn makes a handler run ignore drain requests with probability 1/NoDrainOneIn. Zero disables this.
 	NoDrainOneIn int
 
-	// ReadBackOneIn makes a handler read one in so many checkpoints back from etcd. With 0, it reads none.
+	// ReadBackOneIn makes a handler read a checkpoint back from etcd with probability 1/ReadBackOneIn. Zero disables
+	// this.
 	ReadBackOneIn int
 
 	// ClockRate is the rate of the clock that measures trust. Defaults to 1.
 	ClockRate float64
 
-	// Callers is the number of goroutines that call the store. With 0, the process is a member instead of a caller.
+	// Callers is the number of goroutines that call the store. If zero, the process is a member instead of a caller.
 	Callers int
 
 	// CallPause is the maximum pause between two calls.
 	CallPause time.Duration
 
-	// Quiet makes a member use less processor time, for measurements. It logs only warnings, and buffers the reports of
-	// its handlers until nothing has happened for a while.
+	// Quiet makes a member use less CPU time, for measurements. It logs only warnings, and buffers its handlers'
+	// reports until it has been idle for a while.
 	Quiet bool
 
-	// IgnoreContext makes handlers continue after their context has ended, to show that tests notice it.
+	// IgnoreContext makes handlers continue after their context is canceled, to show that the checks detect it.
 	IgnoreContext bool
 }
 
@@ -70,7 +71,7 @@ type Stream struct {
 	// Start is when event 0 arrives, by [Now].
 	Start time.Duration
 
-	// Every is the time between two events. With 0, there are no events.
+	// Every is the interval between events. If zero, there are no events.
 	Every time.Duration
 
 	// Stagger is the delay of each partition's events relative to the previous partition.

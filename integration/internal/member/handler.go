@@ -40,7 +40,7 @@ func (a *actor) handler(ctx context.Context, p *balancer.Partition) error {
 	return err
 }
 
-// onlyDrains returns a context that a drain cancels, and no other cause.
+// onlyDrains returns a context that is canceled only by a drain.
 func onlyDrains(ctx context.Context) (deaf context.Context, stop func()) {
 	deaf, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	unregister := context.AfterFunc(ctx, func() {
@@ -110,7 +110,7 @@ func (r *handlerRun) checkpoint() error {
 
 var errFailed = errors.New("random failure of the test's handler")
 
-// maybeFail fails or panics at random, or always if a command says so.
+// maybeFail fails or panics at random, or as a command has requested.
 func (r *handlerRun) maybeFail() error {
 	switch r.failureMode.Load() {
 	case NeverFail:
@@ -155,8 +155,8 @@ func (r *handlerRun) await(ctx context.Context) bool {
 // lateTimeout is short enough for a handler to return within the stop timeout.
 const lateTimeout = 100 * time.Millisecond
 
-// checkpointLate tries to write a checkpoint after the ownership has ended, as a handler that was paused would. The
-// member rejects that without a request, so the outcome is only known once etcd has rejected the fence too.
+// checkpointLate tries to write a checkpoint after ownership was lost, as a paused handler would. The member rejects it
+// locally, so the outcome is known only once etcd has rejected the fence too.
 func (r *handlerRun) checkpointLate() error {
 	result := outcome(r.p.Checkpoint(tenure.At(r.next - 1)))
 	ctx, cancel := context.WithTimeout(context.Background(), lateTimeout)
@@ -190,14 +190,14 @@ func outcome(err error) string {
 	return err.Error()
 }
 
-// errStopped is the cause of contexts that end because the test stops the member or caller.
+// errStopped is the cancellation cause when the test stops the member or caller.
 var errStopped = errors.New("stopped by the test")
 
 // maxReadingTime is the maximum time between readings of two clocks that count as simultaneous.
 const maxReadingTime = 100 * time.Microsecond
 
-// trustedUntil returns when trust ends, by Now. It repeats the reading if the process was paused between the two
-// clocks.
+// trustedUntil returns when trust expires, on the clock of Now. It retries if the process was paused between reading
+// the two clocks.
 func (r *handlerRun) trustedUntil() time.Duration {
 	for {
 		before := r.Now()

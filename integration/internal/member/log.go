@@ -6,16 +6,16 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// unreadLog is a log that can be blocked, like a pipe that nobody reads.
-type unreadLog struct {
+// blockableLog is a log that can be blocked, like a pipe that is not being read.
+type blockableLog struct {
 	zapcore.LevelEnabler
 
 	mu     sync.Mutex
 	unread chan struct{} // closed when the log is read again; nil while it is read
 }
 
-// block blocks the log, or ends that.
-func (l *unreadLog) block(unread bool) {
+// block blocks or unblocks the log.
+func (l *blockableLog) block(unread bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -30,15 +30,15 @@ func (l *unreadLog) block(unread bool) {
 // With implements [zapcore.Core].
 //
 //nolint:ireturn // The interface demands it.
-func (l *unreadLog) With([]zapcore.Field) zapcore.Core { return l }
+func (l *blockableLog) With([]zapcore.Field) zapcore.Core { return l }
 
 // Check implements [zapcore.Core].
-func (l *unreadLog) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (l *blockableLog) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	return to.AddCore(entry, l)
 }
 
 // Write implements [zapcore.Core].
-func (l *unreadLog) Write(zapcore.Entry, []zapcore.Field) error {
+func (l *blockableLog) Write(zapcore.Entry, []zapcore.Field) error {
 	l.mu.Lock()
 	unread := l.unread
 	l.mu.Unlock()
@@ -49,4 +49,4 @@ func (l *unreadLog) Write(zapcore.Entry, []zapcore.Field) error {
 }
 
 // Sync implements [zapcore.Core].
-func (l *unreadLog) Sync() error { return nil }
+func (l *blockableLog) Sync() error { return nil }

@@ -76,7 +76,7 @@ const (
 	StopEvents = "stop events"
 
 	// FailAll makes all handlers fail, as if a database were down. FailHalf makes the handlers of every other partition
-	// fail after each checkpoint. Recover ends both. NeverFail also ends the random failures.
+	// fail after each checkpoint. Recover reverts both. NeverFail also disables random failures.
 	FailAll   = "fail all"
 	FailHalf  = "fail half"
 	Recover   = "recover"
@@ -89,14 +89,14 @@ const (
 	BlockLog   = "block log"
 	UnblockLog = "unblock log"
 
-	// ClockForward sets the clock that measures trust forward. A duration follows.
+	// ClockForward, followed by a duration, advances the clock that measures trust.
 	ClockForward = "set clock forward by "
 )
 
 // Send sends a command to the process. If the process is paused, it runs the command when it resumes.
 func (p *Process) Send(command string) { _, _ = io.WriteString(p.commands, command+"\n") }
 
-// Log returns up to so many of the last lines that the process logged.
+// Log returns the last lines that the process logged, up to the given number.
 func (p *Process) Log(lines int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

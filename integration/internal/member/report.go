@@ -11,10 +11,10 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 )
 
-// Kind is what a report is about.
+// Kind is the type of a report.
 type Kind string
 
-// The kinds of reports. Those from Joined on correspond to the events of package balancer.
+// The kinds of reports. Joined and the following ones correspond to the events of package balancer.
 const (
 	Handled        Kind = "handled"  // an event was handled
 	LateCheckpoint Kind = "late"     // a handler tried a checkpoint after its context had ended
@@ -39,7 +39,7 @@ const (
 	Failed   = Kind(balancer.EventFailed)
 )
 
-// Report describes an event in a member's process. Times are by [Now].
+// Report describes an event in a member's process. Times are on the clock of [Now].
 type Report struct {
 	Kind      Kind          `json:"kind"`
 	At        time.Duration `json:"at"`

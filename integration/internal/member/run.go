@@ -20,8 +20,8 @@ import (
 	"github.com/tenure-go/tenure/internal/clock"
 )
 
-// Run runs a member or a caller until the process receives SIGTERM, and then exits, if [Start] started this process.
-// Otherwise it returns immediately.
+// Run returns immediately unless [Start] started this process. In that case it runs a member or a caller until the
+// process receives SIGTERM, and then exits.
 func Run() {
 	encoded := os.Getenv(configEnv)
 	if encoded == "" {

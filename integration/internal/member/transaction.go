@@ -16,7 +16,7 @@ type Transaction struct {
 	Parts    []Part
 }
 
-// Part is a transaction or a nested one: etcd makes its changes if all its compares hold.
+// Part is a top-level or nested transaction. etcd applies its changes if all its compares hold.
 type Part struct {
 	If            []Record `json:"if,omitempty"`    // the compared ModRevisions; 0 means that there is no record
 	OtherCompares bool     `json:"more,omitempty"`  // It also has other compares.
@@ -32,7 +32,7 @@ type Record struct {
 	Deleted   bool   `json:"deleted,omitempty"`
 }
 
-// reportingKV reports each transaction when it has ended.
+// reportingKV reports each transaction when it completes.
 type reportingKV struct {
 	pb.KVClient
 
@@ -61,7 +61,7 @@ func (k *reportingKV) Txn(
 	return response, err
 }
 
-// add adds a transaction and its nested ones. prefix is that of the group's keys.
+// add adds a transaction and its nested transactions. prefix is the group's key prefix.
 func (t *Transaction) add(prefix string, request *pb.TxnRequest, response *pb.TxnResponse) {
 	part := Part{Succeeded: response.Succeeded}
 	for _, c := range request.Compare {

@@ -15,7 +15,7 @@ import (
 // minVersion is the minimum major version of Node.
 const minVersion = 20
 
-// ErrNone means that the machine has no Node, only an old version, or no npm packages.
+// ErrNone means that Node is missing or too old, or that npm cannot install the packages.
 var ErrNone = fmt.Errorf("needs Node %d or later, with npm packages", minVersion)
 
 // Find returns the path of Node.
@@ -56,8 +56,8 @@ func Install(dir string) error {
 	return nil
 }
 
-// installed reports whether the packages are those of the lock file. npm writes a copy of that file when it has
-// installed them.
+// installed reports whether the installed packages are up to date with the lock file. npm writes a copy of that file
+// after each installation.
 func installed(dir string) bool {
 	lock, err := os.Stat(filepath.Join(dir, "package-lock.json"))
 	if err != nil {

@@ -1,5 +1,5 @@
-// Command serve runs the stand-in for Event Hubs for a test that cannot import package hubsim. It prints a connection
-// string of the hub and goes on until its standard input ends.
+// Command serve runs the simulated hub for tests that cannot import package hubsim. It prints the hub's connection
+// string and runs until standard input is closed.
 package main
 
 import (
@@ -14,8 +14,8 @@ import (
 
 func main() {
 	var options hubsim.Options
-	flag.IntVar(&options.Partitions, "partitions", 1, "its partitions")
-	flag.IntVar(&options.Events, "events", 0, "events that are there from the start, over all partitions")
+	flag.IntVar(&options.Partitions, "partitions", 1, "number of partitions")
+	flag.IntVar(&options.Events, "events", 0, "number of initial events, across all partitions")
 	flag.Parse()
 	server, err := hubsim.Launch(command{}, options)
 	if err != nil {

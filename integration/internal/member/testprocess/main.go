@@ -1,5 +1,5 @@
-// Command cast runs a member of a group, or a member of an etcd cluster, as its environment says. Tests start it as a
-// separate process. It is built without the race detector, so that time limits are meaningful.
+// Command testprocess runs a group member or an etcd node, depending on its environment. Tests start it as a separate
+// process. It is built without the race detector, so that time limits are meaningful.
 package main
 
 import (
@@ -13,6 +13,6 @@ import (
 func main() {
 	etcdtest.RunMember()
 	member.Run()
-	fmt.Fprintln(os.Stderr, "cast: only tests can start this command")
+	fmt.Fprintln(os.Stderr, "testprocess: only tests can start this command")
 	os.Exit(2)
 }
