@@ -198,7 +198,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 	}
 }
 
-// The leader of three etcd members is disconnected from the others while partitions move to a new member. Clients can
+// The leader of a three-node etcd is disconnected from its peers while partitions move to a new member. Clients can
 // still reach it. All guarantees hold, and all partitions are handled again.
 func TestTheLeaderIsIsolatedWhilePartitionsMove(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)

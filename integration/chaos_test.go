@@ -69,8 +69,8 @@ func (w *testbed) injectFaults() {
 	}
 }
 
-// injectRandom injects or heals one random fault. It returns false if the chosen one is impossible now. At least two
-// members stay healthy.
+// injectRandom injects or heals one random fault. It returns false if the chosen fault does not apply in the current
+// state. At least two members stay healthy.
 func (w *testbed) injectRandom() bool {
 	present, callers := w.runningMembers(), w.running(w.calls)
 	switch n := w.random.IntN(100); {
@@ -81,7 +81,7 @@ func (w *testbed) injectRandom() bool {
 	case n < 30 && len(w.active) > 0:
 		w.heal(w.pick(w.activeKeys()))
 	case n < 42:
-		return w.inject("etcd's members", "etcd", "", memberFaults())
+		return w.inject("etcd's members", "etcd", "", etcdNodeFaults())
 	case n < 54:
 		return w.inject("etcd", "etcd", "", etcdFaults())
 	case n < 58:

@@ -24,7 +24,7 @@ type logEntry struct {
 	Partition string `json:"partition"`
 	Error     string `json:"error"`
 
-	// Start says where a partition starts. It is "" if that is a checkpoint, which is in SequenceNumber.
+	// Start describes where a partition starts. It is "" for a checkpoint, whose position is in SequenceNumber.
 	Start string `json:"start"`
 
 	// SequenceNumber is the sequence number of a checkpoint.
@@ -33,8 +33,8 @@ type logEntry struct {
 	Line string `json:"-"`
 }
 
-// consumerObserver receives what consumers print and log. It receives the lines of one stream in order, but is called
-// concurrently for different streams and consumers.
+// consumerObserver receives what consumers print and log. It receives the lines of each output in order, but is called
+// concurrently for different outputs and consumers.
 type consumerObserver interface {
 	Printed(consumer string, event printedEvent)
 	Logged(consumer string, entry logEntry)

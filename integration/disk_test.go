@@ -4,7 +4,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 )
 
-// slowDiskEdits makes etcd wait before each sync of its log. The file "slow" in the member's folder has the duration.
+// slowDiskEdits makes etcd wait before each WAL sync. The file "slow" in the etcd node's directory holds the duration.
 func slowDiskEdits() []build.Edit {
 	edit := build.Edit{Module: "go.etcd.io/etcd/client/pkg/v3", Package: "fileutil", File: "sync_linux.go"}
 	imports, sync := edit, edit

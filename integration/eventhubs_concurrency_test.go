@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
-// keyTest has processes that run runKeyConsumer, and when they have handled each event for the last time.
+// keyTest starts processes that run runKeyConsumer, and records when each event was last handled.
 type keyTest struct {
 	*hubTest
 
@@ -115,8 +115,8 @@ func (k *keyTest) requireInOrder(perPartition int) {
 	}
 }
 
-// One key of a partition fails for a long time, while a hundred thousand events of others are handled. The process is
-// killed meanwhile. In the end, all events are handled, and those of each key in order.
+// One key of a partition fails for a long time, while a hundred thousand events with other keys are handled. The
+// process is killed in the meantime. In the end, all events are handled, in order for each key.
 func TestOneKeyFailsForLong(t *testing.T) {
 	t.Parallel()
 	const events, healthy = 100_000, 100_000 - 100_000/allKeys
@@ -140,8 +140,8 @@ func TestOneKeyFailsForLong(t *testing.T) {
 	require.Empty(t, k.checkpoint().Ahead)
 }
 
-// Processes share a hub, and each handles 16 keys of a partition at a time. They are killed, paused and stopped at
-// random, and random keys fail for a while. No event is lost, and those of each key are in order.
+// Processes share a hub, and each handles 16 keys of a partition concurrently. They are killed, paused and stopped at
+// random, and random keys fail for a while. No event is lost, and each key's events are in order.
 func TestKeysStayInOrderInChaos(t *testing.T) {
 	t.Parallel()
 	lasts := 20 * time.Second
@@ -166,7 +166,7 @@ func TestKeysStayInOrderInChaos(t *testing.T) {
 		for done := 0; done < partitions; {
 			i, key := random.IntN(len(owners)), strconv.Itoa(random.IntN(allKeys))
 			k.fail(key)
-			// A process may still be ending after an earlier signal. Then signals fail, which does not matter.
+			// A process may still be exiting after an earlier signal. Signals then fail, which is harmless.
 			signals := []os.Signal{syscall.SIGKILL, syscall.SIGTERM, syscall.SIGSTOP, syscall.SIGCONT}
 			_ = processes[i].Signal(signals[random.IntN(len(signals))])
 			sleep(t, time.Duration(random.Int64N(int64(2*ttl))))

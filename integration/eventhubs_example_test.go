@@ -57,7 +57,7 @@ func TestExampleProgram(t *testing.T) {
 	}
 }
 
-// runExample starts the program, and records what it prints as events that name handled.
+// runExample starts the program, and records its output as events handled by name.
 func (s *hubTest) runExample(program, name string) (stop func()) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*awaitTimeout)
@@ -84,7 +84,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 		}
 	})
 	stop = sync.OnceFunc(func() {
-		// This fails if the process has already ended.
+		// This fails if the process has already exited.
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		reading.Wait()
 		if err := cmd.Wait(); err != nil {
@@ -95,7 +95,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 	return stop
 }
 
-// The diff in docs/from-the-processor.md leads from a program that compiles to the example program.
+// The diff in docs/from-the-processor.md turns a program that compiles into the example program.
 func TestPageShowsThePrograms(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -119,8 +119,8 @@ func (f *failureRecorder) await(t *testing.T, wanted error) error {
 	}
 }
 
-// A handler fails. Events that it had handled are not repeated, and the failed one is, although the partition started
-// at the latest event and had no checkpoint of a handled event.
+// A handler fails. Only the failed event is repeated, even though the partition started at the latest event and no
+// handled event had been checkpointed.
 func TestHandlerFailureLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 5})
@@ -190,8 +190,8 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 	require.Len(t, s.handled["1"], 10)
 }
 
-// A hub was deleted and created again, and a checkpoint without a sequence number is after its end. The error names the
-// partition and the solution, and the solution works. Other partitions are read.
+// A hub was deleted and recreated, and a checkpoint without a sequence number is past its end. The error names the
+// partition and the fix, and the fix works. Other partitions are still read.
 func TestRefusedCheckpoint(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -334,8 +334,7 @@ func (s *hubTest) requireMaxMoves(limit int) {
 	}
 }
 
-// Event Hubs cannot be reached when a consumer starts. The consumer waits for it. But if the host is unknown, the
-// consumer ends.
+// Event Hubs is unreachable when a consumer starts. The consumer waits for it, but exits if the host is unknown.
 func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})

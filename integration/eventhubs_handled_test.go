@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// sleepHandler returns a handler that takes d for each event, and stops when its context ends.
+// sleepHandler returns a handler that takes d for each event, and stops when its context is canceled.
 func sleepHandler(d time.Duration) func(context.Context, hubEvent) error {
 	return func(ctx context.Context, _ hubEvent) error {
 		select {

@@ -15,8 +15,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
-// A key is regenerated while partitions are read, and the file with the connection string gets the new key later. The
-// consumer continues where it was.
+// A key is regenerated while partitions are being read, and the connection string file is updated later. The consumer
+// resumes at its position.
 func TestAReplacedKeyIsReadFromItsFile(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})

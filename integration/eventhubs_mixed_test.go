@@ -100,8 +100,8 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 	}
 }
 
-// Consumers replace the SDK's processors one by one. While there are processors, consumers take their share from them,
-// and use their owner level. Later they use a higher one.
+// Consumers replace the SDK's Processors one by one. While Processors remain, consumers steal their share from them and
+// use the same owner level. Afterwards they use a higher one.
 func TestConsumersReplaceProcessors(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
@@ -109,13 +109,13 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
 	a := s.join("a", program{})
-	// A processor goes on reading a partition that it has lost, until it writes a checkpoint. So wait for all three.
+	// A Processor keeps reading a partition that it has lost until it writes a checkpoint, so wait for all three.
 	var held map[string]string
 	s.await("a, x and y read partitions", func() bool {
 		held = s.readers()
 		return len(slices.Compact(slices.Sorted(maps.Values(held)))) == 3
 	})
-	s.awaitMoreEvents(1000) // The processors balance five times meanwhile, and nobody takes a partition back.
+	s.awaitMoreEvents(1000) // The Processors rebalance five times, and none takes a partition back.
 	s.mu.Lock()
 	readers := s.readers()
 	s.mu.Unlock()
@@ -144,8 +144,8 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 	require.Empty(t, s.late)
 }
 
-// A processor cannot reach etcd for longer than the TTL, but continues to read. Another one continues from the last
-// checkpoints, and the store rejects the late ones of the first. Later the first one gets partitions again.
+// A Processor cannot reach etcd for longer than the TTL, but keeps reading. Another one resumes from the last
+// checkpoints, and the store rejects the first one's late checkpoints. Later the first one gets partitions again.
 func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
@@ -163,7 +163,7 @@ func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 	t.Logf("%d events were repeated", s.requireNoneLost())
 }
 
-// A processor joins consumers and steals partitions from them, as processors do among each other. This ends the
+// A Processor joins consumers and steals partitions from them, as Processors do from each other. This stops the
 // handlers, and no event is lost.
 func TestAProcessorJoinsConsumers(t *testing.T) {
 	t.Parallel()

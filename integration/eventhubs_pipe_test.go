@@ -70,7 +70,7 @@ type consumeProcess struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	pipe   *bufio.Reader
-	stderr strings.Builder // complete when the process has ended
+	stderr strings.Builder // complete once the process has exited
 }
 
 func (s *hubTest) startConsume(arguments ...string) *consumeProcess {

@@ -139,8 +139,8 @@ func (s *hubTest) command(arguments ...string) (string, error) {
 	return string(out), err
 }
 
-// An event always fails, and the partition or its key waits. "tenure event skip" skips it while the consumer runs. Only
-// that event is missing, also if later ones were handled before.
+// An event always fails and blocks its partition or key. "tenure event skip" skips it while the consumer runs. Only
+// that event is missing, even if later ones were already handled.
 func TestAnEventIsSkippedByHand(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
-// skippedHub is an event hub whose events 3, 4 and 5 were skipped.
+// skippedHub returns an event hub whose events 3, 4 and 5 were skipped.
 func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 	t.Helper()
 	s = newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
@@ -45,7 +45,7 @@ func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 	}
 }
 
-// A program reads skipped events from "tenure event replay", and ends at one of them. That event and the later ones
+// A program reads skipped events from "tenure event replay" and exits at one of them. That event and the later ones
 // keep their records.
 func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 	skipIfShort(t)
@@ -80,8 +80,8 @@ func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 	}
 }
 
-// An event hub was deleted and created again since events were skipped. The new hub has other events with these
-// numbers.
+// An event hub was deleted and recreated after events were skipped. In the new hub, their sequence numbers belong to
+// different events.
 func TestEventsOfAnEarlierHubAreNotReplayed(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

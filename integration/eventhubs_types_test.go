@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
-// Encoded events of clients in other languages. The SDK for Go cannot send all of them.
+// Events as clients in other languages encode them. The Go SDK cannot send some of them.
 const (
 	// The body is {"ok":true}.
 	jsonEvent = "005375 a0 0b 7b226f6b223a747275657d"

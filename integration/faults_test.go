@@ -34,12 +34,12 @@ type fault struct {
 	inject func(w *testbed, victim string) (heal func(), detail string)
 }
 
-// cutFromLeader leaves a member of etcd with clients that it cannot serve. The third member still tells it that there
-// is a leader, so it can neither follow nor win an election.
+// cutFromLeader leaves an etcd node with clients that it cannot serve. The third node still tells it that there is a
+// leader, so it can neither follow nor win an election.
 const cutFromLeader = "follower is disconnected from the leader only"
 
-// memberFaults returns the faults of etcd's members. With one member faulty there is still a quorum.
-func memberFaults() []fault {
+// etcdNodeFaults returns the faults of individual etcd nodes. One faulty node still leaves a quorum.
+func etcdNodeFaults() []fault {
 	kill := func(w *testbed, i int) func() {
 		w.etcd.Kill(i)
 		return func() { w.etcd.Restart(i) }
@@ -111,7 +111,7 @@ func memberFaults() []fault {
 	}
 }
 
-// etcdFaults returns the faults of etcd while its members run.
+// etcdFaults returns the faults of etcd that leave all its nodes running.
 func etcdFaults() []fault {
 	return []fault{
 		{"peers are slow", func(w *testbed, _ string) (func(), string) {
@@ -345,7 +345,7 @@ func (w *testbed) eachPeer(do func(*faultproxy.Proxy)) {
 	}
 }
 
-// healPeers heals the links between etcd's members and delivers the held messages.
+// healPeers heals the links between etcd nodes and delivers the held messages.
 func (w *testbed) healPeers() {
 	w.eachPeer(func(p *faultproxy.Proxy) { p.Heal(faultproxy.DeliverHeld) })
 	for i := range w.leaderResumed {
@@ -356,7 +356,7 @@ func (w *testbed) healPeers() {
 	w.peersCutSince = math.MaxInt64
 }
 
-// cutPeer cuts a link between etcd's members.
+// cutPeer cuts a link between etcd nodes.
 func (w *testbed) cutPeer(cut func(*faultproxy.Proxy), peer *faultproxy.Proxy) {
 	w.peersCutSince = min(w.peersCutSince, member.Now())
 	cut(peer)

@@ -47,8 +47,8 @@ func TestNewFilesAreRead(t *testing.T) {
 	require.Zero(t, f.repeated)
 }
 
-// fileConsumers is several processes of tenure consume that read a folder. Printed lines count by their text, in
-// whichever file they are.
+// fileConsumers is a set of "tenure consume" processes that read a folder. Printed lines are counted by their text,
+// regardless of their file.
 type fileConsumers struct {
 	*observations
 
@@ -163,7 +163,7 @@ func (r *fileConsumers) append(name string, lines ...string) {
 	require.NoError(r.t, errors.Join(err, file.Close()))
 }
 
-// The partitions of deleted files end: consumers close the files, and nothing about them stays in etcd.
+// The partitions of deleted files are removed: consumers close the files, and no record of them stays in etcd.
 func TestPartitionsOfDeletedFilesEnd(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t, "--ttl", "10s")
@@ -208,7 +208,7 @@ func TestPartitionsOfDeletedFilesEnd(t *testing.T) {
 	require.Zero(t, r.repeats)
 }
 
-// If a folder is not mounted, its files seem to be deleted. When they are back, consumers continue where they were.
+// While a folder is unmounted, its files appear deleted. When they are back, consumers resume at their positions.
 func TestAFolderThatIsNotMounted(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t, "--ttl", "10s")
@@ -317,6 +317,6 @@ func TestAClosedPipeEndsTheConsumer(t *testing.T) {
 	_, err = bufio.NewReader(stdout).ReadString('\n')
 	require.NoError(t, err)
 	require.NoError(t, stdout.Close())
-	_ = cmd.Wait() // ProcessState has the result.
+	_ = cmd.Wait() // The result is in ProcessState.
 	require.Equal(t, 141, cmd.ProcessState.ExitCode())
 }

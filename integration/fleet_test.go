@@ -20,14 +20,14 @@ import (
 const (
 	ttl = 2 * time.Second
 
-	// awaitTimeout limits each wait that has no timeout of its own.
+	// awaitTimeout is the default timeout of a wait.
 	awaitTimeout = 90 * time.Second
 
 	// logTail is the number of log entries per consumer that a failed test prints.
 	logTail = 40
 )
 
-// testFleet is several processes of tenure consume that share a stream and an etcd, and the record of their output.
+// testFleet is a set of "tenure consume" processes that share a stream and an etcd. It records their output.
 type testFleet struct {
 	*observations
 
@@ -232,7 +232,7 @@ func (f *testFleet) await(what string, condition func() bool) {
 	})
 }
 
-// hasExited is for conditions: the caller must hold the mutex.
+// hasExited reports whether a consumer has exited. The caller must hold the mutex, as conditions do.
 func (f *testFleet) hasExited(name string) bool {
 	_, exited := f.exited[name]
 	return exited
@@ -356,7 +356,7 @@ func (f *testFleet) logged(consumer, message string) []logEntry {
 	return f.loggedLocked(consumer, message)
 }
 
-// loggedLocked is logged for conditions: the caller must hold the mutex.
+// loggedLocked is logged for callers that hold the mutex, such as conditions.
 func (f *testFleet) loggedLocked(consumer, message string) []logEntry {
 	var found []logEntry
 	for _, entry := range f.entries[consumer] {
@@ -367,7 +367,7 @@ func (f *testFleet) loggedLocked(consumer, message string) []logEntry {
 	return found
 }
 
-// sleep lets a fault last for d.
+// sleep waits for d while a fault is active.
 func sleep(t *testing.T, fault time.Duration) {
 	t.Helper()
 	timer := time.NewTimer(fault)

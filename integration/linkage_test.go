@@ -23,11 +23,11 @@ func TestTheLayout(t *testing.T) {
 	} {
 		require.True(t, sourceHas(t, folder, has), "%s has no %s", folder, has)
 	}
-	// A claim compares the record's ModRevision and attaches the lease, and anyone who reads etcdstore sees that.
+	// etcdstore itself contains the claim, which compares the record's ModRevision and attaches the lease.
 	require.True(t, sourceHas(t, "etcdstore", "clientv3.WithLease(", `clientv3.Compare(clientv3.ModRevision(`))
 }
 
-// sourceHas reports whether a file in a folder of the module has all these texts.
+// sourceHas reports whether a file in a directory of the module contains all these texts.
 func sourceHas(t *testing.T, folder string, texts ...string) bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join("..", folder, "*.go"))

@@ -145,7 +145,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 	require.NoError(t, command.Wait())
 }
 
-// Commands that look at a stream leave its consumers alone. If they would need a link that has an owner, they say so.
+// Commands that inspect a stream do not disturb its consumers. If they would have to steal a link, they report that.
 func TestOnlyForceTakesLinks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -188,7 +188,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 	s.requireOnceInOrder()
 }
 
-// --force cannot change the checkpoints of an SDK's processor, so it must not take its links either.
+// --force cannot change the checkpoints of an SDK Processor, so it must not steal its links either.
 func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -201,8 +201,8 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	require.Zero(t, s.steals())
 }
 
-// "tenure consume" reads next to a reader that etcd does not know of, and takes over from a paused process, whose link
-// is still open. Only --exclusive disconnects others.
+// "tenure consume" reads alongside a reader that is not registered in etcd, and takes over from a paused process whose
+// link is still open. Only --exclusive disconnects other readers.
 func TestConsumeTakesNoLinks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

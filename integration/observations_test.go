@@ -30,7 +30,7 @@ func (o *observations) check(condition func() bool) bool {
 	return changed && condition()
 }
 
-// pollInterval is the time between two checko. Conditions take processor time, which measurements need.
+// pollInterval is the time between two checks. Evaluating conditions takes CPU time away from measurements.
 const pollInterval = 5 * time.Millisecond
 
 // await waits until condition is true. It fails after awaitTimeout with the text of state, or earlier if wrong returns

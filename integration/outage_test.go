@@ -29,7 +29,7 @@ func TestConsumersOutliveAnEtcdOutage(t *testing.T) {
 	f.requireRecovery(before, "etcd is back")
 }
 
-// The leader of three etcd members is paused for three times the TTL and resumes.
+// The leader of a three-node etcd is paused for three times the TTL and then resumes.
 func TestConsumersOutliveAPausedLeader(t *testing.T) {
 	t.Parallel()
 	const pause = 3 * ttl

@@ -22,8 +22,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// processGroup is the members of a group, each in its own process, and the record of their reports and of etcd's
-// history. Times are by member.Now.
+// processGroup runs the members of a group, each in its own process, and records their reports and etcd's history.
+// Times are on the clock of member.Now.
 type processGroup struct {
 	*observations
 
@@ -100,7 +100,7 @@ func newGroup(
 	return c
 }
 
-// reportEnv is the environment variable with the folder for reports.
+// reportEnv is the environment variable that names the directory for reports.
 const reportEnv = "TENURE_CHAOS_REPORTS"
 
 // killAll kills the running members. If the test failed, it also prints or writes their logs.
@@ -147,7 +147,7 @@ func (c *processGroup) start(names ...string) {
 	}
 }
 
-// signal sends a signal and returns the time after that.
+// signal sends a signal and returns the time just afterwards.
 func (c *processGroup) signal(name string, signal syscall.Signal) time.Duration {
 	c.t.Helper()
 	if signal == syscall.SIGTERM || signal == syscall.SIGKILL {

@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// shellExample matches an example for the shell on a page.
+// shellExample matches a shell example in a Markdown page.
 var shellExample = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
 
 // Every shell example in the README does what the README says, as pasted.

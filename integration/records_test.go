@@ -85,8 +85,8 @@ func (f *testFleet) requireGuarantees() (checkpoints int) {
 	return checkpoints
 }
 
-// requireClearOutput fails if standard output has a line that is not an event, or standard error one that is not a log
-// entry, such as a panic.
+// requireClearOutput fails if standard output contains anything but events, or standard error anything but log entries,
+// such as a panic.
 func (f *testFleet) requireClearOutput() {
 	f.t.Helper()
 	for name, entries := range f.entries {
@@ -129,8 +129,8 @@ func (f *testFleet) starts(at consumerPartition) (starts []int64) {
 	return starts
 }
 
-// requireForward checks that checkpoints increase. The one of a release may repeat the previous position, because the
-// owner does not wait for a pending write.
+// requireForward checks that checkpoints increase. The checkpoint of a release may repeat the previous position,
+// because the owner does not wait for a pending write.
 func (f *testFleet) requireForward(partition string, history []written) {
 	f.t.Helper()
 	last := int64(-2) // A file starts at -1.
@@ -163,7 +163,7 @@ func (f *testFleet) requirePrinted(partition string, history []written) {
 	}
 }
 
-// requireAcknowledged checks that etcd's history has each checkpoint that a consumer logged as written.
+// requireAcknowledged checks that etcd's history contains each checkpoint that a consumer logged as written.
 func (f *testFleet) requireAcknowledged(history map[string][]written) {
 	f.t.Helper()
 	for name := range f.consumers {

@@ -81,7 +81,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 		record.NullableNumber(reset(time.Now().Add(time.Hour).Format(time.RFC3339))["0"].Position))
 }
 
-// The SDK's processor starts at the position that the operator has set.
+// The SDK's Processor starts at the position that the operator has set.
 func TestAProcessorStartsAfterAReset(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -139,7 +139,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	require.Nil(t, record.NullableOffset(listed[2]))
 }
 
-// "tenure checkpoint reset" also works for files. Their lines have no time.
+// "tenure checkpoint reset" also works for files, whose lines have no timestamps.
 func TestAResetToTheEndOfFiles(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -28,7 +28,7 @@ func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	tool, err := build.Program("etcdutl", "integration/servers/etcdutl", "go.etcd.io/etcd/etcdutl/v3")
 	require.NoError(t, err)
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
-	for range 4 { // Each start has a higher raft term. The restored etcd begins with a low one again.
+	for range 4 { // Each start raises the Raft term. The restored etcd starts with a low one again.
 		etcd.Kill(0)
 		etcd.Restart(0)
 	}

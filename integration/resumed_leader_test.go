@@ -21,9 +21,9 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// TestResumedLeaders counts how often etcd ends leases early. It pauses etcd's leader for longer than the TTL and
-// renews leases with its successor, each confirmed by a read in the same Raft term. Then the former leader resumes. The
-// test does not use Tenure: it shows why guarantee G2 has an exception.
+// TestResumedLeaders counts how often etcd revokes leases early. It pauses etcd's leader for longer than the TTL and
+// renews leases with its successor, confirming each renewal with a read in the same Raft term. Then the former leader
+// resumes. The test does not use Tenure: it shows why guarantee G2 has an exception.
 func TestResumedLeaders(t *testing.T) {
 	trials, err := strconv.Atoi(os.Getenv("TENURE_WOKEN_LEADERS"))
 	if err != nil {
@@ -41,7 +41,7 @@ func TestResumedLeaders(t *testing.T) {
 	fmt.Printf("leases ended early in %d of %d trials\n", early, trials)
 }
 
-// pauseLeader pauses and resumes the leader, and returns how many of five leases ended early.
+// pauseLeader pauses and resumes the leader, and returns how many of five leases were revoked early.
 func pauseLeader(t *testing.T, etcd *etcdtest.Processes) (early int) {
 	t.Helper()
 	leader := etcd.Leader()
@@ -70,7 +70,8 @@ func pauseLeader(t *testing.T, etcd *etcdtest.Processes) (early int) {
 	return early
 }
 
-// endsEarly renews a lease until it ends, and reports whether it ended within its TTL after the last confirmed renewal.
+// endsEarly renews a lease until it is gone, and reports whether that happened within a TTL of the last confirmed
+// renewal.
 func endsEarly(ctx context.Context, client *clientv3.Client, id clientv3.LeaseID) bool {
 	var confirmed time.Time // when the latest confirmed renewal was sent
 	again := time.NewTicker(ttl / 20)

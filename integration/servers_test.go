@@ -47,7 +47,7 @@ func TestOtherEtcdVersions(t *testing.T) {
 	}
 }
 
-// etcdBinary builds the etcd server in a folder of servers.
+// etcdBinary builds the etcd server in a subdirectory of servers.
 func etcdBinary(t *testing.T, version string) string {
 	t.Helper()
 	skipIfShort(t)

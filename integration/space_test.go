@@ -18,8 +18,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// spaceAlarm controls etcd's alarm that it is out of space. A request to enable the alarm may arrive after a later one
-// to clear it, if it got no response. So a goroutine clears the alarm repeatedly while it should be off.
+// spaceAlarm controls etcd's NOSPACE alarm. A request to raise the alarm that got no response may arrive after a later
+// request to clear it, so a goroutine keeps clearing the alarm while it should be off.
 type spaceAlarm struct {
 	client *clientv3.Client
 

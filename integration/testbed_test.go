@@ -30,15 +30,15 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
-// testbed is an etcd with three members, a group, and callers of the store. All run in separate processes, with proxies
-// on the links between them. Tests inject faults, and the testbed records everything.
+// testbed is a three-node etcd, a group, and callers of the store. All run in separate processes, with proxies on the
+// links between them. Tests inject faults, and the testbed records everything.
 type testbed struct {
 	*processGroup
 
 	calls    *processGroup
 	operator *groupstest.Store // without a lease
 	etcd     *etcdtest.Processes
-	peers    map[string]*faultproxy.Proxy // from the other members to this one
+	peers    map[string]*faultproxy.Proxy // from the other etcd nodes to this one
 	links    map[string][]*faultproxy.Proxy
 	random   *rand.Rand
 	report   *runReport
@@ -54,7 +54,7 @@ type testbed struct {
 	revoked       map[string][]checker.Interval // leases that the operator revoked, by member
 	unconfirmed   []clientv3.LeaseID            // revocations without a response
 	leaderResumed []checker.Interval            // when paused leaders of etcd resumed
-	peersCutSince time.Duration                 // when a link between etcd's members was cut
+	peersCutSince time.Duration                 // when a link between etcd nodes was cut
 }
 
 // activeFault is a fault that has not been healed yet.
@@ -97,7 +97,7 @@ func newTestbedOn(t *testing.T, seed uint64, start func(...etcdtest.Option) *etc
 		cfg.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: peer.Addr()}}
 	})
 	client := etcdtest.NewClient(t, w.etcd.Endpoints(), func(cfg *clientv3.Config) {
-		cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = ttl, ttl // Some members will be paused.
+		cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = ttl, ttl // Some etcd nodes will be paused.
 	})
 	w.space = newSpaceAlarm(t, client)
 	var err error
@@ -212,11 +212,11 @@ func (w *testbed) stopProcess(name string, signal syscall.Signal) {
 	w.groupOf(name).signal(name, signal)
 }
 
-// recovery is the time limit until all partitions have an owner after the last fault: the TTL and a second (G6), and 5
-// s for an election of etcd, new connections, and assigned members that do not claim.
+// recovery is the time limit for all partitions to have an owner after the last fault: the TTL plus a second (G6), and
+// 5 s for an etcd election, new connections, and assigned members that do not claim.
 const recovery = ttl + time.Second + 5*time.Second
 
-// healAll ends all faults, waits until the running members share all partitions, and reports how long that took.
+// healAll heals all faults, waits until the running members share all partitions, and reports how long that took.
 func (w *testbed) healAll() {
 	w.t.Helper()
 	for len(w.active) > 0 {
@@ -270,9 +270,9 @@ func (w *testbed) activeKeys() []string { return slices.Sorted(maps.Keys(w.activ
 func (w *testbed) heal(key string) {
 	switch members := "etcd's members"; {
 	case key == members:
-		w.healPeers() // A member that starts needs its peers.
+		w.healPeers() // A starting etcd node needs its peers.
 	case key == "etcd" && w.active[members] != nil:
-		w.heal(members) // Healing etcd needs all members.
+		w.heal(members) // Healing etcd needs all its nodes.
 	}
 	a := w.active[key]
 	delete(w.active, key)
@@ -298,8 +298,8 @@ func (w *testbed) resources(name string) (latest member.Report) {
 	return latest
 }
 
-// finish stops all processes after all faults are healed, and checks the records. first has the initial resources of
-// firstMember.
+// finish stops all processes after all faults are healed, and checks the records. first is the initial resource usage
+// of firstMember.
 func (w *testbed) finish(first member.Report) {
 	w.t.Helper()
 	var found checker.Violations

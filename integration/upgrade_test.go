@@ -16,8 +16,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// The three members of etcd are upgraded one after the other, from 3.5 to 3.6 and then to 3.7, as docs/operations.md
-// describes. A group writes checkpoints all the time. No event is lost or repeated.
+// The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/operations.md describes. A
+// group writes checkpoints throughout. No event is lost or repeated.
 func TestEtcdIsUpgradedUnderAGroup(t *testing.T) {
 	t.Parallel()
 	etcd35, etcd36, etcd37 := etcdBinary(t, "etcd35"), etcdBinary(t, "etcd36"), memberBinary(t)
@@ -46,7 +46,7 @@ func TestEtcdIsUpgradedUnderAGroup(t *testing.T) {
 
 	etcd.Replace(0, etcd36)
 	awaitHealthy(t, c.client, etcd.Endpoints())
-	etcd.Replace(0, etcd35) // Members can go back to the old version while others have it.
+	etcd.Replace(0, etcd35) // A node can be downgraded while others still run the old version.
 	replaceAll("3.6", etcd36)
 	replaceAll("3.6", etcd36, snapshotCount(1)) // 3.7 cannot read what 3.5 has written to the log.
 	replaceAll("3.7", etcd37, snapshotCount(embed.NewConfig().SnapshotCount))
@@ -57,7 +57,7 @@ func TestEtcdIsUpgradedUnderAGroup(t *testing.T) {
 	t.Logf("%d events, %d checkpoints", stats.Events, stats.Checkpoints)
 }
 
-// awaitHealthy waits until `etcdctl endpoint status` would show that all is well: no errors, one leader, and no member
+// awaitHealthy waits until `etcdctl endpoint status` would show a healthy cluster: no errors, one leader, and no node
 // behind the first one.
 func awaitHealthy(t *testing.T, client *clientv3.Client, endpoints []string) {
 	t.Helper()
@@ -67,7 +67,8 @@ func awaitHealthy(t *testing.T, client *clientv3.Client, endpoints []string) {
 	})
 }
 
-// awaitStatus waits until a condition is true for the status of each member. It also gets the status of the first one.
+// awaitStatus waits until a condition holds for the status of each etcd node. The condition also receives the status of
+// the first node.
 func awaitStatus(
 	t *testing.T, client *clientv3.Client, endpoints []string, condition func(first, status *clientv3.StatusResponse) bool,
 ) {

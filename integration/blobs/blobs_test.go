@@ -37,7 +37,7 @@ const (
 	folded    = "example.servicebus.windows.net/orders/$default"
 )
 
-// storageTest has an Azurite, an etcd, and the tenure command.
+// storageTest holds an Azurite, an etcd, and the tenure command.
 type storageTest struct {
 	*azurite.Server
 
@@ -74,7 +74,7 @@ func (w *storageTest) newContainer() *blobContainer {
 	return s
 }
 
-// put writes a blob with metadata, as clients do that the tests do not run.
+// put writes a blob with metadata, imitating the clients that the tests do not run.
 func (s *blobContainer) put(name string, metadata map[string]string) {
 	s.test.t.Helper()
 	pointers := make(map[string]*string)
@@ -247,8 +247,8 @@ func (s *blobContainer) putText(name, text string) {
 	require.NoError(s.test.t, err)
 }
 
-// Old versions of Azure Functions and EventProcessorHost wrote JSON. After an update, a container may have both
-// formats. An import names the partitions that have only the old one.
+// Old versions of Azure Functions and EventProcessorHost wrote JSON. After an update, a container may contain both
+// formats. An import lists the partitions that exist only in the old one.
 func TestOlderLayout(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
@@ -264,7 +264,7 @@ func TestOlderLayout(t *testing.T) {
 	require.Regexp(t, `only checkpoints of retired clients.*\["1", ?"3"\]`, r.log)
 }
 
-// An export writes names in each spelling that the container has, so a Go client finds its checkpoints.
+// An export writes names in every spelling found in the container, so that a Go client finds its checkpoints.
 func TestEverySpellingIsWritten(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)

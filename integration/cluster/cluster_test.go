@@ -1,4 +1,4 @@
-// Package cluster tries the chart and the manifests in a real Kubernetes. "make cluster" runs its test.
+// Package cluster tests the chart and the manifests in a real Kubernetes cluster. "make cluster" runs it.
 package cluster
 
 import (
@@ -40,7 +40,7 @@ func (c *cluster) await(want, script string) {
 	require.Eventually(c, func() bool { return c.sh(script) == want }, 3*time.Minute, 200*time.Millisecond, "%s", script)
 }
 
-// keepLogs links the logs of all containers, because the kubelet deletes those of pods that are gone.
+// keepLogs hard-links the logs of all containers, because the kubelet deletes the logs of removed pods.
 func (c *cluster) keepLogs(ctx context.Context) {
 	for tick := time.NewTicker(100 * time.Millisecond); ctx.Err() == nil; <-tick.C {
 		logs, _ := filepath.Glob(filepath.Join(c.state, "pods/*/*/*/*.log")) // of each node, pod and container
@@ -110,7 +110,7 @@ func (c *cluster) awaitProgress() {
 	}, 3*time.Minute, 200*time.Millisecond, "all partitions are handled")
 }
 
-// requirePageFrom fails unless the pods of a namespace can read the monitor's page, and those of another one cannot.
+// requirePageFrom fails unless pods in one namespace can read the monitor's page and pods in another cannot.
 func requirePageFrom(c *cluster, allowed string) {
 	c.Helper()
 	const other = "elsewhere"
@@ -134,7 +134,7 @@ func requirePrivateRegistry(c *cluster) {
 	c.sh("kubectl delete pod stranger --wait=false -n kube-public")
 }
 
-// TestCluster does what deploy/README.md says, and then what happens to a fleet in its first days.
+// TestCluster follows deploy/README.md, and then puts the fleet through the typical events of its first days.
 func TestCluster(t *testing.T) {
 	state := os.Getenv("TENURE_CLUSTER")
 	if state == "" {
@@ -167,7 +167,7 @@ func TestCluster(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```(sh|yaml)\n(.*?)```").FindAllStringSubmatch(chapters, -1)
 	for _, block := range blocks {
 		if block[1] == "yaml" {
-			// Three nodes on one machine are slow, and must not lose leases for that.
+			// Three nodes on one machine are slow, which must not cost them their leases.
 			values := strings.Replace(block[2], "--partitions=64]", "--partitions=12]\n  ttlSeconds: 15", 1)
 			require.NoError(t, os.WriteFile(filepath.Join(c.folder, "my-values.yaml"), []byte(values), 0o600))
 		}

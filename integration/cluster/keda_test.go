@@ -107,9 +107,9 @@ func startScaling(c *cluster) *scaling {
 	return s
 }
 
-// silenceMonitor gives the chart's ScaledObject a fleet of two pods, and a monitor that then no longer responds. The
-// function that it returns fails unless the pods still run after two cooldowns. Without a fallback, they do not: see
-// decision 34.
+// silenceMonitor gives the chart's ScaledObject a fleet of two pods and a monitor that then stops responding. The
+// returned function fails unless the pods are still running after two cooldowns. Without a fallback they would not be:
+// see decision 34.
 func silenceMonitor(c *cluster) (requirePods func(*cluster)) {
 	c.Helper()
 	var silent atomic.Bool
@@ -169,7 +169,7 @@ func (s *scaling) observe() sample {
 	return now
 }
 
-// follow lets events arrive until a condition has been true for a time. The number of replicas must only change in one
+// follow produces events until a condition has held for some time. The number of replicas may change in only one
 // direction: up if sign is 1, and down if it is -1.
 func (s *scaling) follow(what string, sign int, last time.Duration, condition func(sample) bool) {
 	s.Helper()
@@ -193,8 +193,8 @@ func (s *scaling) follow(what string, sign int, last time.Duration, condition fu
 	}
 }
 
-// run lets KEDA's operator scale the fleet: from none to enough for a backlog, down to what a steady stream needs, to
-// none when nothing comes, and up again.
+// run has KEDA scale the fleet: from zero to enough for a backlog, down to what a steady stream needs, to zero when no
+// events arrive, and up again.
 func (s *scaling) run(c *cluster) {
 	s.cluster, s.began = c, time.Now()
 	if *picture != "" {

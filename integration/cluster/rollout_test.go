@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireFewMoves restarts the fleet, and fails if more than its partitions and one pod's share of them move.
+// requireFewMoves restarts the fleet, and fails if there are more moves than its partitions plus one pod's share.
 func requireFewMoves(c *cluster, fleet string) {
 	c.Helper()
 	const partitions = 12
@@ -27,7 +27,7 @@ func requireFewMoves(c *cluster, fleet string) {
 	require.LessOrEqual(c, moves, partitions+(partitions+pods-1)/pods)
 }
 
-// moves returns how often an event of the fleet was printed by another container than the event before it.
+// moves counts the events that were printed by a different container than the preceding event.
 func (c *cluster) moves() (moves int) {
 	c.Helper()
 	logs, err := filepath.Glob(filepath.Join(c.state, "kept", "*_billing-fleet-*.log"))

@@ -18,7 +18,7 @@ func rollOutService(c *cluster) {
 	require.NotNil(c, install)
 	values, err := os.ReadFile("../../examples/service/values.yaml")
 	require.NoError(c, err)
-	// Three nodes on one machine are slow, and must not lose leases for that.
+	// Three nodes on one machine are slow, which must not cost them their leases.
 	slow := strings.Replace(string(values), "fleet:\n", "fleet:\n  ttlSeconds: 30\n", 1)
 	require.NoError(c, os.WriteFile(c.folder+"/values.yaml", []byte(slow), 0o600))
 	awaitProgress := func() {

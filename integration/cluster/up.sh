@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# up.sh COMMAND...: runs a command beside a real Kubernetes with three nodes, which ends with the command. kubectl and helm are
-# in the command's PATH. It needs root, Debian's packages, npm's and the Go module proxy.
+# up.sh COMMAND... starts a real three-node Kubernetes cluster, runs a command, and stops the cluster. kubectl and helm
+# are in the command's PATH. It requires root, and access to Debian's packages, npm and the Go module proxy.
 #
-# micromamba installs Kubernetes and Helm. Without it, or with NEWEST=1, they are built from their Go modules, in a newer
-# version, which takes an hour or more the first time. containerd, etcd, CoreDNS, kube-router and KEDA are always built. All is
-# kept in bin/cluster. If a build is interrupted, it continues where it was. Then the cluster starts within half a minute.
+# micromamba installs Kubernetes and Helm. Without it, or with NEWEST=1, newer versions are built from their Go modules,
+# which takes an hour or more the first time. containerd, etcd, CoreDNS, kube-router and KEDA are always built.
+# Everything is cached in bin/cluster, and an interrupted build resumes. After that, the cluster starts within half a
+# minute.
 #
-# The cluster has network, process and mount namespaces of its own, and no route to the outside. All pods are on one bridge,
-# where kube-router enforces network policies. With IPV6=1, nodes, pods and services have only IPv6. A registry at
-# localhost:5000 has the image tenure:0.1.0, for the user "cluster" with the password "secret".
+# The cluster has its own network, PID and mount namespaces, and no route to the outside. All pods are on one bridge,
+# where kube-router enforces network policies. With IPV6=1, nodes, pods and services are IPv6-only. A registry at
+# localhost:5000 serves the image tenure:0.1.0 to the user "cluster" with the password "secret".
 set -euo pipefail
 source "$(dirname "$0")/../node.sh"
 newest=1.37.2 # of Kubernetes, also in deploy/README.md
@@ -18,7 +19,7 @@ state=$folder/state                            # and logs of the latest cluster
 [[ ${NEWEST:-} ]] || command -v micromamba > /dev/null || export NEWEST=1
 if [[ ${NEWEST:-} ]]; then programs=$folder/kubernetes-$newest; else programs=$("$repository/integration/kubernetes.sh"); fi
 export PATH=$folder/bin:$programs:$PATH KUBECONFIG=$state/kubeconfig TENURE_CLUSTER=$state
-# With sudo, git refuses to tell the version of a repository that belongs to somebody else.
+# Under sudo, git refuses to report the version of a repository that another user owns.
 export GOFLAGS="${GOFLAGS:-} -buildvcs=false"
 
 # address NODE N prints the address of a node's Nth pod. With NODE 0, it is that of the control plane, or of node N - 1.
@@ -34,7 +35,7 @@ fi
 gateway=$(address 0 1)
 export TENURE_CLUSTER_GATEWAY=$gateway # where pods reach the command
 
-# Nobody debugs these programs, and most of them have little to do. Without optimizations they compile much sooner.
+# These programs are never debugged, and most have little to do. They compile much faster without optimizations.
 stripped=(-ldflags '-s -w' -gcflags 'all=-dwarf=false')
 unoptimized=(-ldflags '-s -w' -gcflags 'all=-dwarf=false -N -l')
 
@@ -78,7 +79,7 @@ binaries() {
 	mv "$folder/bin/server" "$folder/bin/etcd"
 }
 
-# The go.mod of Kubernetes names its own parts as v0.0.0, which no proxy has, so their releases replace them.
+# Kubernetes' go.mod requires its own modules at v0.0.0, which no proxy serves, so replace them with their releases.
 kubernetes() {
 	mkdir -p "$folder/source"
 	cd "$folder/source"
@@ -115,7 +116,7 @@ registry() {
 	rm docker-registry_*.deb
 }
 
-# KEDA needs older releases of the parts of Kubernetes, so it is built in its own module.
+# KEDA needs older releases of the Kubernetes modules, so it is built in its own module.
 kedaModule() { go mod download -json github.com/kedacore/keda/v2@v2.20.2 | sed -n 's/.*"Dir": "\(.*\)".*/\1/p'; }
 
 keda() {
@@ -284,7 +285,7 @@ node() { # is process 1 of a node: when it is killed, the pods and mounts of the
 		# Otherwise the kubelet deletes images and stops pods if the machine's disk is nearly full.
 		imageGCHighThresholdPercent: 100
 		evictionHard: {nodefs.available: 0%, nodefs.inodesFree: 0%, imagefs.available: 0%, imagefs.inodesFree: 0%}
-		# Containers need no hierarchy of control groups here, and then it does not matter which version the machine has.
+		# Containers need no cgroup hierarchy here, so the machine's cgroup version does not matter.
 		failCgroupV1: false
 		cgroupDriver: cgroupfs
 		cgroupsPerQOS: false
@@ -317,12 +318,12 @@ case $1 in
 		GOBIN=$folder/bin go install "${unoptimized[@]}" github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@v2.10.0
 	[[ -x $folder/bin/keda-adapter ]] || (keda)
 	(images)
-	# The cluster has no route to where the command's own modules and packages are.
+	# The cluster has no route to the registries that the command's modules and packages come from.
 	command -v npm > /dev/null || command -v micromamba > /dev/null || packages nodejs npm
 	node_at_least 20 "$folder/node"
 	(cd "$repository" && go mod download && npm ci --silent --prefix integration/hubsim)
 	rm -rf "$state"
-	# The kubelet changes these for the whole machine, and leaves control groups.
+	# The kubelet changes these for the whole machine, and leaves cgroups behind.
 	settings=$(sysctl vm.overcommit_memory vm.panic_on_oom kernel.panic{,_on_oops} kernel.keys.root_max{keys,bytes})
 	trap 'sysctl -qp - <<< "$settings"; find /sys/fs/cgroup -depth -path "*/k8s.io*" -type d -exec rmdir {} + 2> /dev/null' EXIT
 	unshare --net --mount --pid --fork --kill-child --mount-proc "$0" --inside "$@"

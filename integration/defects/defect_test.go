@@ -39,7 +39,7 @@ func All() []Defect {
 	before, _ := k.cluster.latest()
 	read, err`),
 		}, simulation},
-		{"When trust ends, a handler's context ends only by a timer, not also when the handler checks it", []build.Edit{
+		{"When trust ends, only a timer cancels a handler's context, not the handler's own check", []build.Edit{
 			edit("balancer/internal/runstate", "run.go", `		c.run.end(err)
 `, ``),
 		}, simulation},
@@ -51,7 +51,7 @@ func All() []Defect {
 			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn`,
 				`[]clientv3.Cmp{clientv3.Compare(clientv3.LeaseValue(o.key), "=", o.term.ID()), txn`),
 		}, simulation},
-		{"The fence only compares that the partition has an owner", []build.Edit{
+		{"The fence only checks that the partition has an owner", []build.Edit{
 			edit("etcdstore", "ownership.go", `{ return txn.Unchanged(o.key, o.revision) }`,
 				`{
 	_ = txn.Unchanged("", o.revision)
@@ -66,7 +66,7 @@ func All() []Defect {
 			edit("etcdstore", "checkpoint.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,
 				`unchanged := clientv3.Compare(clientv3.ModRevision(key), ">", -1)`),
 		}, Finder{"etcdstore", "TestSetCheckpointIsAppliedOnce"}},
-		{"An owner takes its own late checkpoint for that of another client", []build.Edit{
+		{"An owner mistakes its own late checkpoint for another client's", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `isOwned && slices.Contains(o.unsettled`, `false && slices.Contains(o.unsettled`),
 		}, Finder{"etcdstore", "TestALateCopyIsNoConflictForItsOwner"}},
 		{"A claim replaces a record whose last checkpoint is in flight", []build.Edit{
@@ -75,11 +75,11 @@ func All() []Defect {
 		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
 			edit("internal/processorstore", "store.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
 		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
-		{"Nobody looks whether a claim with an unknown outcome has replaced a record", []build.Edit{
+		{"A claim with an unknown outcome is not checked for having replaced a record", []build.Edit{
 			edit("etcdstore", "claim.go", `	if result.Repeated && (result.Err != nil || `,
 				`	if result.Repeated && result.Err == nil && (`),
 		}, Finder{"etcdstore", "TestUnansweredRestartIsReleased"}},
-		{"Nobody deletes the record of a claim with an unknown outcome", []build.Edit{
+		{"The record of a claim with an unknown outcome is never deleted", []build.Edit{
 			edit("etcdstore", "audit.go", `s.isOrphan(d.key, found[i], term) {`,
 				`s.isOrphan(d.key, found[i], term) && false {`),
 		}, simulation},
@@ -93,7 +93,7 @@ func All() []Defect {
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
 			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
 		}, Finder{"balancer", "TestPartitionsGrow"}},
-		{"A claim does not find out that the owner has lost the partition", []build.Edit{
+		{"A claim does not detect that the owner has lost the partition", []build.Edit{
 			edit("etcdstore", "claim.go", `	if c.orNone {
 `, `	if c.continues != nil {
 		cond.If = nil
@@ -101,10 +101,10 @@ func All() []Defect {
 	if c.orNone {
 `),
 		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
-		{"A claim believes a member of etcd that has been cut off", []build.Edit{
+		{"A claim trusts an isolated etcd node", []build.Edit{
 			edit("internal/txn", "client.go", `	if len(then)+len(otherwise) == 0 && `, `	if false && `),
 		}, Finder{"etcdstore", "TestAnOutdatedMemberConfirmsNoClaim"}},
-		{"A member claims an assigned partition without comparing that it is unowned", []build.Edit{
+		{"A member claims an assigned partition without checking that it is unowned", []build.Edit{
 			edit("etcdstore", "claim.go", `	if c.orNone {
 `, `	if c.replaces == 0 {
 		cond.If = nil
@@ -121,7 +121,7 @@ func All() []Defect {
 			return err
 `),
 		}, simulation},
-		{"The time limit for draining has no effect", []build.Edit{
+		{"The drain timeout has no effect", []build.Edit{
 			edit("balancer", "run.go", `		r.Abort(ErrDrainTimeout)
 `, ``),
 		}, simulation},
@@ -186,7 +186,7 @@ func All() []Defect {
 				`time.AfterFunc(time.Hour, p.stop)`),
 			edit("internal/groups", "planner.go", `p.pause.Reset(maxPlannerPause)`, `_ = p.pause`),
 		}, Finder{"internal/groups", "TestAPlannerThatHangsIsReplaced"}},
-		{"A blocked log holds up its callers", []build.Edit{
+		{"A blocked log blocks its callers", []build.Edit{
 			edit("internal/loglimit", "loglimit.go", `	c.calls.Do(func() {`, `	func(write func()) { write() }(func() {`),
 		}, Finder{"internal/loglimit", "TestABlockedLogHoldsUpNobody"}},
 		{"The planner relies on its watch alone to learn of changes", []build.Edit{
@@ -211,10 +211,10 @@ func All() []Defect {
 		{"A consumer releases a partition without flushing what the handler has collected", []build.Edit{
 			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.handled > d.durable:`, `	case false:`),
 		}, Finder{"balancer/consumer", "TestSinksAreFlushedBeforeAPartitionMoves"}},
-		{"A process with the owner id of another one does not ask whether that one is dead", []build.Edit{
+		{"A process that reuses an owner id does not check that its holder is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!liveness.IsDead(stored.Lock)`, `!liveness.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
-		{"Any unlocked file with the name of a lock proves a death", []build.Edit{
+		{"Any unlocked file with the lock's name counts as proof that its holder is dead", []build.Edit{
 			edit("internal/liveness", "lock_linux.go", `nameOf(nonce, boot, info) != name`, `nameOf(nonce, boot, info) == ""`),
 		}, Finder{"internal/liveness", "TestOtherFilesProveNothingAndStay"}},
 		{"The planner deletes a foreign key as a stale assignment", []build.Edit{

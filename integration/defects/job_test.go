@@ -12,7 +12,7 @@ func jobs() []Defect {
 		{"A part is done when a drain comes between two of its steps", []build.Edit{
 			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
 		}, Finder{job, "TestStepsContinueAfterEachShutdown"}},
-		{"A part is given up although only its machine is broken", []build.Edit{
+		{"A part is abandoned although only its machine is broken", []build.Edit{
 			edit(job, "give_up.go", `(h.permanent || isPermanent(group.Snapshot, o))`, `true`),
 		}, Finder{job, "TestPartIsNotGivenUpBeforeAnotherProcessHasTried"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{

@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// Each alert fires for its series in alerts_test.yaml, and for no others. That file has promtool's format. Building
+// Each alert fires for its series in alerts_test.yaml, and for no others. That file is in promtool's format. Building
 // promtool takes minutes, so the test uses its packages.
 func TestAlertsFireWhenTheyShould(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/alerts_test.yaml")

@@ -60,7 +60,7 @@ func helm(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// The default TTL depends on etcd, so the chart must not replace it with one of its own.
+// The default TTL depends on etcd, so the chart must not override it with its own default.
 func TestTheChartPassesATTLOnlyIfItIsGiven(t *testing.T) {
 	const name = "TENURE_TTL"
 	require.NotContains(t, helm(t, "template", "../../deploy/chart"), name)
@@ -71,7 +71,7 @@ func TestTheChartIsWellFormed(t *testing.T) {
 	t.Log(helm(t, "lint", "--strict", "../../deploy/chart"))
 }
 
-// The schema of the chart's values has exactly the keys in values.yaml, and rejects all others.
+// The schema of the chart's values lists exactly the keys in values.yaml, and rejects all others.
 func TestMisspelledValuesAreRejected(t *testing.T) {
 	type schema struct {
 		Properties           map[string]schema
@@ -167,7 +167,7 @@ func TestTheChartFitsEveryEtcd(t *testing.T) {
 	}
 }
 
-// The monitor never gets the fleet's login, which may write. The chart asks for another one.
+// The monitor never gets the fleet's credentials, which allow writes. The chart requires separate ones.
 func TestTheMonitorHasItsOwnLogin(t *testing.T) {
 	program, err := installHelm()
 	require.NoError(t, err)
@@ -181,7 +181,7 @@ func TestTheMonitorHasItsOwnLogin(t *testing.T) {
 		require.Error(t, err, c.fleet)
 		require.Contains(t, string(out), "monitor.etcd needs")
 		chart(t, "--set="+c.fleet, "--set=monitor.enabled=false")
-		chart(t, "--set="+c.fleet, "--set=fleet.enabled=false") // The login is the monitor's.
+		chart(t, "--set="+c.fleet, "--set=fleet.enabled=false") // The credentials are the monitor's.
 
 		secrets := make(map[string]string)
 		for _, o := range chart(t, "--set="+c.fleet, "--set="+c.monitor) {
@@ -197,7 +197,7 @@ func TestTheMonitorHasItsOwnLogin(t *testing.T) {
 	}
 }
 
-// The monitor responds to the names of its ingress, and to those that the values add. It refuses all others.
+// The monitor serves the host names of its ingress and any that the values add. It rejects all others.
 func TestTheMonitorKnowsItsNames(t *testing.T) {
 	for _, c := range []struct{ settings, want string }{
 		{"monitor.ingress.hosts={unused.example}", ""},
@@ -219,8 +219,8 @@ func TestTheMonitorKnowsItsNames(t *testing.T) {
 	}
 }
 
-// The monitor can log in to an etcd with passwords, with the arguments and the environment from the chart. It
-// understands the request that KEDA sends.
+// With the chart's arguments and environment, the monitor can authenticate to an etcd that uses passwords. It also
+// serves the request that KEDA sends.
 func TestTheChartsMonitorServes(t *testing.T) {
 	const password = "pass:word"
 	etcd := etcdtest.Start(t)

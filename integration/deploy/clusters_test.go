@@ -50,7 +50,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	install.Stderr = &failure
 	programs, err := install.Output()
 	if err != nil {
-		t.Skip(failure.String()) // Also in continuous integration, because some machines cannot reach conda-forge.
+		t.Skip(failure.String()) // Even in CI, because some machines cannot reach conda-forge.
 	}
 	bin, folder := strings.TrimSpace(string(programs)), t.TempDir()
 	address := etcdtest.FreeAddress(t)
@@ -172,7 +172,7 @@ func requireKept(t *testing.T, path string, want, got any) {
 	}
 }
 
-// Clusters accept the chart and the manifests, with the values that deploy/README.md names for them. There are no
+// Clusters accept the chart and the manifests, with the values that deploy/README.md lists for them. There are no
 // nodes.
 func TestClustersAcceptTheManifests(t *testing.T) {
 	c := startControlPlane(t)
@@ -185,7 +185,7 @@ func TestClustersAcceptTheManifests(t *testing.T) {
 	readme, err := os.ReadFile("../../deploy/README.md")
 	require.NoError(t, err)
 
-	// Each namespace has the rules of Pod Security for untrusted programs, and a quota.
+	// Each namespace has the "restricted" Pod Security level and a quota.
 	const restricted = "pod-security.kubernetes.io/enforce=restricted"
 	byFile := make(map[string][]object)
 	for _, o := range manifests(t) {

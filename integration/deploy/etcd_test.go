@@ -32,8 +32,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// members are the etcd members of the manifest, as processes of this machine.
-type members struct {
+// etcdNodes runs the manifest's etcd nodes as local processes.
+type etcdNodes struct {
 	*testing.T
 
 	program, secrets string
@@ -44,16 +44,16 @@ type members struct {
 	health           []string
 }
 
-// newMembers chooses the addresses of the members. They use the Secrets in this folder.
-func newMembers(t *testing.T, secrets string) *members {
+// newEtcdNodes chooses the addresses of the etcd nodes. They use the Secrets in the given directory.
+func newEtcdNodes(t *testing.T, secrets string) *etcdNodes {
 	t.Helper()
-	return newMembersAt(t, secrets, "127.0.0.1")
+	return newEtcdNodesAt(t, secrets, "127.0.0.1")
 }
 
-// newMembersAt is newMembers with the address at which the members listen.
-func newMembersAt(t *testing.T, secrets, host string) *members {
+// newEtcdNodesAt is newEtcdNodes with an explicit listen address.
+func newEtcdNodesAt(t *testing.T, secrets, host string) *etcdNodes {
 	t.Helper()
-	m := &members{T: t, secrets: secrets, program: program(t, "deploy/etcd", ".", "go.etcd.io/etcd/server/v3")}
+	m := &etcdNodes{T: t, secrets: secrets, program: program(t, "deploy/etcd", ".", "go.etcd.io/etcd/server/v3")}
 	for _, o := range manifests(t) {
 		if o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" {
 			m.set = decode[apps.StatefulSet](t, o)
@@ -81,11 +81,11 @@ func newMembersAt(t *testing.T, secrets, host string) *members {
 	return m
 }
 
-func (m *members) container() core.Container { return m.set.Spec.Template.Spec.Containers[0] }
-func (m *members) args() []string            { return slices.Clone(m.container().Args) }
+func (m *etcdNodes) container() core.Container { return m.set.Spec.Template.Spec.Containers[0] }
+func (m *etcdNodes) args() []string            { return slices.Clone(m.container().Args) }
 
-// start starts a member with these arguments of the manifest.
-func (m *members) start(i int, args []string) {
+// start starts an etcd node with the given arguments from the manifest.
+func (m *etcdNodes) start(i int, args []string) {
 	m.Helper()
 	for n, arg := range args {
 		args[n] = m.replace[i].Replace(strings.ReplaceAll(arg, "$(POD_NAME)", fmt.Sprintf("etcd-%d", i)))
@@ -104,15 +104,15 @@ func (m *members) start(i int, args []string) {
 	})
 }
 
-// stop ends a member like Kubernetes.
-func (m *members) stop(i int) {
+// stop stops an etcd node as Kubernetes would.
+func (m *etcdNodes) stop(i int) {
 	m.Helper()
 	require.NoError(m, m.processes[i].Process.Signal(syscall.SIGTERM))
 	_ = m.processes[i].Wait() // etcd ends by the signal.
 }
 
-// awaitReady waits until a member responds to all probes.
-func (m *members) awaitReady(i int) {
+// awaitReady waits until an etcd node responds to all probes.
+func (m *etcdNodes) awaitReady(i int) {
 	m.Helper()
 	c := m.container()
 	for _, probe := range []*core.Probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
@@ -128,7 +128,7 @@ func (m *members) awaitReady(i int) {
 }
 
 // certificate returns the TLS settings of a client with the certificate in this Secret, or without one.
-func (m *members) certificate(secret string) *tls.Config {
+func (m *etcdNodes) certificate(secret string) *tls.Config {
 	m.Helper()
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
 	ca, err := os.ReadFile(filepath.Join(m.secrets, "etcd-server-tls", "ca.crt"))
@@ -143,8 +143,8 @@ func (m *members) certificate(secret string) *tls.Config {
 	return config
 }
 
-// client returns a client of all members.
-func (m *members) client() *clientv3.Client {
+// client returns a client of all etcd nodes.
+func (m *etcdNodes) client() *clientv3.Client {
 	m.Helper()
 	client, err := clientv3.New(clientv3.Config{Endpoints: m.clients, TLS: m.certificate("billing-etcd-tls")})
 	require.NoError(m, err)
@@ -152,8 +152,8 @@ func (m *members) client() *clientv3.Client {
 	return client
 }
 
-// askPeer asks a member who the others are, at the port for its peers.
-func (m *members) askPeer(i int, secret string) error {
+// askPeer requests the member list from an etcd node's peer port.
+func (m *etcdNodes) askPeer(i int, secret string) error {
 	m.Helper()
 	transport := &http.Transport{TLSClientConfig: m.certificate(secret), DisableKeepAlives: true}
 	response, err := (&http.Client{Transport: transport}).Get(m.peers[i] + "/members")
@@ -164,8 +164,8 @@ func (m *members) askPeer(i int, secret string) error {
 	return response.Body.Close()
 }
 
-// requirePeersOnly fails if the member's port for its peers is open to others.
-func (m *members) requirePeersOnly(i int) {
+// requirePeersOnly fails if an etcd node's peer port accepts clients other than its peers.
+func (m *etcdNodes) requirePeersOnly(i int) {
 	m.Helper()
 	require.NoError(m, m.askPeer(i, "etcd-server-tls"))
 	for _, secret := range []string{"billing-etcd-tls", "tenure-monitor-etcd-tls", "root-etcd-tls", ""} {
@@ -173,12 +173,12 @@ func (m *members) requirePeersOnly(i int) {
 	}
 }
 
-// The three etcd members of the manifest form a cluster with TLS, respond to the probes, and come back after a restart.
-// Only members can connect to the port for peers, which accepts writes without a login.
+// The manifest's three etcd nodes form a cluster with TLS, respond to the probes, and come back after a restart. Only
+// etcd nodes can connect to the peer port, which accepts writes without authentication.
 func TestTheEtcdOfTheManifestRuns(t *testing.T) {
 	for name, create := range certificates {
 		t.Run(name, func(t *testing.T) {
-			m := newMembers(t, create(t))
+			m := newEtcdNodes(t, create(t))
 			for i := range m.processes {
 				m.start(i, m.args())
 			}
@@ -199,7 +199,8 @@ func TestTheEtcdOfTheManifestRuns(t *testing.T) {
 	}
 }
 
-// A member that is killed while it waits for streams or hands over causes an election (docs/operations.md).
+// An etcd node that is killed while it waits for gRPC streams or transfers leadership causes an election
+// (docs/operations.md).
 func TestEtcdHasTimeToShutDown(t *testing.T) {
 	all := manifests(t)
 	at := slices.IndexFunc(all, func(o object) bool { return o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" })
@@ -209,10 +210,10 @@ func TestEtcdHasTimeToShutDown(t *testing.T) {
 	require.GreaterOrEqual(t, time.Duration(*pod.TerminationGracePeriodSeconds)*time.Second, 15*time.Second+4*election)
 }
 
-// Earlier copies of the manifest let every client certificate into the port for peers. A rolling update closes it, as
-// deploy/README.md says, and etcd accepts writes all the time.
+// Earlier versions of the manifest accepted any client certificate on the peer port. A rolling update closes the port,
+// as deploy/README.md describes, and etcd accepts writes throughout.
 func TestARollingUpdateClosesThePeerPort(t *testing.T) {
-	m := newMembers(t, byScript(t))
+	m := newEtcdNodes(t, byScript(t))
 	earlier := slices.DeleteFunc(m.args(), func(arg string) bool {
 		return strings.HasPrefix(arg, "--peer-cert-allowed")
 	})
@@ -277,7 +278,7 @@ func certify(t *testing.T) (folder string) {
 	return folder
 }
 
-// The certificate of the members has the names by which the manifests and the instructions reach them.
+// The etcd nodes' certificate covers every name that the manifests and the instructions use to reach them.
 func TestTheCertificateHasAllNames(t *testing.T) {
 	names := []string{"localhost", "etcd-1.etcd.default.svc.cluster.local"}
 	for _, file := range []string{"README.md", "chart/values.yaml", "kubernetes/statefulset.yaml"} {
@@ -290,7 +291,7 @@ func TestTheCertificateHasAllNames(t *testing.T) {
 		}
 	}
 	for tool, create := range certificates {
-		m := &members{T: t, secrets: create(t)}
+		m := &etcdNodes{T: t, secrets: create(t)}
 		server := m.certificate("etcd-server-tls")
 		for _, name := range names {
 			_, err := server.Certificates[0].Leaf.Verify(x509.VerifyOptions{DNSName: name, Roots: server.RootCAs})

@@ -64,7 +64,7 @@ func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path s
 	return binary, path
 }
 
-// The image has the command where the manifests and the chart expect it.
+// The image contains the command at the path that the manifests and the chart expect.
 func TestTheImageIsBuilt(t *testing.T) {
 	binary, path := buildImage(t, "deploy/Dockerfile")
 	all, _, _ := workloads(t)

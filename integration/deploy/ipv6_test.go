@@ -15,17 +15,16 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// In a cluster with only IPv6, probes and Services use such an address of a pod. Only the ports differ here from those
-// in the manifests.
+// In an IPv6-only cluster, probes and Services use a pod's IPv6 address. Only the ports here differ from the manifests.
 func TestPodsAnswerOverIPv6(t *testing.T) {
 	loopback, err := net.Listen("tcp6", "[::1]:0")
 	if err != nil {
-		t.Skip("this machine has no IPv6: ", err) // Also in continuous integration, because containers often have none.
+		t.Skip("this machine has no IPv6: ", err) // Even in CI, because containers often have none.
 	}
 	require.NoError(t, loopback.Close())
 
 	t.Run("etcd", func(t *testing.T) {
-		m := newMembersAt(t, byScript(t), "0.0.0.0")
+		m := newEtcdNodesAt(t, byScript(t), "0.0.0.0")
 		overIPv6 := strings.NewReplacer("127.0.0.1", "[::1]", "localhost", "[::1]")
 		for i := range m.processes {
 			m.start(i, m.args())

@@ -50,7 +50,7 @@ func TestTheJobIsDoneByItsPods(t *testing.T) {
 			require.NoError(t, pods[i].Start())
 		}
 		for i, p := range pods {
-			_ = p.Wait() // ProcessState has the result.
+			_ = p.Wait() // The result is in ProcessState.
 			statuses = append(statuses, p.ProcessState.ExitCode())
 			if t.Failed() {
 				t.Logf("%s", logs[i].String())
@@ -68,7 +68,7 @@ func TestTheJobIsDoneByItsPods(t *testing.T) {
 		slices.Sort(parts)
 		require.Equal(t, want, parts)
 	}
-	// The RUN of a pod is the uid of its Job, which another Job with the same name does not have.
+	// A pod's RUN is its Job's UID, which differs between Jobs of the same name.
 	envOf := func(name string) string {
 		return pod.Containers[0].Env[slices.IndexFunc(pod.Containers[0].Env, func(e core.EnvVar) bool {
 			return e.Name == name

@@ -28,7 +28,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// metricLabels has the labels of each metric that a process exports.
+// metricLabels holds the labels of each metric that a process exports.
 type metricLabels map[string][]string
 
 // serve runs a member and a monitor, and returns the metrics of both.
@@ -58,7 +58,7 @@ func serve(t *testing.T) metricLabels {
 		"--endpoints", endpoints, "--connection-string-dir", secrets)))
 	maps.Copy(found, labelsOf(scrape(t, "tenure_monitor_etcd_compacts", program, "monitor", "--endpoints", endpoints)))
 
-	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds metrics of its own.
+	t.Setenv("EVENTHUB_CONNECTION_STRING", hub.ConnectionString()) // Package consumer adds its own metrics.
 	maps.Copy(found, labelsOf(scrape(t, "tenure_events_missed_total", program, "consume", "--group", "orders/$Default",
 		"--endpoints", endpoints)))
 	return found

@@ -49,7 +49,7 @@ func TestTheChartAddsNoArguments(t *testing.T) {
 	require.Empty(t, c.Command, "the image's entrypoint runs")
 }
 
-// With a port, the pods have an address, and the network policy lets them reach each other there.
+// With a port, the pods get an address, and the network policy allows them to reach each other on it.
 func TestPodsWithAPortHaveAnAddress(t *testing.T) {
 	require.NotContains(t, variablesOf(fleetOf(t, serviceValues)), "TENURE_ADDRESS")
 	settings := []string{serviceValues, "--set=fleet.port=8080,networkPolicy.enabled=true,networkPolicy.metrics=null"}
@@ -69,8 +69,8 @@ func TestPodsWithAPortHaveAnAddress(t *testing.T) {
 	require.Equal(t, []networking.NetworkPolicyPeer{{PodSelector: &policy.PodSelector}}, policy.Ingress[0].From)
 }
 
-// The example service runs as its Dockerfile builds it, with the environment and the probes from the chart. It passes
-// no setting on by itself, and uses them all.
+// The example service runs as its Dockerfile builds it, with the chart's environment and probes. All settings take
+// effect, even though the service forwards none of them explicitly.
 func TestTheChartRunsAGoProgram(t *testing.T) {
 	const password = "pass:word"
 	etcd := etcdtest.Start(t)

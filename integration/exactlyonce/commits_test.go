@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// commitBreaker is the address of the database. It forwards connections to Postgres, and breaks some of them at a
-// COMMIT. The client then does not know whether it was applied.
+// commitBreaker is a proxy in front of Postgres that breaks some connections at a COMMIT. The client then does not know
+// whether the COMMIT was applied.
 type commitBreaker struct {
 	target      atomic.Pointer[string] // of new connections
 	connections sync.WaitGroup
@@ -24,7 +24,8 @@ type commitBreaker struct {
 	commits, lostAnswers, lostCommits, lateCommits atomic.Int64
 }
 
-// maxDelay is longer than the 5 s after which the next run ends an idle transaction. So some late COMMITs succeed.
+// maxDelay is longer than the 5 s after which the next run aborts an idle transaction, so only some late COMMITs
+// succeed.
 const maxDelay = 9 * time.Second
 
 func breakCommits(t *testing.T) (b *commitBreaker, address string) {

@@ -27,7 +27,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-// durationEnv says how long things fail, if it is longer than one round of faults. `make exactly-once` sets it.
+// durationEnv sets how long faults are injected, if that is longer than one round. `make exactly-once` sets it.
 const durationEnv = "TENURE_EXACTLY_ONCE"
 
 const (
@@ -35,11 +35,11 @@ const (
 	eventRate   = 400 // for each second
 	waitTimeout = 2 * time.Minute
 
-	// A paused process misses its lease, which takes 10 s to expire.
+	// A paused process loses its lease, which takes 10 s to expire.
 	pause = 12 * time.Second
 )
 
-// fleet is consumers in processes of their own. One half of them uses pgx, the other one database/sql.
+// fleet is a set of consumer processes. Half of them use pgx, and the other half database/sql.
 type fleet struct {
 	t         *testing.T
 	env       []string
@@ -70,7 +70,7 @@ func (f *fleet) stop() {
 	}
 }
 
-// database is a Postgres with a standby, and the address that leads to it. COMMITs wait for the standby.
+// database is a Postgres primary with a synchronous standby, and the proxy in front of it.
 type database struct {
 	primary, standby *pgtest.Server
 	address          *commitBreaker
@@ -89,7 +89,7 @@ func (d *database) close() error {
 	return err
 }
 
-// restart lets the primary crash.
+// restart crashes the primary and starts it again.
 func (d *database) restart() error {
 	if err := d.primary.Crash(); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (d *database) restart() error {
 	return d.primary.Start()
 }
 
-// failOver lets the primary crash, and replaces it by the standby.
+// failOver crashes the primary and promotes the standby.
 func (d *database) failOver() error {
 	if err := d.primary.Crash(); err != nil {
 		return err
@@ -117,8 +117,8 @@ func (d *database) failOver() error {
 	return err
 }
 
-// switchOver makes the standby the primary, and the primary a standby. The address leads to the old primary for some
-// more seconds. It accepts connections, but only reads.
+// switchOver swaps the roles of the primary and the standby. For a few more seconds, the proxy still points to the old
+// primary, which accepts connections but is read-only.
 func (d *database) switchOver() error {
 	if err := d.primary.Stop(); err != nil {
 		return err
@@ -135,8 +135,8 @@ func (d *database) switchOver() error {
 	return nil
 }
 
-// migrate locks all tables of the functions, adds a column to one, and replaces the other one, which is missing
-// meanwhile.
+// migrate locks both tables that the functions use, adds a column to one, and replaces the other, which is missing in
+// the meantime.
 func (d *database) migrate() error {
 	ctx := context.Background()
 	db, err := pgx.Connect(ctx, d.primary.URL("postgres"))
@@ -173,7 +173,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 		duration, err = time.ParseDuration(given)
 		require.NoError(t, err)
 	}
-	pgtest.Shared(t) // skips the test without Postgres
+	pgtest.Shared(t) // fails the test without Postgres
 	d := &database{}
 	t.Cleanup(func() { require.NoError(t, d.close()) })
 	var err error

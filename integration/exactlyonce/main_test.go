@@ -1,7 +1,7 @@
 //go:build integration
 
-// Package exactlyonce_test runs consumers that change a Postgres database, lets them, the database and their
-// connections fail, and checks that each event has one effect, in order for each key.
+// Package exactlyonce_test runs consumers that write to Postgres, injects faults into them, the database and their
+// connections, and checks that each event is applied exactly once, in order for each key.
 package exactlyonce_test
 
 import (
@@ -92,7 +92,7 @@ func apply(ctx context.Context, do execute, events []eventhubs.Event) error {
 	return nil
 }
 
-// parts are those of the job. Each transaction inserts some rows of one of them.
+// The parts of the job. Each transaction inserts a few rows of one part.
 const (
 	parts       = 8
 	rowsPerCall = 10
@@ -118,7 +118,7 @@ func insertRows(ctx context.Context, do execute, part job.Part, next *int, rows 
 	return *next == rows, nil
 }
 
-// consume does what the environment says until SIGTERM.
+// consume runs the consumer that the environment configures, until SIGTERM.
 func consume() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -155,7 +155,7 @@ func consume() error {
 		})
 }
 
-// consumeWith consumes the hub and shares the job. in returns what executes statements in a transaction of the driver.
+// consumeWith consumes the hub and shares the job. in adapts a transaction of the driver to an execute function.
 func consumeWith[Tx any](
 	ctx context.Context, open func() (*exactlyonce.Database[Tx], error), in func(tx Tx) execute,
 ) error {

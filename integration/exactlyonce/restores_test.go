@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// restore is a way to lose commits. backUp returns the function that takes the database back to that moment.
+// restore is a way to lose commits. backUp takes a backup and returns a function that restores it.
 type restore struct {
 	name   string
 	backUp func(t *testing.T) (goBack func() error, err error)
@@ -61,7 +61,7 @@ func (d *database) lag(*testing.T) (func() error, error) {
 	return d.failOver, errors.Join(d.primary.IgnoreStandby(), d.standby.Lag())
 }
 
-// loseCommits makes a backup, and goes back to it when further events and rows of the job are committed.
+// loseCommits takes a backup, waits until more events and job rows are committed, and restores the backup.
 func (d *database) loseCommits(t *testing.T, r restore) error {
 	t.Helper()
 	goBack, err := r.backUp(t)

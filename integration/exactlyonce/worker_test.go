@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-// python returns the path of a Python that has psycopg. Debian has it in python3-psycopg, for its own Python.
+// python returns the path of a Python with psycopg. Debian's python3-psycopg installs it for the system Python.
 func python(t *testing.T) string {
 	t.Helper()
 	for _, path := range []string{"python3", "/usr/bin/python3"} {
@@ -30,9 +30,9 @@ func python(t *testing.T) string {
 	return ""
 }
 
-// The recipe for workers inserts each line once, although a worker is killed, and another one is replaced while it is
-// paused. The workers get no checkpoint, as if they had died before reporting one. They also read a table outside of a
-// transaction, as people add to the recipe.
+// The documented worker recipe inserts each line once, even though one worker is killed and another is replaced while
+// paused. The workers receive no checkpoint, as if they had died before reporting one. They also read a table outside a
+// transaction, which is a common addition to the recipe.
 func TestTheWorkerInsertsEachLineOnce(t *testing.T) {
 	t.Parallel()
 	server := pgtest.Shared(t)

@@ -29,7 +29,7 @@ type browserPage struct {
 
 var listening = regexp.MustCompile(`DevTools listening on ws://([^/]+)/`)
 
-// openPage opens a page in a new browser, which ends with the test. It fails the test if the machine has no Chromium.
+// openPage opens a page in a new browser, which exits when the test ends. It fails the test if Chromium is missing.
 func openPage(tb testing.TB, url string) *browserPage {
 	tb.Helper()
 	program := ""
@@ -53,7 +53,7 @@ func openPage(tb testing.TB, url string) *browserPage {
 	lines := bufio.NewScanner(log)
 	tb.Cleanup(func() {
 		_ = syscall.Kill(-command.Process.Pid, syscall.SIGKILL) // the whole process group
-		// Wait until the last process has ended: until then, they write into the test's folder.
+		// Wait until the last process has exited, because they all write to the test's directory.
 		for lines.Scan() {
 		}
 		_ = command.Wait()

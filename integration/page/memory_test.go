@@ -33,8 +33,8 @@ func number(t *testing.T, file, pattern string) int {
 	return number
 }
 
-// Clients that do not read their pages cannot make the monitor need more memory than its container in the chart has.
-// Others still see theirs.
+// Clients that do not read their responses cannot push the monitor past the chart's memory limit. Other clients are
+// still served.
 func TestUnreadPagesFitIntoTheContainer(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux tells how much memory another process has used")
@@ -42,7 +42,7 @@ func TestUnreadPagesFitIntoTheContainer(t *testing.T) {
 	limit := number(t, "../../deploy/chart/values.yaml", `(?s)\nmonitor:.*?limits: \{ memory: (\d+)Mi`)
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
-	for i := range 100 { // Long texts make a page large at once.
+	for i := range 100 { // Long texts quickly make a page large.
 		f.own(strconv.Itoa(i), "billing-0", "", strings.Repeat("x", 50<<10))
 	}
 	address, process := monitor(t, etcd.Endpoints())
@@ -67,7 +67,7 @@ func TestUnreadPagesFitIntoTheContainer(t *testing.T) {
 		t.Cleanup(func() { _ = client.Close() }) // The monitor may have closed it.
 		_, err = io.WriteString(client, "GET /state?group="+group+" HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		require.NoError(t, err)
-		_, err = client.Read(make([]byte, 1)) // It has the response, and does not read it.
+		_, err = client.Read(make([]byte, 1)) // The response has started, but is never read.
 		require.NoError(t, err)
 	}
 	require.True(t, seen())

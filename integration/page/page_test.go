@@ -180,8 +180,8 @@ func TestThePlannerIsShown(t *testing.T) {
 	b.Shows("#changes", "billing-3 is the planner")
 }
 
-// Groups that fail come first. Those that nobody runs come last, without an alarm. Names break only after punctuation,
-// and a long version does not push the state of a member out of sight.
+// Failing groups come first. Groups without members come last, without an alarm. Names wrap only after punctuation, and
+// a long version does not push a member's state out of view.
 func TestTheListOfGroups(t *testing.T) {
 	f, b, _, _ := start(t, 8)
 	idle := newFakeGroup(t, f.client, "shop.servicebus.windows.net/archive/nightly")
@@ -284,7 +284,7 @@ func TestALargeGroupFitsAPhone(t *testing.T) {
 	require.NotEqual(t, colors[0], colors[1])
 }
 
-// The page says that its data may be outdated if it lost the monitor, or if the monitor lost etcd.
+// The page warns that its data may be stale if it lost its connection to the monitor, or the monitor lost etcd.
 func TestThePageSaysThatItIsCutOff(t *testing.T) {
 	_, b, etcd, process := start(t, 4)
 	etcd.Member(0).Stop()
@@ -350,8 +350,8 @@ func (f *fakeGroup) control(name string) string {
 	return string(record.Kvs[0].Value)
 }
 
-// The page shows what failing handlers have said only to operators who have logged in, also if they cannot change
-// anything. When their token is removed, it is hidden again.
+// The page shows handler errors only to logged-in operators, even read-only ones. When their token is removed, the
+// errors are hidden again.
 func TestErrorsAreForOperators(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
@@ -416,8 +416,8 @@ func TestErrorsAreForOperators(t *testing.T) {
 	b.Await(`!document.body.innerText.includes("boom")`)
 }
 
-// An operator pauses a partition, and the record has the operator's name. When the token is removed, changes fail. The
-// page is open in six tabs, the maximum of connections that browsers open to a host.
+// An operator pauses a partition, and the record contains the operator's name. When the token is removed, changes fail.
+// The page is open in six tabs, which is the browser's limit on connections per host.
 func TestAnOperatorPausesAPartition(t *testing.T) {
 	f, b, url, tokens, _ := startForOperators(t)
 	another := b
@@ -443,7 +443,7 @@ func TestAnOperatorPausesAPartition(t *testing.T) {
 	require.NotEmpty(t, f.control("pause/2"))
 }
 
-// The page says that a change has timed out. A change that was canceled or timed out never takes effect.
+// The page reports that a change has timed out. A change that was canceled or timed out never takes effect.
 func TestACanceledChangeNeverHappens(t *testing.T) {
 	f, b, _, _, etcd := startForOperators(t)
 	drain := func() {

@@ -15,8 +15,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// The page names the cause of each trouble and the next step, also on a phone. With TENURE_PICTURES=FOLDER, the test
-// leaves pictures there.
+// The page shows the cause of each problem and the next step, even on a phone. With TENURE_PICTURES=FOLDER, the test
+// saves screenshots there.
 func TestThePageSaysWhatIsWrong(t *testing.T) {
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })
 	brokengroups.Put(t, etcd.Client(t))

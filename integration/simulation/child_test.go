@@ -37,7 +37,8 @@ const (
 // group.
 const groupsPerProcess = 10
 
-// processTimeout is how long a process may run. After that, it must hang, and gets a signal to print its goroutines.
+// processTimeout is how long a process may run. After that it is considered hung, and is signaled to dump its
+// goroutines.
 const processTimeout = time.Minute
 
 // dumpTimeout is how long printing the goroutines may take.
@@ -117,7 +118,7 @@ func command(ctx context.Context, folder, test string, seed uint64) *exec.Cmd {
 	return run
 }
 
-// blockingGoroutines returns the output of a process without the goroutines that let a bubble's time advance.
+// blockingGoroutines filters a goroutine dump, dropping the goroutines that do not keep virtual time from advancing.
 func blockingGoroutines(printed string) string {
 	paragraphs := strings.Split(printed, "\n\n")
 	return strings.Join(slices.DeleteFunc(paragraphs, func(p string) bool {
@@ -127,7 +128,7 @@ func blockingGoroutines(printed string) string {
 	}), "\n\n")
 }
 
-// TestHangs never ends.
+// TestHangs never returns.
 func TestHangs(t *testing.T) {
 	if os.Getenv(resultEnv) == "" {
 		t.Skip("TestAHangIsReported runs this in a separate process")

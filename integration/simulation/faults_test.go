@@ -16,8 +16,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
-// injectRandom injects or heals one random fault. It returns false if the chosen one is impossible now. At least two
-// members stay healthy.
+// injectRandom injects or heals one random fault. It returns false if the chosen fault does not apply in the current
+// state. At least two members stay healthy.
 func (r *simulation) injectRandom() bool {
 	members := r.running("m")
 	all := r.running("")
@@ -153,9 +153,9 @@ func (r *simulation) revoke() {
 	r.logf("the lease of %s is revoked by another client", m.name)
 }
 
-// loseLeases leaves the records of all members without leases, as when a group is copied from another etcd. Those of
-// dead members then stay forever. Ownerships without leases would mean the same as none. It returns false if etcd is
-// out of space.
+// loseLeases detaches all member records from their leases, as when a group is copied from another etcd. The records of
+// dead members then stay forever. An ownership without a lease would be equivalent to none. loseLeases returns false if
+// etcd is out of space.
 func (r *simulation) loseLeases() bool {
 	r.t.Helper()
 	found, err := r.client.Get(r.t.Context(), memberPrefix, clientv3.WithPrefix())

@@ -31,7 +31,7 @@ const (
 	established = 80 * time.Second // after its start, until a pod that leaves counts as replaced
 )
 
-// fleet is pods on a simulated etcd. Each pod consumes several streams, with the same name of the group.
+// fleet is a set of pods on a simulated etcd. Each pod consumes several streams under the same group name.
 type fleet struct {
 	t       *testing.T
 	etcd    *etcdsim.Etcd
@@ -174,8 +174,9 @@ func (f *fleet) kill(p *pod) {
 
 func (f *fleet) anyPod() *pod { return f.pods[f.random.IntN(len(f.pods))] }
 
-// roll replaces the pods in random order like a Deployment with the chart's strategy: one more, and one less when that
-// has been ready for 5 s. It gives up after five minutes without progress, and returns how many pods it has stopped.
+// roll replaces the pods in random order, like a Deployment with the chart's strategy: it starts a pod, and stops an
+// old one once the new one has been ready for 5 s. It gives up after five minutes without progress, and returns how
+// many pods it stopped.
 func (f *fleet) roll(r release) (stopped int) {
 	old := slices.Clone(f.pods)
 	f.random.Shuffle(len(old), func(i, j int) { old[i], old[j] = old[j], old[i] })
@@ -236,7 +237,7 @@ func (f *fleet) requireHandled(when string) {
 	require.Equal(f.t, f.partitions(), handled, when)
 }
 
-// requireEven fails unless all partitions are handled, and the fullest and the emptiest pod differ by at most one.
+// requireEven fails unless all partitions are handled and the pods' partition counts differ by at most one.
 func (f *fleet) requireEven(when string) {
 	f.t.Helper()
 	f.requireHandled(when)

@@ -11,7 +11,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// Each partition moves once, and only those of the first new pod twice. The rollout replaces the planners too.
+// Each partition moves once, except that the first new pod's partitions move twice. The rollout also replaces the
+// planners.
 func TestARolloutMovesMostPartitionsOnce(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	for name, size := range map[string]struct {
@@ -110,7 +111,7 @@ func TestWhichNewcomersWait(t *testing.T) {
 	}
 }
 
-// Members with a grace keep their partitions when they restart, also while others are being replaced.
+// Members with a grace period keep their partitions when they restart, even while others are being replaced.
 func TestAMemberWithAGraceDoesNotWait(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {

@@ -1,6 +1,6 @@
-// Package simulation runs groups on a simulated etcd, in the time of synctest bubbles. It simulates thousands of groups
-// per minute, each for about a minute, with faults at moments that real processes are too slow to meet. The members,
-// the callers and the checks are the same as with real processes.
+// Package simulation runs groups on a simulated etcd, in the virtual time of synctest bubbles. It simulates thousands
+// of groups per minute, each for about a minute, and injects faults in windows too narrow to hit with real processes.
+// The members, the callers and the checks are the same as with real processes.
 package simulation
 
 import (
@@ -318,7 +318,7 @@ func (r *simulation) finish() result {
 	return result{stats, callStats, slices.Concat(found, violations, more), recovery, trace, r.log}
 }
 
-// deleteFailures deletes what members have written about failures, and reports whether there was something.
+// deleteFailures deletes the records that members wrote about failures, and reports whether there were any.
 func (r *simulation) deleteFailures() bool {
 	r.t.Helper()
 	deleted := int64(0)

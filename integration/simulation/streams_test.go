@@ -20,7 +20,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
-// Over all their streams, the fullest and the emptiest pod differ by at most one partition.
+// Summed over all streams, the pods' partition counts differ by at most one.
 func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
@@ -57,7 +57,7 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 	}
 }
 
-// A pod that joins gets just its share, and the moves have a reason of their own.
+// A pod that joins gets only its share, and the moves have a distinct reason.
 func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(6, 1), func(t *testing.T, f *fleet) {
@@ -99,7 +99,7 @@ func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
 	})
 }
 
-// Tallies end with their planners, so a stream that the pods no longer consume does not count.
+// Tallies expire with their planners, so a stream that the pods no longer consume does not count.
 func TestTheTallyOfADeadGroupIsGone(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 1), func(t *testing.T, f *fleet) {
@@ -117,8 +117,8 @@ func TestTheTallyOfADeadGroupIsGone(t *testing.T) {
 	})
 }
 
-// Random fleets come to rest after random joins, leaves, crashes, rollouts and faults. If their pods are equal, they
-// are balanced then. With durationEnv, the test simulates one fleet after another.
+// Random fleets settle after random joins, leaves, crashes, rollouts and faults, and end up balanced if their pods are
+// identical. With durationEnv, the test simulates one fleet after another.
 func TestSimulatedFleets(t *testing.T) {
 	seed, duration := rand.Uint64(), time.Duration(0)
 	var err error
