@@ -4,8 +4,8 @@
     create table lines (partition text, number bigint, line text);  -- and the tables of balancer/exactlyonce/schema.sql
     DATABASE_URL=… EVENTS=/var/events tenure run --dev --group orders/billing --partition-ids a,b,c -- exactly_once.py
 
-The database decides where the worker continues, not the checkpoint. So after a restore from a backup it inserts the
-missing lines. docs/exactly-once.md has the limits.
+The worker resumes from the position in the database, not from the checkpoint, so it reinserts the missing lines after
+a restore from a backup. docs/exactly-once.md describes the limitations.
 """
 
 import json
@@ -18,11 +18,11 @@ import psycopg
 
 group, partition = os.environ["TENURE_WORKER_GROUP"], os.environ["TENURE_WORKER_PARTITION"]
 reports = os.fdopen(3, "w", buffering=1)  # line-buffered
-# Without autocommit, a query outside of a "with" would begin a transaction that nobody commits.
+# Without autocommit, a query outside a "with" block would start a transaction that is never committed.
 db = psycopg.connect(os.environ["DATABASE_URL"], autocommit=True)
 db.prepare_threshold = None  # PgBouncer loses prepared statements.
 
-# This replaces the previous worker, waits for its transaction, and reads how many lines it has handled.
+# Fence off the previous worker, wait for its transaction, and read how many lines it has handled.
 run = random.getrandbits(63)
 id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, run, position)
     values ('lines', %s, %s, %s, '0') on conflict (handler, consumer_group, part) do update set run = excluded.run
@@ -31,7 +31,7 @@ reported = int(os.environ.get("TENURE_WORKER_SEQUENCE_NUMBER", -1)) + 1
 if reported > handled:
     print(f"the checkpoint covers {reported} lines, but the database only {handled}: continuing there", file=sys.stderr)
 
-# The record must be exactly what this worker last read or wrote. Otherwise it exits, and the next one reads it again.
+# The record must be unchanged since this worker last read or wrote it. Otherwise it exits, and the next one rereads it.
 UNCHANGED = "id = %s and run = %s and position::text::bigint = %s"
 CHANGED = "the record has changed: the database was restored, or another worker has replaced this one"
 
@@ -40,7 +40,7 @@ with open(os.path.join(os.environ["EVENTS"], partition)) as events:
     while True:
         line += events.readline()
         if not line.endswith("\n"):  # the line is not complete yet
-            if time.monotonic() - verified > 5:  # A restore must be noticed even if no line follows.
+            if time.monotonic() - verified > 5:  # Detect a restore even while idle.
                 if not db.execute(f"select 1 from tenure_part where {UNCHANGED}", (id, run, handled)).fetchone():
                     sys.exit(CHANGED)
                 verified = time.monotonic()
@@ -48,7 +48,7 @@ with open(os.path.join(os.environ["EVENTS"], partition)) as events:
             continue
         if number >= handled:
             with db.transaction():
-                # If this worker is cut off, Postgres ends the transaction after 10 s. The next worker waits for that.
+                # If this worker is cut off, Postgres aborts the transaction after 10 s, which unblocks the next one.
                 if db.execute(f"""update tenure_part set position = %s::text::json where {UNCHANGED}
                         and set_config('idle_in_transaction_session_timeout', '10s', true) <> ''""",
                         (number + 1, id, run, handled)).rowcount == 0:

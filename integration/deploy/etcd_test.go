@@ -210,8 +210,8 @@ func TestEtcdHasTimeToShutDown(t *testing.T) {
 	require.GreaterOrEqual(t, time.Duration(*pod.TerminationGracePeriodSeconds)*time.Second, 15*time.Second+4*election)
 }
 
-// Earlier versions of the manifest accepted any client certificate on the peer port. A rolling update closes the port,
-// as deploy/README.md describes, and etcd accepts writes throughout.
+// A rolling update that adds --peer-cert-allowed-hostname closes the peer port to client certificates, and etcd keeps
+// accepting writes throughout.
 func TestARollingUpdateClosesThePeerPort(t *testing.T) {
 	m := newEtcdNodes(t, byScript(t))
 	earlier := slices.DeleteFunc(m.args(), func(arg string) bool {
