@@ -54,7 +54,7 @@ dockers_v2:
     build_args: { BINARY: release }
 
 # Signing is keyless: the certificate names the release workflow.
-# docs/releasing.md has the commands that verify them.
+# docs/releasing.md has the commands that verify a release.
 signs:
   - cmd: cosign
     artifacts: checksum
@@ -72,6 +72,6 @@ changelog:
   disable: true # CHANGELOG.md is written by hand
 
 release:
-  header: See CHANGELOG.md for what has changed.
+  header: See the [changelog](https://github.com/tenure-go/tenure/blob/{{ .Tag }}/CHANGELOG.md).
   extra_files:
     - glob: bin/release/packages/*

@@ -107,7 +107,7 @@ vulnerabilities: build ## Check the command's dependencies for known vulnerabili
 	@if curl --fail --silent --show-error --max-time 10 --output /dev/null $(VULNERABILITIES)/index/db.json; then \
 		go run $(GOVULNCHECK) -db $(VULNERABILITIES) -mode binary bin/tenure; \
 	else \
-		echo "not checked: curl cannot reach the database of vulnerabilities"; \
+		echo "not checked: the vulnerability database is unreachable"; test -z "$$GITHUB_ACTIONS"; \
 	fi
 
 .PHONY: fmt
@@ -130,6 +130,7 @@ manifests: ## Generate the plain manifests in deploy/kubernetes from the chart; 
 # Building goreleaser takes ten minutes the first time. Set GORELEASER=goreleaser to use an installed one.
 GORELEASER ?= go run github.com/goreleaser/goreleaser/v2@v2.16.0
 
+.PHONY: bin/cyclonedx-gomod
 bin/cyclonedx-gomod:
 	GOBIN=$(CURDIR)/bin go install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 

@@ -1,5 +1,6 @@
 version: 2
 updates:
+  # After an update of the root module, the others may need "go mod tidy".
   # The modules in integration/servers pin old servers on purpose.
   - package-ecosystem: gomod
     directories: [/, /integration/compare, /integration/deploy, /integration/typecheck]
@@ -14,6 +15,7 @@ updates:
     ignore:
       # Releases after 1.8.0 link Apache Arrow into the command. TestTheCommandStaysLean checks that it stays out.
       - dependency-name: github.com/Azure/azure-sdk-for-go/sdk/storage/azblob
+        versions: [">1.8.0"]
 
   - package-ecosystem: npm
     directories: [/integration/hubsim, /integration/clients, /integration/blobs/clients]

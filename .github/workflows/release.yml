@@ -2,7 +2,7 @@ name: Release
 
 on:
   push:
-    tags: ["v*"]
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
 
 permissions:
   contents: read
@@ -14,7 +14,7 @@ jobs:
   release:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     permissions:
       contents: write # the release
       packages: write # the image
@@ -30,6 +30,8 @@ jobs:
           check-latest: true
           cache: false
       - uses: azure/setup-helm@v4
+        with:
+          version: v3.19.0
       - uses: sigstore/cosign-installer@v4.0.0
       - uses: docker/setup-buildx-action@v3
       - uses: docker/login-action@v3
@@ -37,6 +39,7 @@ jobs:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ secrets.GITHUB_TOKEN }}
+      - run: make snapshot # installs and runs the files before they are published
       - run: make release
         env:
           GITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}

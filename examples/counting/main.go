@@ -47,7 +47,7 @@ func count(ctx context.Context, p *balancer.Partition) error {
 	for ctx.Err() == nil { // ctx is canceled when the partition moves or the program stops.
 		n := p.Position().SequenceNumber() + 1
 		fmt.Println("partition", p.ID(), "event", n)
-		if err := p.Checkpoint(tenure.At(n)); err != nil { // p.Mark costs less, but a crash repeats up to 5 s.
+		if err := p.Checkpoint(tenure.At(n)); err != nil { // p.Mark is cheaper, but is stored only every 5 s.
 			return err
 		}
 		select {

@@ -66,7 +66,9 @@ func TestTheChartIsUsed(t *testing.T) {
 	helm, chart := cmp.Or(os.Getenv("HELM"), "helm"), u.download("tenure-*.tgz")
 	u.run(helm, "lint", "--strict", chart)
 	manifests := u.run(helm, "template", "shop", chart, "--set=prometheusRule.enabled=true,dashboard.enabled=true")
-	for _, want := range []string{"name: shop-fleet", "name: shop-monitor", "alert: Tenure", `"panels"`} {
+	for _, want := range []string{
+		"name: shop-fleet", "name: shop-monitor", "image: ghcr.io/tenure-go/tenure:", "alert: Tenure", `"panels"`,
+	} {
 		require.Contains(t, manifests, want)
 	}
 }
