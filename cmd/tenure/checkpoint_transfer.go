@@ -156,7 +156,7 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 	if err := blobs.Check(wanted); err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number and an offset in each checkpoint; nothing was written", Err: err,
-			Do: "Checkpoints written by an owner have both. You can also delete these with tenure checkpoint delete."}
+			Do: "Complete them with tenure checkpoint reset --source eventhubs, or delete them with tenure checkpoint delete."}
 	}
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()

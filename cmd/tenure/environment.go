@@ -99,6 +99,12 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 			flags.AddFlag(command.Flags().Lookup(name))
 		}
 	}
+	// Only as a program's parent is serve the main process of a deployment. Otherwise the variables are its client's.
+	if command.Name() == "serve" && command.Flags().NArg() > 0 {
+		for _, name := range []string{"ttl", "drain-timeout", "metrics-addr"} {
+			flags.AddFlag(command.Flags().Lookup(name))
+		}
+	}
 	a.variables = make(map[string]string)
 	var p problems
 	flags.VisitAll(func(flag *pflag.Flag) {

@@ -178,7 +178,7 @@ func TestWrongUse(t *testing.T) {
 		command(t, nil, "group", "list", "--endpoints", endpoints).require(t, exitUsage, "--endpoints")
 		command(t, map[string]string{"TENURE_ENDPOINTS": endpoints}, "group", "list").require(t, exitUsage)
 	}
-	command(t, nil, "serve", "x").require(t, exitUsage, "takes no argument")
+	command(t, nil, "serve", "x").require(t, exitUsage, "write -- before the program")
 	command(t, nil, "serve", "--listen", ":0", "--client-ca", "ca").require(t, exitUsage, "--client-ca needs TLS")
 	r := command(t, hub, "consume", "--group", "orders/billing", "--log-format", "json")
 	r.require(t, exitUsage)

@@ -43,10 +43,11 @@ Logs go to standard error. Exit status:
     3  etcd cannot be used: unreachable, wrong credentials or TLS settings, too old, or out of space
     4  Event Hubs cannot be used: unreachable, unknown event hub, or wrong credentials
     5  parts of a job failed permanently; all others are done
-  126  "tenure run" cannot execute its program; 127: it cannot find it
+  126  run or serve cannot execute its program; 127: it cannot find it
   130  a signal interrupted a job or another command, or a second SIGINT forced an immediate exit
        (143: a second SIGTERM)
-  141  the reader of standard output exited, as in "tenure peek ... | head"`
+  141  the reader of standard output exited, as in "tenure peek ... | head"
+If the program of "tenure serve -- PROGRAM" fails, the command exits with the program's status.`
 
 const examples = `  # See what Tenure does
   tenure demo

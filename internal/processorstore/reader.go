@@ -256,6 +256,10 @@ func (p *Store) writeUnowned(ctx context.Context, r *reader, at tenure.Checkpoin
 		return lost
 	}
 	found := answer.Record(1)
+	if r == nil && found != nil && p.options.UnknownReaders {
+		return fmt.Errorf("%w: partition %.128q has a checkpoint, and this client has not claimed it",
+			tenure.ErrOwnershipLost, at.PartitionID)
+	}
 	if r != nil {
 		isOwn := p.session.IsOwn(record.WriteID(found))
 		if err := r.admitUnowned(at, found.GetModRevision(), found.GetValue(), isOwn); err != nil {

@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/storeaccess"
@@ -54,6 +53,15 @@ type Options struct {
 	// cannot claim a partition whose checkpoint has no offset, because they would start at the wrong position. Defaults
 	// to false.
 	NeedsOffset bool
+
+	// UnknownReaders is for processors that may have readers from before this store, and cannot report them to
+	// [Store.Resume]. The store then rejects checkpoints below the one that a claim found, and those of partitions that it
+	// has never claimed, unless they have none yet. Defaults to false.
+	UnknownReaders bool
+
+	// FirstCheckpoint is called when a claim wins a partition that has no checkpoint. Unless it returns zero, the store
+	// writes that position before it grants the partition, so that all later owners start there. Defaults to none.
+	FirstCheckpoint func(ctx context.Context, group tenure.Group, partitionID string) (tenure.Position, error)
 
 	// Reason is stored in each ownership, and is informational. Defaults to what the store can infer.
 	Reason string
@@ -153,7 +161,7 @@ func (p *Store) ClaimOwnership(
 	etags := make(map[partition]string, len(ownerships))
 	for _, o := range ownerships {
 		etags[partitionOf(o)] = o.ETag
-		if !p.isOutdated(o) {
+		if !p.isOutdated(o) && !p.wouldStrand(ctx, o) {
 			by := claimant{o.Group, o.OwnerID}
 			claims[by] = append(claims[by], o)
 		}
@@ -233,21 +241,18 @@ func (p *Store) isOutdated(o tenure.Ownership) bool {
 
 // prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
 func (p *Store) prepareStart(ctx context.Context, o *etcdstore.Claim) (usable bool, err error) {
-	start, _, unreadable := storeaccess.Claim(o).Start()
+	start, found, unreadable := storeaccess.Claim(o).Start()
 	if unreadable != nil {
 		p.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
 			zap.Error(unreadable))
 		return false, nil
 	}
-	if p.options.NeedsOffset && start.Position.HasSequenceNumber() && record.NullableOffset(start) == nil {
-		to := "earliest"
-		if start.Position.SequenceNumber() >= 0 {
-			to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
-		}
-		p.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
-			zap.String("partition", start.PartitionID),
-			zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
-				fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
+	if !found {
+		err := p.writeFirstCheckpoint(ctx, o)
+		return err == nil, err
+	}
+	if p.lacksOffset(start) {
+		p.logMissingOffset(start)
 		return false, nil
 	}
 	if start.Ahead != "" {
@@ -272,7 +277,7 @@ func (p *Store) grant(ctx context.Context, o *etcdstore.Claim, etag string) {
 	p.mu.Unlock()
 	switch {
 	case r != nil:
-	case isResumed:
+	case isResumed, p.options.UnknownReaders:
 		if _, known := p.streams.Load(at.group); !known {
 			p.readStream(ctx, at.group) // A Processor whose readers are open lists no checkpoints.
 		}
@@ -311,6 +316,17 @@ func (p *Store) releaseRelinquished(ctx context.Context, ownerships []tenure.Own
 		}
 	}
 	_ = p.store.Release(ctx, given...) // If it fails, the store tries again.
+}
+
+// Holds reports whether a claim would only renew an ownership that can still be trusted. It sends no request, so it may
+// miss a takeover for up to a third of the lease's TTL. Checkpoints are fenced regardless.
+func (p *Store) Holds(o tenure.Ownership) bool {
+	r := p.reader(partitionOf(o))
+	if r == nil {
+		return false
+	}
+	owned := r.latest()
+	return owned.Err() == nil && owned.Record().OwnerID == o.OwnerID && owned.Record().ETag == o.ETag
 }
 
 // Release releases partitions, as returned by the Processor's latest claims. It ignores partitions that were lost or
@@ -362,11 +378,7 @@ func (p *Store) ListCheckpoints(ctx context.Context, group tenure.Group) ([]tenu
 				zap.Error(record.Corrupt(kv, err)))
 			continue
 		}
-		if isOfEarlierHub(c, stream) {
-			p.session.Log.Warn("event hub was recreated, starting at its first event", zap.String("partition", id),
-				zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", stream))
-			c.Position = hubrules.BeforeFirst().WithGeneration(c.Position.Generation())
-		}
+		c = p.startIn(stream, c)
 		checkpoints = append(checkpoints, c)
 		if r := unlisted[id]; r != nil {
 			r.listed(kv.ModRevision, record.NullableNumber(c.Position))

@@ -17,9 +17,9 @@ const (
 	EventHubs Kind = 4
 	// Job is a job with parts that have failed permanently.
 	Job Kind = 5
-	// NotExecutable is a program that "tenure run" cannot execute. Shells use the same status.
+	// NotExecutable is a program that "tenure run" or "tenure serve" cannot execute. Shells use the same status.
 	NotExecutable Kind = 126
-	// NotFound is a program that "tenure run" cannot find. Shells use the same status.
+	// NotFound is a program that "tenure run" or "tenure serve" cannot find. Shells use the same status.
 	NotFound Kind = 127
 )
 

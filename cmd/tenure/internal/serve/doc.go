@@ -1,15 +1,16 @@
-// Package serve provides a checkpoint store to Event Hubs clients in other languages. docs/serve-protocol.md describes
-// the protocol.
+// Package serve provides a checkpoint store to the Processors of the Event Hubs SDKs, over two protocols: JSON-RPC for
+// Tenure's own client packages (docs/serve-protocol.md), and the Blob storage API for unmodified programs
+// (docs/blob-gateway.md).
 //
-// Each client process has one connection, and each connection is a [session]. The session owns a lease and an
-// [processorstore.Store] that uses it, like a process written in Go would. The store remembers the partitions that
-// the client has claimed, and rejects checkpoints for others. When the session ends, it revokes the lease, which
-// releases the client's partitions.
+// Both protocols are adapters for the same [client], which represents one client process. It holds a lease and a
+// [processorstore.Store] on that lease, as a Go program would. The store remembers which partitions the process has
+// claimed, and rejects checkpoints for others. Closing the client revokes the lease, which releases its partitions.
 //
-//	connection ──lines──▶ session ──calls──▶ client ──▶ processorstore.Store
-//	                         │                  (names, ages, earlier ownerships)
-//	                         └──────── lease.Keeper
+//	JSON lines ──▶ session ──▶ rpcClient ───┐
+//	                           (resume)     ├──▶ client ──▶ processorstore.Store, lease.Keeper
+//	HTTP ────────▶ gateway ──▶ blobClient ──┘    (rounds, abandoned partitions, excess)
+//	                           (offers)
 //
-// After it has logged in, a client lists the partitions that it owned in its previous session. The new session reclaims
-// those that are still its own or unowned. It rejects checkpoints for the others until the client claims them again.
+// The SDKs balance partitions themselves, in rounds: a Processor lists the ownerships, renews its own, and claims those
+// that it considers expired. The only way to influence it is what a [listing] shows.
 package serve

@@ -12,9 +12,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
-	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
-	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
 
 func TestSession(t *testing.T) {
@@ -199,31 +196,19 @@ func TestResume(t *testing.T) {
 	require.Nil(t, second.update("stolen", 21))
 }
 
-// SDK clients consider an old ownership abandoned. Members of package balancer do not renew theirs, so its age is 0.
+// SDK clients consider an old ownership expired. But an ownership is valid as long as its lease, and neither members nor
+// the Blob gateway rewrite their records. So only a client's own ownerships age.
 func TestAges(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c, other := s.client(false, nil), s.client(false, nil)
-	mine := c.claimOne("sdk", "ann", "")
-	process := processtest.Start(t, s.etcd.Endpoints(), nil)
-	group := tenure.Group{
-		Namespace: "example.servicebus.windows.net", Stream: "orders", Name: "$default",
-	}
-	member := groups.Member{OwnerID: "member", Instance: "1", Weight: 1}
-	_, err := groups.New(storeaccess.Session(process.Store)).Join(t.Context(), group, member)
-	require.NoError(t, err)
-	_, err = process.Store.Claim(t.Context(), group, "member", []string{"member"}, nil)
-	require.NoError(t, err)
-
+	mine := c.claimOne("0", "ann", "")
 	other.list()
-	require.Eventually(t, func() bool { return other.list()["sdk"].AgeMS >= 50 }, patience, time.Millisecond)
-	require.Zero(t, other.list()["member"].AgeMS)
+	require.Eventually(t, func() bool { return c.list()["0"].AgeMS >= 50 }, patience, time.Millisecond)
+	require.Zero(t, other.list()["0"].AgeMS)
 	renewed := time.Now()
-	c.claimOne("sdk", "ann", mine.ETag)
-	for _, client := range []*testClient{c, other} {
-		age := client.list()["sdk"].AgeMS
-		require.LessOrEqual(t, age, time.Since(renewed).Milliseconds()+1, "the age starts at the renewal")
-	}
+	c.claimOne("0", "ann", mine.ETag)
+	require.LessOrEqual(t, c.list()["0"].AgeMS, time.Since(renewed).Milliseconds()+1, "the age starts at the renewal")
 }
 
 // A client that renews one of its partitions and not the other no longer reads the other one. The service lists its
@@ -237,7 +222,7 @@ func TestUnreadPartitions(t *testing.T) {
 		t.Helper()
 		var expired []string
 		for _, o := range c.list() {
-			if o.AgeMS >= unreadAge.Milliseconds() {
+			if o.AgeMS >= expiredAge.Milliseconds() {
 				expired = append(expired, o.PartitionID)
 			}
 		}

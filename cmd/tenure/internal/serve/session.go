@@ -49,7 +49,7 @@ type session struct {
 	lines  *bufio.Reader
 	log    *zap.Logger
 
-	client          *client
+	client          *rpcClient
 	timeout         time.Duration // for the next line from the client
 	token           string
 	authenticatedAt time.Time               // when the client's token and certificate were last checked
@@ -170,7 +170,7 @@ func (s *session) handshake(ctx context.Context) bool {
 		opening, cancel := context.WithTimeout(ctx, hello.duration())
 		defer cancel()
 		s.log = s.log.With(fields...)
-		if s.client, err = s.server.openClient(opening, &hello); err != nil {
+		if s.client, err = s.server.openRPCClient(opening, &hello); err != nil {
 			failed = failureOf(err)
 		}
 	}

@@ -23,6 +23,7 @@ type Process struct {
 	done    chan struct{} // closed after failure is set
 	pid     int
 	failure error
+	status  int
 }
 
 // Drain cancels the worker's start if it is still queued. A running worker gets no signal, but is killed immediately if
@@ -62,6 +63,16 @@ func (p *Process) Done() <-chan struct{} { return p.done }
 // [Process.Done] is closed.
 func (p *Process) Err() error { return p.failure }
 
+// ExitCode returns the worker's exit status as a shell reports it: 128 plus the signal's number if a signal killed it.
+// It is 0 if the worker did not start or its status is unknown. Call it after [Process.Done] is closed.
+func (p *Process) ExitCode() int {
+	status := syscall.WaitStatus(p.status) //nolint:gosec // It was a status.
+	if status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return status.ExitStatus()
+}
+
 // Pid returns the worker's PID, or 0 before it has started. The PID may be reused after the worker exits.
 func (p *Process) Pid() int {
 	select {
@@ -79,6 +90,7 @@ func (p *Process) apply(m message) {
 		p.pid = m.Number
 		close(p.started)
 	case reportEnded:
+		p.status = m.Number
 		status := syscall.WaitStatus(m.Number) //nolint:gosec // It was a status.
 		switch {
 		case m.Text != "":

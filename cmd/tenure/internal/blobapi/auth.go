@@ -1,0 +1,108 @@
+package blobapi
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Account is the name of the only storage account.
+const Account = "tenure"
+
+// maxSkew is how far the date of a request may be from the server's clock. Blob storage has the same limit. Clients are
+// on the same machine, so both times come from one clock.
+const maxSkew = 15 * time.Minute
+
+// ConnectionString returns the storage connection string for a server at address, which is HOST:PORT.
+func ConnectionString(address string, key []byte) string {
+	return fmt.Sprintf("DefaultEndpointsProtocol=http;AccountName=%s;AccountKey=%s;BlobEndpoint=http://%s/%[1]s",
+		Account, base64.StdEncoding.EncodeToString(key), address)
+}
+
+// CheckSignature returns an [*Error] unless the request has a valid Shared Key signature for key.
+func CheckSignature(r *http.Request, key []byte) error {
+	signature, found := strings.CutPrefix(r.Header.Get("Authorization"), "SharedKey "+Account+":")
+	if !found {
+		return unauthenticated("want a Shared Key signature for the account %q; "+
+			"SAS tokens and Azure identities are not supported", Account)
+	}
+	query, err := parseQuery(r)
+	if err != nil {
+		return err
+	}
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(stringToSign(r, query)))
+	if !hmac.Equal([]byte(signature), base64.StdEncoding.AppendEncode(nil, mac.Sum(nil))) {
+		return unauthenticated("the signature does not match; check AccountKey in the connection string")
+	}
+	return nil
+}
+
+// CheckDate returns an [*Error] unless the request was signed recently. This limits how long it can be replayed.
+func CheckDate(r *http.Request, now time.Time) error {
+	text := cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date")) // The Java SDK sends Date.
+	if date, err := http.ParseTime(text); err != nil || now.Sub(date).Abs() > maxSkew {
+		return unauthenticated("x-ms-date is %.40q, want a time within %v of %s",
+			text, maxSkew, now.UTC().Format(http.TimeFormat))
+	}
+	return nil
+}
+
+// stringToSign returns the canonical form of a request. It covers everything that [Parse] reads. Of a repeated header,
+// both use only the first value.
+func stringToSign(r *http.Request, query map[string]string) string {
+	header, length, date := r.Header.Get, "", ""
+	if r.ContentLength > 0 {
+		length = strconv.FormatInt(r.ContentLength, 10)
+	}
+	if header("X-Ms-Date") == "" {
+		date = header("Date")
+	}
+	lines := []string{
+		r.Method, header("Content-Encoding"), header("Content-Language"), length, header("Content-Md5"),
+		header("Content-Type"), date, header("If-Modified-Since"), header("If-Match"), header("If-None-Match"),
+		header("If-Unmodified-Since"), header("Range"),
+	}
+	var names []string
+	for name := range r.Header {
+		if name = strings.ToLower(name); strings.HasPrefix(name, "x-ms-") {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		lines = append(lines, name+":"+header(name))
+	}
+	path, _, _ := strings.Cut(r.RequestURI, "?") // Clients sign the path as they escaped it.
+	lines = append(lines, "/"+Account+path)
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		lines = append(lines, name+":"+query[name])
+	}
+	return strings.Join(lines, "\n")
+}
+
+// parseQuery returns the query parameters. It rejects those that could have the same canonical form as other ones.
+func parseQuery(r *http.Request) (map[string]string, error) {
+	all, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, invalid("InvalidUri", "the query is malformed: %v", err)
+	}
+	query := make(map[string]string, len(all))
+	for name, values := range all {
+		if len(values) > 1 || strings.ContainsAny(name, ":\n") || strings.Contains(values[0], "\n") {
+			return nil, invalid("InvalidQueryParameterValue",
+				"the query parameter %.40q is repeated or contains a separator", name)
+		}
+		query[name] = values[0]
+	}
+	return query, nil
+}

@@ -1,0 +1,196 @@
+package blobapi
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/xml"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+var key = []byte("0123456789abcdef")
+
+// recorder is a transport that records requests as they are sent.
+type recorder struct{ requests [][]byte }
+
+func (r *recorder) Do(request *http.Request) (*http.Response, error) {
+	var wire bytes.Buffer
+	err := request.Write(&wire)
+	r.requests = append(r.requests, wire.Bytes())
+	return nil, errors.Join(err, errors.New("recorded"))
+}
+
+// fixedDate makes signatures reproducible, so that all processes of a fuzz test have the same ones.
+type fixedDate struct{}
+
+func (fixedDate) Do(request *policy.Request) (*http.Response, error) {
+	request.Raw().Header["x-ms-date"] = []string{"Fri, 01 May 2026 12:00:00 GMT"}
+	return request.Next()
+}
+
+// sdkRequests returns a first claim, a renewal, a checkpoint and a listing, as the Go SDK signs and sends them.
+func sdkRequests(tb testing.TB) [][]byte {
+	tb.Helper()
+	var sent recorder
+	blobs, err := container.NewClientFromConnectionString(ConnectionString("127.0.0.1:10000", key), "checkpoints",
+		&container.ClientOptions{ClientOptions: azcore.ClientOptions{
+			Transport: &sent, Retry: policy.RetryOptions{MaxRetries: -1}, PerCallPolicies: []policy.Policy{fixedDate{}},
+		}})
+	require.NoError(tb, err)
+	store, err := checkpoints.NewBlobStore(blobs, nil)
+	require.NoError(tb, err)
+	for _, etag := range []*azcore.ETag{nil, new(azcore.ETag(`"0x2A"`))} {
+		_, _ = store.ClaimOwnership(tb.Context(), []azeventhubs.Ownership{{
+			FullyQualifiedNamespace: "NS:5671", EventHubName: "Hub", ConsumerGroup: "$Default", PartitionID: "0",
+			OwnerID: "ann", ETag: etag,
+		}}, nil)
+	}
+	_ = store.SetCheckpoint(tb.Context(), azeventhubs.Checkpoint{
+		FullyQualifiedNamespace: "NS:5671", EventHubName: "Hub", ConsumerGroup: "$Default", PartitionID: "0",
+		SequenceNumber: new(int64(7)), Offset: new("700"),
+	}, nil)
+	_, _ = store.ListOwnership(tb.Context(), "NS:5671", "Hub", "$Default", nil)
+	require.Len(tb, sent.requests, 4)
+	return sent.requests
+}
+
+// receive returns a request as a server gets it, or nil if net/http rejects it.
+func receive(wire []byte) *http.Request {
+	r, _ := http.ReadRequest(bufio.NewReader(bytes.NewReader(wire)))
+	return r
+}
+
+func TestRequestsOfTheGoSDK(t *testing.T) {
+	t.Parallel()
+	group := tenure.Group{Namespace: "ns", Stream: "hub", Name: "$default"}
+	want := []Request{
+		{Operation: Claim, Group: group, PartitionID: "0", OwnerID: "ann", status: 201},
+		{Operation: Claim, Group: group, PartitionID: "0", OwnerID: "ann", ETag: "42", status: 200},
+		{Operation: WriteCheckpoint, Group: group, PartitionID: "0", Position: tenure.At(7).WithOffset("700"), status: 200},
+		{
+			Operation: ListOwnership, Group: group, status: 200, container: "checkpoints",
+			prefix: "NS:5671/Hub/$Default/ownership/",
+		},
+	}
+	for i, wire := range sdkRequests(t) {
+		r := receive(wire)
+		require.NoError(t, CheckSignature(r, key))
+		require.ErrorContains(t, CheckSignature(r, []byte("another key")), "does not match")
+		got, err := Parse(r)
+		require.NoError(t, err)
+		require.Equal(t, want[i], got)
+		r.Header.Del("Authorization")
+		require.ErrorContains(t, CheckSignature(r, key), "want a Shared Key signature")
+	}
+}
+
+func TestDates(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
+	for _, name := range []string{"X-Ms-Date", "Date"} {
+		for skew, isValid := range map[time.Duration]bool{0: true, -maxSkew: true, -time.Hour: false, time.Hour: false} {
+			r := &http.Request{Header: http.Header{name: {now.Add(skew).Format(http.TimeFormat)}}}
+			require.Equal(t, isValid, CheckDate(r, now) == nil, skew)
+		}
+	}
+	require.Error(t, CheckDate(&http.Request{}, now))
+}
+
+func TestPlaceholders(t *testing.T) {
+	t.Parallel()
+	for fields, want := range map[[2]string]tenure.Position{
+		{"7", "no offset"}: tenure.At(7), {"7", ""}: tenure.At(7), {"7", "null"}: tenure.At(7),
+		{"None", "700"}: tenure.AtOffset("700"), {"-9223372036854775808", "700"}: tenure.AtOffset("700"),
+	} {
+		var q Request
+		require.NoError(t, q.parseCheckpoint(http.Header{
+			"X-Ms-Meta-Sequencenumber": {fields[0]}, "X-Ms-Meta-Offset": {fields[1]},
+		}))
+		require.Equal(t, want, q.Position, fields)
+	}
+}
+
+// Any request is either refused with a 4xx status, or has values that the store accepts.
+func FuzzParse(f *testing.F) {
+	for _, wire := range sdkRequests(f) {
+		f.Add(wire)
+	}
+	f.Add([]byte("DELETE /tenure/c/EventProcessorPermissionCheck/1 HTTP/1.1\r\n\r\n"))
+	f.Add([]byte("HEAD /tenure/c/a/b/c/checkpoint/0?timeout=5 HTTP/1.1\r\n\r\n"))
+	f.Fuzz(func(t *testing.T, wire []byte) {
+		r := receive(wire)
+		if r == nil {
+			return
+		}
+		q, err := Parse(r)
+		response := httptest.NewRecorder()
+		switch {
+		case err != nil:
+			ErrorOf(err).Respond(response)
+			require.Equal(t, 4, response.Code/100)
+		case q.Operation == Acknowledge, q.Operation == ListNothing:
+			return
+		case q.Operation == ListOwnership, q.Operation == ListCheckpoints:
+			require.NoError(t, record.Validate(q.Group).Err())
+			q.RespondList(response, []Blob{Ownership(tenure.Ownership{PartitionID: q.PartitionID + "0"}, time.Time{})})
+		default:
+			problems := record.Validate(q.Group)
+			problems.Name("PartitionID", q.PartitionID)
+			problems.Text("OwnerID", q.OwnerID)
+			problems.Text("Offset", q.Position.Offset())
+			require.NoError(t, problems.Err())
+			_, isValid := record.ParseETag(q.ETag)
+			require.True(t, isValid)
+			require.Equal(t, q.Operation == WriteCheckpoint, !q.Position.IsZero())
+			return
+		}
+		require.NoError(t, xml.Unmarshal(response.Body.Bytes(), new(struct{})))
+	})
+}
+
+// Without the key, no change to a signed request can change what it does, or its date.
+func FuzzSignature(f *testing.F) {
+	signed := make(map[string]*http.Request)
+	for _, wire := range sdkRequests(f) {
+		r := receive(wire)
+		signed[r.Header.Get("Authorization")] = r
+		f.Add(wire)
+		for _, change := range [][2]string{
+			{"ann", "bob"}, {"0x2A", "0x2B"}, {": 7", ": 8"}, {"Hub", "Hut"}, {"12:00", "13:00"}, {"PUT", "GET"},
+			{"comp=", "COMP="}, {"\r\n\r\n", "\r\nx-ms-meta-ownerid: bob\r\n\r\n"},
+		} {
+			f.Add([]byte(strings.Replace(string(wire), change[0], change[1], 1)))
+		}
+	}
+	f.Fuzz(func(t *testing.T, wire []byte) {
+		r := receive(wire)
+		if r == nil {
+			return
+		}
+		if err := CheckSignature(r, key); err != nil {
+			require.Equal(t, 4, ErrorOf(err).Status/100)
+			return
+		}
+		original := signed[r.Header.Get("Authorization")]
+		require.NotNil(t, original, "a signature was forged")
+		require.Equal(t, original.Header.Get("X-Ms-Date"), r.Header.Get("X-Ms-Date"))
+		if got, err := Parse(r); err == nil {
+			want, _ := Parse(original)
+			require.Equal(t, want, got)
+		}
+	})
+}

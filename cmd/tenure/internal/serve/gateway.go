@@ -1,0 +1,303 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/internal/identity"
+)
+
+const (
+	maxGatewayConnections = 1024
+	maxHeaderBytes        = 16 << 10
+
+	// transferTimeout is how long a client may take to send a request's headers, and to read a response. Nothing else
+	// times out: requests wait while etcd is unavailable, because the first error ends Go's Processor for good.
+	transferTimeout = time.Minute
+
+	// abandonInterval is how often the gateway looks for abandoned partitions.
+	abandonInterval = time.Second
+
+	// drainInterval is how often a stopping gateway checks whether its client has disconnected.
+	drainInterval = 50 * time.Millisecond
+)
+
+// GatewayOptions configures [Server.ServeBlobs].
+type GatewayOptions struct {
+	// Key is the account key, with which clients sign their requests. It is required.
+	Key []byte
+
+	// ProcessID is that of the client, for ownership records. Defaults to unknown.
+	ProcessID int
+
+	// DrainTimeout is how long the gateway keeps serving a connected client after its context is canceled, so that the
+	// client can write its last checkpoints. Defaults to 0.
+	DrainTimeout time.Duration
+}
+
+// gateway serves the Blob protocol to one process. A checkpoint request does not name its writer, so the gateway can
+// fence checkpoints only because it attributes all requests to that process.
+type gateway struct {
+	server  *Server
+	options GatewayOptions
+
+	connections sync.Map     // of *connection, by net.Conn
+	requests    sync.RWMutex // held for reading by each request
+	closed      bool         // guarded by requests
+
+	opening *semaphore.Weighted // held while a client gets its lease
+	mu      sync.Mutex
+	clients map[sdk]*blobClient // A process normally uses one SDK. A tool that uses another must not set its profile.
+}
+
+// connection is the state of a client's connection.
+type connection struct{ authenticated, closed atomic.Bool }
+
+// connectionKey is the context key of a request's *connection.
+type connectionKey struct{}
+
+// ListenLoopback returns a listener for [Server.ServeBlobs]. It fails if other machines could connect to address.
+func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
+	var config net.ListenConfig
+	listener, err := config.Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("listen on %s: %w", address, err)
+	}
+	// Check the resolved address, because a host name can resolve to any address.
+	if resolved, _ := listener.Addr().(*net.TCPAddr); !resolved.IP.IsLoopback() {
+		return nil, errors.Join(fmt.Errorf("%s is not a loopback address: a gateway that several processes share cannot "+
+			"fence their checkpoints, because a checkpoint does not name its writer", listener.Addr()), listener.Close())
+	}
+	return listener, nil
+}
+
+// ServeBlobs runs the Blob gateway until ctx is canceled. It then releases the client's partitions and returns nil.
+func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options GatewayOptions) error {
+	g := &gateway{server: s, options: options, opening: semaphore.NewWeighted(1), clients: make(map[sdk]*blobClient)}
+	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelRequests()
+	server := g.newHTTPServer(serving)
+	stopReleasing := background.Start(serving, g.releaseAbandoned)
+	stopDraining := background.Start(serving, func(serving context.Context) {
+		select {
+		case <-ctx.Done():
+			g.drain(serving)
+		case <-serving.Done():
+		}
+		_ = server.Close() // Serve reports the listener's errors.
+	})
+	err := server.Serve(listener)
+	stopDraining()
+	cancelRequests()
+	stopReleasing()
+	g.requests.Lock()
+	g.closed = true
+	g.requests.Unlock()
+	for _, c := range g.allClients() {
+		c.close(ctx, s.log)
+	}
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return fmt.Errorf("accept connections: %w", err)
+}
+
+func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
+	errorLog, _ := zap.NewStdLogAt(g.server.log, zap.WarnLevel) // The level is valid.
+	server := &http.Server{
+		Handler: g, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: transferTimeout, ErrorLog: errorLog,
+		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
+	}
+	connlimit.New(maxGatewayConnections).Attach(server)
+	count, uncount := server.ConnContext, server.ConnState
+	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		state := &connection{}
+		g.connections.Store(conn, state)
+		return context.WithValue(count(ctx, conn), connectionKey{}, state)
+	}
+	server.ConnState = func(conn net.Conn, next http.ConnState) {
+		uncount(conn, next)
+		if state, found := g.connections.Load(conn); found && next == http.StateClosed {
+			state.(*connection).closed.Store(true) //nolint:forcetypeassert // It holds only connections.
+			g.connections.Delete(conn)
+		}
+	}
+	return server
+}
+
+// drain waits until the client has closed its connections, for at most the drain timeout.
+func (g *gateway) drain(ctx context.Context) {
+	if g.options.DrainTimeout == 0 || !g.isConnected() {
+		return
+	}
+	g.server.log.Info("waiting for the client to disconnect", zap.Duration("timeout", g.options.DrainTimeout))
+	ctx, cancel := context.WithTimeout(ctx, g.options.DrainTimeout)
+	defer cancel()
+	for g.isConnected() {
+		if !background.Pause(ctx, drainInterval) {
+			return
+		}
+	}
+}
+
+func (g *gateway) isConnected() bool {
+	for _, state := range g.connections.Range {
+		if state.(*connection).authenticated.Load() { //nolint:forcetypeassert // It holds only connections.
+			return true
+		}
+	}
+	return false
+}
+
+func (g *gateway) releaseAbandoned(ctx context.Context) {
+	for background.Pause(ctx, abandonInterval) {
+		for _, c := range g.allClients() {
+			c.releaseAbandoned(ctx, g.server.log)
+		}
+	}
+}
+
+func (g *gateway) allClients() []*blobClient {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Collect(maps.Values(g.clients))
+}
+
+// client returns the client for an SDK. The first call acquires its lease.
+func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
+	existing := func() *blobClient {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.clients[of]
+	}
+	if c := existing(); c != nil {
+		return c, nil
+	}
+	if g.opening.Acquire(ctx, 1) != nil {
+		return nil, context.Cause(ctx)
+	}
+	defer g.opening.Release(1)
+	if c := existing(); c != nil {
+		return c, nil
+	}
+	opened, err := g.server.openClient(ctx, profile{
+		info:        clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID},
+		needsOffset: !of.startsWithoutOffset, unknownReaders: true,
+		abandonLimit: of.abandonLimit, minRound: minBlobRound, renewsInMemory: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	g.server.log.Info("client connected", zap.String("client", of.language))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.clients[of] = &blobClient{client: opened, sdk: of, blobGroups: make(map[tenure.Group]*blobGroup)}
+	return g.clients[of], nil
+}
+
+// ServeHTTP implements [http.Handler].
+func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	g.requests.RLock()
+	defer g.requests.RUnlock()
+	if g.closed {
+		panic(http.ErrAbortHandler) // The connection is already closed.
+	}
+	var q blobapi.Request
+	var blobs []blobapi.Blob
+	err := blobapi.CheckSignature(r, g.options.Key)
+	if err == nil {
+		q, err = blobapi.Parse(r)
+		if stale := blobapi.CheckDate(r, time.Now()); stale != nil {
+			err = stale
+		}
+	}
+	if err == nil {
+		err = background.Contain(g.server.log, func() (err error) {
+			blobs, err = g.perform(r, &q)
+			return err
+		})
+	}
+	control := http.NewResponseController(w)
+	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
+	if r.ContentLength != 0 {
+		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
+		w.Header().Set("Connection", "close")
+	}
+	w.Header().Set("X-Ms-Version", r.Header.Get("X-Ms-Version"))
+	switch {
+	case err != nil:
+		g.fail(w, r, &q, err)
+	case q.Operation == blobapi.ListNothing, q.Operation == blobapi.ListOwnership, q.Operation == blobapi.ListCheckpoints:
+		q.RespondList(w, blobs)
+	default:
+		q.Respond(w, blobs[0])
+	}
+}
+
+// perform performs an authenticated request. Except for listings, it returns one blob.
+func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, error) {
+	ctx := r.Context()
+	from, _ := ctx.Value(connectionKey{}).(*connection)
+	from.authenticated.Store(true)
+	if q.Operation == blobapi.ListNothing {
+		return nil, nil
+	}
+	if q.Operation == blobapi.Acknowledge {
+		return []blobapi.Blob{blobapi.Empty(time.Now())}, nil
+	}
+	c, err := g.client(ctx, sdkOf(r.UserAgent()))
+	if err == nil {
+		err = c.admit(q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch q.Operation {
+	case blobapi.ListOwnership:
+		return c.list(ctx, q.Group)
+	case blobapi.ListCheckpoints:
+		return c.listCheckpoints(ctx, q.Group)
+	case blobapi.Claim:
+		claim := tenure.Ownership{Group: q.Group, PartitionID: q.PartitionID, OwnerID: q.OwnerID, ETag: q.ETag}
+		won, err := c.claim(ctx, claim, from)
+		return []blobapi.Blob{blobapi.Ownership(won, time.Now())}, err // .NET schedules its renewals by this time.
+	case blobapi.ReadCheckpoint:
+		blob, err := c.readCheckpoint(ctx, q.Group, q.PartitionID)
+		return []blobapi.Blob{blob}, err
+	default:
+		at := tenure.Checkpoint{Group: q.Group, PartitionID: q.PartitionID, Position: q.Position}
+		err := c.processorStore.UpdateCheckpoint(ctx, at)
+		return []blobapi.Blob{blobapi.Empty(time.Now())}, err
+	}
+}
+
+// fail logs why a request failed, and responds.
+func (g *gateway) fail(w http.ResponseWriter, r *http.Request, q *blobapi.Request, err error) {
+	response, level := blobapi.ErrorOf(err), zap.WarnLevel
+	isLostClaim := q.Operation == blobapi.Claim && response.Status == http.StatusPreconditionFailed
+	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
+		level = zap.DebugLevel
+	}
+	g.server.log.Log(level, "request refused", zap.String("request", connlimit.Truncate(r.Method+" "+r.URL.Path)),
+		zap.String("reason", response.Message))
+	if q.Operation == blobapi.Claim {
+		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.
+		response = blobapi.Rejected("%s", response.Message)
+	}
+	response.Respond(w)
+}

@@ -1,0 +1,211 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/hubrules"
+)
+
+// rpcProgram calls the JSON-RPC methods of a service.
+type rpcProgram struct {
+	*fleet
+
+	client *rpcClient
+}
+
+func (f *fleet) startRPC() rpcProgram {
+	f.Helper()
+	c, err := New(f.newStore(f.connect()), f.options).openRPCClient(f.ctx, &helloParams{})
+	require.NoError(f, err)
+	f.Cleanup(func() { c.close(f.ctx, zap.NewNop()) })
+	return rpcProgram{f, c}
+}
+
+func (p rpcProgram) take(owner string, ids ...string) {
+	p.Helper()
+	var claims ownerships
+	for _, id := range ids {
+		claims.Ownerships = append(claims.Ownerships,
+			ownership{group: group{"example", "orders", "$default"}, PartitionID: id, OwnerID: owner})
+	}
+	won, err := p.client.claim(p.ctx, claims)
+	require.NoError(p, err)
+	require.Len(p, won.Ownerships, len(ids))
+}
+
+func (p rpcProgram) expired() (ids []string) {
+	p.Helper()
+	listed, err := p.client.list(p.ctx, listParams{group: group{"example", "orders", "$default"}})
+	require.NoError(p, err)
+	for _, o := range listed.Ownerships {
+		if o.AgeMS > time.Minute.Milliseconds() {
+			ids = append(ids, o.PartitionID)
+		}
+	}
+	return ids
+}
+
+// startMember claims partitions as a member does.
+func (f *fleet) startMember(ids ...string) {
+	f.Helper()
+	store, err := etcdstore.New(f.ctx, f.connect(), &etcdstore.Options{Logger: zap.NewNop()})
+	require.NoError(f, err)
+	f.Cleanup(func() { require.NoError(f, store.Close(context.WithoutCancel(f.ctx))) })
+	_, err = store.Claim(f.ctx, testGroup, "member", ids, nil)
+	require.NoError(f, err)
+}
+
+// Twelve partitions have four owners, so each share is three.
+func TestOnlyTheExcessOfOtherSDKClientsExpires(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		rich, poor, rpc := f.start("rich", "js"), f.start("poor", "js"), f.startRPC()
+		rich.take("a", "b", "c", "d", "e")
+		f.startMember("f", "g", "h", "i", "j")
+		rpc.take("rpc", "k")
+		poor.take("l")
+		poor.list() // The number of partitions is still growing.
+		require.Equal(f, []string{"a", "b"}, poor.expired())
+		require.Equal(f, []string{"a", "b"}, rpc.expired())
+		rich.list()
+		require.Empty(f, rich.expired())
+
+		poor.take("a", "b")
+		require.Empty(f, poor.expired())
+		require.Empty(f, rpc.expired())
+	})
+}
+
+func TestNoExcessWhileAShareIsUnowned(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.withPartitions(10)
+		first, second := f.start("first", "js"), f.start("second", "js")
+		first.take(numbers(0, 5)...)
+		second.take("5")
+		require.Empty(f, second.expired())
+	})
+}
+
+// The first round tells each gateway its program's owner ID. After the second, the group is balanced.
+func TestOffersBalanceAGroupInOneRound(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.withPartitions(12)
+		all := []*program{f.start("a", "go"), f.start("b", "python"), f.start("c", "go")}
+		requireShares := func(share int) {
+			f.Helper()
+			pass(roundTime)
+			for _, p := range all {
+				p.renew()
+			}
+			owners := f.owners()
+			for _, p := range all {
+				require.Len(f, owners[p.owner], share, owners)
+			}
+		}
+		for i, id := range numbers(0, len(all)) {
+			all[i].take(id)
+		}
+		requireShares(4)
+
+		joins := f.start("d", "go")
+		joins.take("0")
+		all = append(all, joins)
+		requireShares(3)
+		before := f.revision()
+		requireShares(3)
+		require.Equal(f, before, f.revision())
+
+		all[0].stopGateway()
+		all = all[1:]
+		requireShares(4)
+	})
+}
+
+func TestOffersAreLimited(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]func(*fleet){
+		"other SDKs get none": func(f *fleet) {
+			for i, language := range []string{"js", "java", "net", "rust"} {
+				p := f.start(language, language)
+				p.take(numbers(i, i+1)...)
+				require.Len(f, p.renew(), 1)
+			}
+		},
+		"a member's partitions are not offered": func(f *fleet) {
+			f.startMember(numbers(1, 8)...)
+			p := f.start("ann", "go")
+			p.take("0")
+			require.Equal(f, []string{"0"}, p.renew())
+		},
+		"an owner ID that no longer claims gets none": func(f *fleet) {
+			p := f.start("ann", "go")
+			p.take("0")
+			require.NotNil(f, p.tryClaim("0", "", nil))
+			for range 2 {
+				pass(roundTime)
+				p.list()
+			}
+			require.Empty(f, p.list(), "a restarted Processor must see that the partitions are unowned")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, func(f *fleet) {
+				f.withPartitions(8)
+				test(f)
+			})
+		})
+	}
+}
+
+func TestOffersFindPartitionsInCheckpoints(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		for _, id := range numbers(0, 3) {
+			f.reset(id, event(1))
+		}
+		p := f.start("ann", "go")
+		p.take("0")
+		require.Equal(f, numbers(0, 3), p.renew())
+	})
+}
+
+func TestAMoveBeforeTheFirstCheckpoint(t *testing.T) {
+	t.Parallel()
+	const warning = "partition moved before its first checkpoint"
+	simulate(t, func(f *fleet) {
+		f.start("ann", "js").take("0")
+		require.Zero(f, f.logs.FilterMessageSnippet(warning).Len())
+		f.start("bob", "js").take("0")
+		require.Equal(f, 1, f.logs.FilterMessageSnippet(warning).Len())
+	})
+	simulate(t, func(f *fleet) {
+		var hubErr error
+		latest := []tenure.Position{event(5), hubrules.BeforeFirst(), event(9)}
+		f.options.Start = func(context.Context, tenure.Group, string) (at tenure.Position, err error) {
+			at, latest = latest[0], latest[1:]
+			return at, hubErr
+		}
+		ann, bob := f.start("ann", "js"), f.start("bob", "js")
+		ann.take("0")
+		f.startRPC().take("rpc", "1")
+		bob.take("0", "1")
+		require.Equal(f, map[string]string{"0": "500", "1": "-1"}, bob.starts())
+		require.NoError(f, bob.checkpoint("0", 6))
+		require.Zero(f, f.logs.FilterMessageSnippet(warning).Len())
+
+		hubErr = errors.New("the hub is unreachable")
+		require.Nil(f, ann.tryClaim("2", "ann", nil))
+		require.NotContains(f, f.owners(), "ann")
+	})
+}

@@ -1,0 +1,77 @@
+package serve
+
+import (
+	"math/rand/v2"
+	"slices"
+
+	"github.com/tenure-go/tenure"
+)
+
+// offer lists the partitions that the client should take as already its own. The Go and Python SDKs renew everything
+// that is listed as theirs, so they claim all of these in one round instead of one per round. Nothing is written until
+// they do, and each claim still compares the record's etag.
+//
+// It offers unowned partitions up to the client's share, and then those of SDK clients that own at least two more. The
+// choice is random, because other gateways choose at the same time.
+func (l *listing) offer() {
+	if l.owner == "" {
+		return
+	}
+	owned := l.byOwner()
+	count := len(owned[l.owner])
+	delete(owned, l.owner)
+	share := l.maxShare(len(owned) + 1)
+	for _, i := range rand.Perm(len(l.ids)) {
+		id := l.ids[i]
+		if l.entries[id] == nil && count < share {
+			l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id}}
+		}
+		if e := l.entries[id]; e != nil && e.OwnerID == "" && count < share {
+			e.OwnerID = l.owner
+			count++
+		}
+	}
+	for {
+		var richest string
+		for owner, entries := range owned {
+			if len(entries) > len(owned[richest]) && slices.ContainsFunc(entries, isOfProcessor) {
+				richest = owner
+			}
+		}
+		entries := owned[richest]
+		if len(entries) < count+2 {
+			return
+		}
+		if i := rand.IntN(len(entries)); isOfProcessor(entries[i]) {
+			entries[i].OwnerID, owned[richest] = l.owner, slices.Delete(slices.Clone(entries), i, i+1)
+			count++
+		}
+	}
+}
+
+func isOfProcessor(e *entry) bool { return e.Processor }
+
+// hideUnclaimable lists partitions that the client cannot claim as owned, because the greedy strategies of Java and .NET
+// would retry them in a tight loop. Each goes to the SDK client with the fewest partitions, or to fallback if there is
+// none. An invented owner would reduce everyone's share, and leave other partitions unread.
+func (l *listing) hideUnclaimable(ids []string, fallback string) {
+	counts := make(map[string]int)
+	for _, e := range l.entries {
+		if e.OwnerID != "" && e.Processor {
+			counts[e.OwnerID]++
+		}
+	}
+	if len(counts) == 0 {
+		counts[fallback] = 0
+	}
+	for _, id := range ids {
+		var poorest string
+		for owner, count := range counts {
+			if poorest == "" || count < counts[poorest] || count == counts[poorest] && owner < poorest {
+				poorest = owner
+			}
+		}
+		counts[poorest]++
+		l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id, OwnerID: poorest}}
+	}
+}

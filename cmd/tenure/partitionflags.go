@@ -1,0 +1,45 @@
+package main
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// partitionFlags are the flags that list a group's partitions.
+type partitionFlags struct {
+	partitions   int
+	partitionIDs []string
+}
+
+func (f *partitionFlags) definePartitions(flags *pflag.FlagSet) {
+	flags.IntVar(&f.partitions, "partitions", 0, "number of partitions; their ids are 0, 1, 2, ...")
+	flags.Var(&listValue{all: &f.partitionIDs}, "partition-ids",
+		"`ids` of the partitions, separated by commas, instead of --partitions")
+}
+
+// checkPartitions requires exactly one of the flags.
+func (f *partitionFlags) checkPartitions(p *problems) {
+	switch {
+	case p.given("partitions") && p.given("partition-ids"):
+		p.addf("--partitions and --partition-ids are mutually exclusive; omit one of them")
+	case p.given("partition-ids"):
+		sorted := slices.Sorted(slices.Values(f.partitionIDs))
+		p.wantf(len(sorted) > 0 && sorted[0] != "" && len(slices.Compact(sorted)) == len(f.partitionIDs),
+			"--partition-ids must be ids separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
+	default:
+		p.wantf(f.partitions > 0 && f.partitions <= maxPartitions,
+			"--partitions must be from 1 to %d, not %d", maxPartitions, f.partitions)
+	}
+}
+
+// ids returns the IDs of the partitions, or nil if neither flag is given.
+func (f *partitionFlags) ids() []string {
+	ids := f.partitionIDs
+	for i := range f.partitions {
+		ids = append(ids, strconv.Itoa(i))
+	}
+	return ids
+}

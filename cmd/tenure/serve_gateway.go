@@ -1,0 +1,206 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
+	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/trim"
+)
+
+// minKeyBytes is the shortest account key that the gateway accepts.
+const minKeyBytes = 16
+
+// gatewayFlags are the flags and arguments of the Blob gateway.
+type gatewayFlags struct {
+	program      []string
+	variable     string
+	listen       string
+	keyFile      string
+	drainTimeout time.Duration
+
+	// Set by open:
+	path     string // of the program
+	key      []byte
+	listener net.Listener
+}
+
+func (f *gatewayFlags) define(flags *pflag.FlagSet) {
+	flags.StringVar(&f.variable, "storage-env", "AZURE_STORAGE_CONNECTION_STRING",
+		"`name` of the environment variable in which the program gets the storage connection string")
+	flags.StringVar(&f.listen, "blob-listen", "", "run the Blob gateway on this loopback `address`, as a sidecar")
+	flags.StringVar(&f.keyFile, "account-key-file", "",
+		"--blob-listen: `file` with the key of the storage account \""+blobapi.Account+"\", in base64")
+	flags.DurationVar(&f.drainTimeout, "drain-timeout", memberctx.DefaultDrainTimeout,
+		"time for the gateway's client to write its last checkpoints and exit after a stop signal")
+}
+
+func (f *gatewayFlags) isUsed() bool { return len(f.program) > 0 || f.listen != "" }
+
+func (f *gatewayFlags) check(p *problems) {
+	if len(f.program) == 0 {
+		p.only("for a program", "storage-env")
+	}
+	if !f.isUsed() {
+		p.only("for a program or --blob-listen", "drain-timeout")
+	}
+	if f.listen == "" {
+		p.only("for --blob-listen", "account-key-file")
+	} else {
+		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
+		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: openssl rand -base64 32 > key")
+	}
+	p.wantf(f.variable != "" && !strings.Contains(f.variable, "="),
+		"--storage-env must be the name of an environment variable, without a value")
+	p.wantf(f.drainTimeout >= 0, "--drain-timeout must not be negative, but is %v", f.drainTimeout)
+}
+
+// open finds the program, gets the account key and opens the listener. It does nothing unless the gateway is used.
+func (f *gatewayFlags) open(ctx context.Context) (err error) {
+	switch {
+	case len(f.program) > 0:
+		f.key = []byte(rand.Text())
+		f.path, err = findProgram(f.program[0])
+	case f.listen != "":
+		f.key, err = readAccountKey(f.keyFile)
+	default:
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if f.listener, err = serve.ListenLoopback(ctx, cmp.Or(f.listen, "127.0.0.1:0")); err != nil {
+		return &problem.Error{Kind: problem.Usage, What: "cannot start the Blob gateway", Err: err,
+			Do: "Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000."}
+	}
+	return nil
+}
+
+func (f *gatewayFlags) close() {
+	if f.listener != nil {
+		_ = f.listener.Close() // The gateway may have closed it.
+	}
+}
+
+func readAccountKey(file string) ([]byte, error) {
+	text, err := os.ReadFile(file) //nolint:gosec // The user names it.
+	if err != nil {
+		return nil, &problem.Error{Kind: problem.Usage, What: "--account-key-file cannot be read", Err: err}
+	}
+	key, err := base64.StdEncoding.DecodeString(trim.Space(string(text)))
+	if err != nil || len(key) < minKeyBytes {
+		return nil, problem.Misuse(fmt.Sprintf("--account-key-file must contain at least %d bytes in base64", minKeyBytes),
+			"To create a key: openssl rand -base64 32 > key")
+	}
+	return key, nil
+}
+
+// serveProgram runs the program and its gateway until the program exits. Canceling ctx stops the program.
+func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gatewayFlags) error {
+	supervisor := guard.New(guardPath(), slices.Concat([]string{"tenure", guardName, f.path}, f.program),
+		f.environment(os.Environ()), nil)
+	defer supervisor.Close()
+	process, err := startProgram(supervisor)
+	if err != nil {
+		return &problem.Error{Kind: problem.NotExecutable, What: "cannot start " + f.program[0], Err: err}
+	}
+	a.log.Info("program started", zap.Int("pid", process.Pid()), zap.Stringer("address", f.listener.Addr()))
+
+	// The gateway outlives ctx, because the program still has its last checkpoints to write.
+	ctx, stopProgram := context.WithCancel(ctx)
+	defer stopProgram()
+	var served error
+	stopGateway := background.Start(context.WithoutCancel(ctx), func(ctx context.Context) {
+		served = server.ServeBlobs(ctx, f.listener, serve.GatewayOptions{Key: f.key, ProcessID: process.Pid()})
+		stopProgram()
+	})
+	select {
+	case <-process.Done():
+	case <-ctx.Done():
+		a.log.Info("stopping the program", zap.Duration("timeout", f.drainTimeout))
+		process.Terminate()
+		select {
+		case <-process.Done():
+		case <-time.After(f.drainTimeout):
+			a.log.Warn("program did not exit in time, killing it", zap.Duration("timeout", f.drainTimeout))
+			process.Kill()
+			<-process.Done()
+		}
+	}
+	wasStopped := ctx.Err() != nil
+	stopGateway()
+	if process.Err() == nil || wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM) {
+		return served
+	}
+	return errors.Join(
+		&problem.Error{Kind: problem.Kind(process.ExitCode()), What: "the program failed", Err: process.Err()}, served)
+}
+
+// startProgram starts the guard's program and waits until it runs. The guard kills it if this process dies.
+//
+// Unlike a worker, the program has no deadline: it must survive an etcd outage, and fencing protects its checkpoints.
+func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
+	unused, err := os.Open(os.DevNull)
+	if err != nil {
+		return nil, err //nolint:wrapcheck // It names the file.
+	}
+	defer func() { _ = unused.Close() }()
+	var remaining atomic.Int64
+	remaining.Store(int64(time.Minute)) // applies if this process dies before the call of Drain
+	process, err := supervisor.Start(nil, [...]*os.File{os.Stdout, os.Stderr, unused, unused},
+		func() time.Duration { return time.Duration(remaining.Load()) })
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-process.Started():
+	case <-process.Done():
+		if process.ExitCode() == 0 && process.Err() != nil {
+			return nil, process.Err()
+		}
+	}
+	process.Drain()
+	remaining.Store(int64(100 * 365 * 24 * time.Hour))
+	return process, nil
+}
+
+// environment returns the program's environment, given that of this process.
+func (f *gatewayFlags) environment(inherited []string) []string {
+	// Some SDKs send even requests for 127.0.0.1 to HTTP_PROXY.
+	exempt := make(map[string]string)
+	variables := slices.DeleteFunc(withoutDeployment(withoutPasswords(inherited)), func(variable string) bool {
+		name, value, _ := strings.Cut(variable, "=")
+		if name == "NO_PROXY" || name == "no_proxy" {
+			exempt[name] = value
+			return true
+		}
+		return name == f.variable
+	})
+	for _, name := range []string{"NO_PROXY", "no_proxy"} {
+		hosts := cmp.Or(exempt[name], exempt["NO_PROXY"], exempt["no_proxy"])
+		if hosts != "*" { // It matches everything only if it is the whole value.
+			hosts = strings.TrimPrefix(hosts+",127.0.0.1", ",")
+		}
+		variables = append(variables, name+"="+hosts)
+	}
+	return append(variables, f.variable+"="+blobapi.ConnectionString(f.listener.Addr().String(), f.key))
+}

@@ -1,0 +1,194 @@
+package main
+
+import (
+	"bufio"
+	"encoding/base64"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+)
+
+// gatewayProcess is a "tenure serve" with the Blob gateway.
+type gatewayProcess struct {
+	*exec.Cmd
+
+	output *bufio.Reader // ends when the command, its guard and all of its program's processes have exited
+	log    *syncBuffer
+}
+
+func startGateway(t *testing.T, endpoint string, args ...string) *gatewayProcess {
+	t.Helper()
+	output, w, err := os.Pipe()
+	require.NoError(t, err)
+	p := &gatewayProcess{output: bufio.NewReader(output), log: &syncBuffer{}}
+	p.Cmd = exec.CommandContext(harness.Context(t), os.Args[0],
+		append([]string{"serve", "--endpoints", endpoint, "--ttl", "60s"}, args...)...)
+	p.Env, p.Stdout, p.Stderr = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1"), w, p.log
+	require.NoError(t, p.Start())
+	require.NoError(t, w.Close())
+	t.Cleanup(func() {
+		_ = p.Process.Kill() // Most tests have already waited for it.
+		_ = p.Wait()
+		_ = output.Close()
+	})
+	return p
+}
+
+func (p *gatewayProcess) line(t *testing.T) string {
+	t.Helper()
+	line, err := p.output.ReadString('\n')
+	require.NoError(t, err, p.log)
+	return strings.TrimSpace(line)
+}
+
+// requireExit waits for all processes, and checks the command's exit status.
+func (p *gatewayProcess) requireExit(t *testing.T, status int) {
+	t.Helper()
+	_, err := io.Copy(io.Discard, p.output)
+	require.NoError(t, err)
+	_ = p.Wait() // ProcessState has the result.
+	require.Equal(t, status, p.ProcessState.ExitCode(), p.log)
+}
+
+// consumeThrough claims partition 0 through a gateway. It returns a function that writes a checkpoint.
+func consumeThrough(t *testing.T, storage string) (store *checkpoints.BlobStore, checkpoint func(int64)) {
+	t.Helper()
+	blobs, err := container.NewClientFromConnectionString(storage, "checkpoints", nil)
+	require.NoError(t, err)
+	store, err = checkpoints.NewBlobStore(blobs, nil)
+	require.NoError(t, err)
+	won, err := store.ClaimOwnership(t.Context(), []azeventhubs.Ownership{{
+		FullyQualifiedNamespace: "ns", EventHubName: "orders", ConsumerGroup: "billing", PartitionID: "0", OwnerID: "ann",
+	}}, nil)
+	require.NoError(t, err)
+	require.Len(t, won, 1)
+	return store, func(n int64) {
+		require.NoError(t, store.SetCheckpoint(t.Context(), azeventhubs.Checkpoint{
+			FullyQualifiedNamespace: "ns", EventHubName: "orders", ConsumerGroup: "billing", PartitionID: "0",
+			SequenceNumber: &n, Offset: new("700"),
+		}, nil))
+	}
+}
+
+func TestServeRunsAProgram(t *testing.T) {
+	t.Parallel()
+	endpoint := etcdtest.Start(t).Endpoints()[0]
+	tenure := func(args ...string) string {
+		t.Helper()
+		r := command(t, nil, append(args, "--endpoints", endpoint)...)
+		r.require(t, exitOK)
+		return r.stdout
+	}
+	done := filepath.Join(t.TempDir(), "done")
+	require.NoError(t, syscall.Mkfifo(done, 0o600))
+	probes := etcdtest.FreeAddress(t)
+	readiness := func() int {
+		response, err := http.Get("http://" + probes + "/readyz")
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+		return response.StatusCode
+	}
+	p := startGateway(t, endpoint, "--metrics-addr", probes, "--storage-env", "STORAGE", "--partitions", "2", "--start", "earliest",
+		"--drain-timeout", "10m", "--", "sh", "-c",
+		`trap 'echo stopping; read _ < "$0"; exit 143' TERM; echo $$; echo "$STORAGE"; sleep 600 & wait`, done)
+	pid := p.line(t)
+	require.Equal(t, http.StatusServiceUnavailable, readiness())
+	store, checkpoint := consumeThrough(t, p.line(t))
+	require.Equal(t, http.StatusOK, readiness())
+	offered, err := store.ListOwnership(t.Context(), "ns", "orders", "billing", nil)
+	require.NoError(t, err)
+	require.Len(t, offered, 2)
+
+	const group = "ns/orders/billing"
+	require.Contains(t, tenure("checkpoint", "export", group), `"offset":"-1"`)
+	require.Contains(t, tenure("partition", "show", group, "0"), "(process "+pid+")")
+	require.Contains(t, command(t, nil, "doctor", "--endpoints", endpoint).stdout, "1 owned, by 1 owner")
+
+	require.NoError(t, p.Process.Signal(syscall.SIGINT))
+	require.Equal(t, "stopping", p.line(t))
+	checkpoint(7) // The gateway outlives the signal.
+	require.NoError(t, os.WriteFile(done, []byte("\n"), 0o600))
+	p.requireExit(t, exitOK)
+	require.Contains(t, tenure("checkpoint", "export", group), `"sequence_number":7`)
+
+	p = startGateway(t, endpoint, "--", "sh", "-c", `echo "$AZURE_STORAGE_CONNECTION_STRING"; sleep 600 & wait`)
+	consumeThrough(t, p.line(t)) // The partition was released long before the TTL.
+	require.NoError(t, p.Process.Kill())
+	p.requireExit(t, -1) // The program and its child are killed too.
+}
+
+func TestServeExitsWithItsProgram(t *testing.T) {
+	t.Parallel()
+	endpoint := etcdtest.Start(t).Endpoints()[0]
+	for script, status := range map[string]int{"exit 0": 0, "sleep 600 & exit 42": 42, "kill -9 $$": 137} {
+		startGateway(t, endpoint, "--", "sh", "-c", script).requireExit(t, status)
+	}
+	p := startGateway(t, endpoint, "--drain-timeout", "10ms", "--", "sh", "-c", `trap "" TERM; echo ready; sleep 600`)
+	p.line(t)
+	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+	p.requireExit(t, 137)
+}
+
+func TestServeAsASidecar(t *testing.T) {
+	t.Parallel()
+	key, file, address := []byte("0123456789abcdef"), filepath.Join(t.TempDir(), "key"), etcdtest.FreeAddress(t)
+	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600))
+	p := startGateway(t, etcdtest.Start(t).Endpoints()[0], "--blob-listen", address, "--account-key-file", file,
+		"--drain-timeout", "0s")
+	require.Eventually(t, func() bool { return strings.Contains(p.log.String(), "serving") }, time.Minute, time.Millisecond)
+	_, checkpoint := consumeThrough(t, blobapi.ConnectionString(address, key))
+	checkpoint(7)
+	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+	p.requireExit(t, exitOK)
+
+	command(t, nil, "serve", "--blob-listen", ":0", "--account-key-file", file).require(t, exitUsage, "cannot fence")
+}
+
+func TestWrongUseOfTheGateway(t *testing.T) {
+	t.Parallel()
+	short := filepath.Join(t.TempDir(), "key")
+	require.NoError(t, os.WriteFile(short, []byte("c2VjcmV0"), 0o600))
+	for want, args := range map[string][]string{
+		"needs --account-key-file":            {"--blob-listen", "localhost:0"},
+		"at least 16 bytes in base64":         {"--blob-listen", "localhost:0", "--account-key-file", short},
+		"cannot be combined with a program,":  {"--blob-listen", "localhost:0", "--", "true"},
+		"--listen cannot be combined":         {"--listen", "localhost:0", "--", "true"},
+		"--storage-env is only for a program": {"--storage-env", "X"},
+		"--storage-env must be the name":      {"--storage-env", "X=1", "--", "true"},
+		"--start must be earliest or latest":  {"--start", "now", "--", "true"},
+		"--start latest needs the connection": {"--start", "latest", "--", "true"},
+		"--partitions must be from 1":         {"--partitions", "0", "--", "true"},
+	} {
+		command(t, nil, append([]string{"serve"}, args...)...).require(t, exitUsage, want)
+	}
+	command(t, nil, "serve", "--", "no-such-program").require(t, 127, "not found")
+}
+
+func TestTheProgramsEnvironment(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	f := gatewayFlags{variable: "STORAGE", listener: listener, key: []byte("key")}
+	defer f.close()
+	storage := "STORAGE=" + blobapi.ConnectionString(listener.Addr().String(), f.key)
+	require.Equal(t, []string{"A=1", "NO_PROXY=.svc,127.0.0.1", "no_proxy=.svc,127.0.0.1", storage},
+		f.environment([]string{"STORAGE=azure", "A=1", "no_proxy=.svc", "TENURE_PASSWORD=secret"}))
+	require.Equal(t, []string{"NO_PROXY=*", "no_proxy=*", storage}, f.environment([]string{"NO_PROXY=*"}))
+	require.Equal(t, []string{"NO_PROXY=127.0.0.1", "no_proxy=127.0.0.1", storage}, f.environment(nil))
+}
