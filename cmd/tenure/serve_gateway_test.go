@@ -104,8 +104,8 @@ func TestServeRunsAProgram(t *testing.T) {
 		require.NoError(t, response.Body.Close())
 		return response.StatusCode
 	}
-	p := startGateway(t, endpoint, "--metrics-addr", probes, "--storage-env", "STORAGE", "--partitions", "2", "--start", "earliest",
-		"--drain-timeout", "10m", "--", "sh", "-c",
+	p := startGateway(t, endpoint, "--metrics-addr", probes, "--storage-env", "STORAGE", "--partitions", "2",
+		"--start", "earliest", "--drain-timeout", "10m", "--", "sh", "-c",
 		`trap 'echo stopping; read _ < "$0"; exit 143' TERM; echo $$; echo "$STORAGE"; sleep 600 & wait`, done)
 	pid := p.line(t)
 	require.Equal(t, http.StatusServiceUnavailable, readiness())
@@ -151,7 +151,8 @@ func TestServeAsASidecar(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600))
 	p := startGateway(t, etcdtest.Start(t).Endpoints()[0], "--blob-listen", address, "--account-key-file", file,
 		"--drain-timeout", "0s")
-	require.Eventually(t, func() bool { return strings.Contains(p.log.String(), "serving") }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(p.log.String(), "serving") }, time.Minute,
+		time.Millisecond)
 	_, checkpoint := consumeThrough(t, blobapi.ConnectionString(address, key))
 	checkpoint(7)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))

@@ -18,7 +18,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// The service keeps files for itself when it may open few: further clients wait, and those that it has go on.
+// With a low open file limit, the service reserves descriptors for itself: new clients wait, and connected ones
+// continue.
 func TestServeWithFewFiles(t *testing.T) {
 	address := etcdtest.FreeAddress(t)
 	service := exec.Command("sh", "-c", `ulimit -n 100; exec "$0" "$@"`, os.Args[0], "serve", "--listen", address,
@@ -55,7 +56,7 @@ func TestServeWithFewFiles(t *testing.T) {
 	require.NotContains(t, log.String(), "too many open files")
 }
 
-// etcd is away. One client has a checkpoint that has timed out, and another one waits for its resume.
+// etcd is unavailable. One client's checkpoint has timed out, and another client is waiting to resume.
 func TestServeEndsOnASignalWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	etcd, address := etcdtest.Start(t), etcdtest.FreeAddress(t)

@@ -208,8 +208,8 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing, term *lease.Term) b
 	return holdsOff
 }
 
-// checkFailedClaims finds the unowned partitions that the client failed to claim because of their checkpoints, and hides
-// them until these are repaired.
+// checkFailedClaims finds the unowned partitions that the client failed to claim because of their checkpoints, and
+// hides them until these are repaired.
 func (c *blobClient) checkFailedClaims(ctx context.Context, group tenure.Group, l *listing) {
 	c.blobMu.Lock()
 	g := c.blobGroups[group]

@@ -32,8 +32,8 @@ func tokens(valid ...string) func() auth.Tokens {
 	return func() auth.Tokens { return all }
 }
 
-// patience is how long a test waits for events.
-const patience = time.Minute
+// waitTimeout is how long a test waits for an event.
+const waitTimeout = time.Minute
 
 // testServer is a server with its own etcd.
 type testServer struct {
@@ -154,7 +154,7 @@ func (c *testClient) await(response <-chan reply) reply {
 	select {
 	case r := <-response:
 		return r
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.FailNow(c.t, "no response")
 		return reply{}
 	}
@@ -253,7 +253,7 @@ func (c *testClient) positions() map[string]number {
 // callUntilEnded calls until the server ends the session, and requires that the notification contains the reason.
 func (c *testClient) callUntilEnded(reason string) {
 	c.t.Helper()
-	for start := time.Now(); time.Since(start) < patience; {
+	for start := time.Now(); time.Since(start) < waitTimeout; {
 		response := c.begin(methodPing, object{})
 		select {
 		case <-response:

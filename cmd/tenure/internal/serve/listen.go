@@ -23,8 +23,8 @@ const unixPrefix = "unix:"
 
 // Address configures where clients connect and how they authenticate.
 type Address struct {
-	// With a certificate, clients must use TLS. With a CA for clients, they must have a certificate that it has signed.
-	// When that file changes, the sessions of clients that it no longer covers end. For tokens see [Options].Tokens.
+	// With a certificate, clients must use TLS. With a client CA, they must present a certificate signed by it. If that
+	// file changes, the sessions of clients that it no longer covers end. For tokens, see [Options].Tokens.
 	auth.Files
 
 	// Listen is unix:PATH or HOST:PORT.
@@ -37,7 +37,7 @@ func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error
 	if path, unix := strings.CutPrefix(a.Listen, unixPrefix); unix {
 		if path == "" || strings.ContainsAny(path[:1], "@\x00") {
 			return nil, fmt.Errorf("%q names no file, and every user of this machine could connect to such a socket; "+
-				"write the path of a file, such as unix:/run/tenure/clients.sock or unix:./%s", a.Listen,
+				"give a file path, such as unix:/run/tenure/clients.sock or unix:./%s", a.Listen,
 				cmp.Or(path, "clients.sock"))
 		}
 		if err := removeStaleSocket(ctx, path, log); err != nil {
@@ -66,16 +66,16 @@ func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error
 	return listener, nil
 }
 
-// tlsListener is a listener whose clients can be verified again.
+// tlsListener keeps its configuration, so that established connections can be verified again.
 type tlsListener struct {
 	net.Listener
 
 	config *tls.Config
 }
 
-// listenUnix listens on a unix socket that only the user of this process can connect to.
+// listenUnix listens on a Unix socket that only this process's user can connect to.
 func listenUnix(path string) (net.Listener, error) {
-	// A later chmod would leave a moment in which other users can connect.
+	// A later chmod would leave a window in which other users can connect.
 	before := syscall.Umask(0o177)
 	defer syscall.Umask(before)
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
@@ -90,7 +90,7 @@ func listenUnix(path string) (net.Listener, error) {
 	return &unixListener{Listener: listener, path: path, created: created}, nil
 }
 
-// unixListener removes its socket file when it is closed, unless another file has that name by then.
+// unixListener removes its socket file when it is closed, unless another file has replaced it.
 type unixListener struct {
 	net.Listener
 
@@ -108,7 +108,7 @@ func (l *unixListener) Close() error {
 	return l.Listener.Close() //nolint:wrapcheck // It names the path.
 }
 
-// removeStaleSocket removes the socket file of a process that has died.
+// removeStaleSocket removes a socket file that a dead process left behind.
 func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -123,7 +123,7 @@ func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error 
 	case err == nil:
 		return errors.Join(fmt.Errorf("another process is listening on %s", path), conn.Close())
 	case errors.Is(err, syscall.ECONNREFUSED):
-		log.Info("deleting a socket on which no process listens", zap.String("file", path))
+		log.Info("deleting a stale socket", zap.String("file", path))
 		return os.Remove(path) //nolint:wrapcheck // It names the path.
 	}
 	return nil // Listening will report the error.

@@ -63,7 +63,7 @@ func TestSocketsNeedFiles(t *testing.T) {
 		if listener != nil {
 			_ = listener.Close()
 		}
-		require.ErrorContains(t, err, "write the path of a file, such as unix:/run/tenure/clients.sock", address)
+		require.ErrorContains(t, err, "give a file path, such as unix:/run/tenure/clients.sock", address)
 	}
 }
 

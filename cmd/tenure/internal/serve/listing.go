@@ -159,7 +159,8 @@ func (l *listing) sorted() []*entry {
 func (l *listing) maxShare(owners int) int { return (len(l.ids) + owners - 1) / owners }
 
 // expireExcess lists as expired what other SDK clients own beyond their share. The Python SDK steals only until it has
-// the smallest even share, so one owner could keep all that remains, but it claims expired partitions up to the largest.
+// the smallest even share, so one owner could keep all that remains, but it claims expired partitions up to the
+// largest.
 //
 // All clients see the same partitions expire, and etags let only one of them claim each. A member's partitions never
 // expire: its share depends on weights and loads, and the planner moves its partitions without interrupting a handler.

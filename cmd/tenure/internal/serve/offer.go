@@ -51,9 +51,9 @@ func (l *listing) offer() {
 
 func isOfProcessor(e *entry) bool { return e.Processor }
 
-// hideUnclaimable lists partitions that the client cannot claim as owned, because the greedy strategies of Java and .NET
-// would retry them in a tight loop. Each goes to the SDK client with the fewest partitions, or to fallback if there is
-// none. An invented owner would reduce everyone's share, and leave other partitions unread.
+// hideUnclaimable lists partitions that the client cannot claim as owned, because the greedy strategies of Java and
+// .NET would retry them in a tight loop. Each goes to the SDK client with the fewest partitions, or to fallback if
+// there is none. An invented owner would reduce everyone's share, and leave other partitions unread.
 func (l *listing) hideUnclaimable(ids []string, fallback string) {
 	counts := make(map[string]int)
 	for _, e := range l.entries {

@@ -20,14 +20,13 @@ import (
 const Protocol = 1
 
 const (
-	// maxHello is the largest size of the first request in bytes. Anybody who can connect can send one.
+	// maxHello is the maximum size of the first request in bytes. It is read before the client has authenticated.
 	maxHello = 8 << 10
 
-	// maxLine is the largest size of a request in bytes. A request with 1,024 claims takes a quarter of it.
+	// maxLine is the maximum size of a request in bytes. A request with 1,024 claims uses a quarter of that.
 	maxLine = 1 << 20
 
-	// maxCalls is how many calls of a session can be in progress. The session reads no more lines until one of them has
-	// ended.
+	// maxCalls is how many calls a session runs concurrently. At the limit, it stops reading.
 	maxCalls = 1024
 
 	defaultTimeout = 30 * time.Second
@@ -54,7 +53,7 @@ type response struct {
 	Params  any            `json:"params,omitzero"`
 }
 
-// line returns the response as a line. It spells out that of most calls, which takes a tenth of the time of encode.
+// line returns the response as a line. It has a fast path for empty results, which is ten times as fast as encode.
 func (r response) line() []byte {
 	if r.Result == (empty{}) && r.ID.Kind() == jsontext.KindNumber {
 		return slices.Concat([]byte(`{"jsonrpc":"2.0","id":`), r.ID, []byte(`,"result":{}}`+"\n"))
@@ -71,7 +70,7 @@ func (r response) encode() []byte {
 	return append(line, '\n')
 }
 
-// endedParams says why a session has ended.
+// endedParams holds the reason why a session ended.
 type endedParams struct {
 	Reason string `json:"reason"`
 }
@@ -90,8 +89,8 @@ const (
 	notifyEnded = "session_ended"
 )
 
-// group identifies a consumer group. The JSON names are those of the dictionaries in the Python SDK, which its clients
-// send unchanged.
+// group identifies a consumer group. The JSON names match the keys of the Python SDK's dictionaries, so that its
+// clients can send them unchanged.
 type group struct {
 	Namespace     string `json:"fully_qualified_namespace"`
 	EventHub      string `json:"eventhub_name"`
@@ -105,8 +104,8 @@ type ownership struct {
 	OwnerID     string `json:"owner_id"`
 	ETag        string `json:"etag,omitzero"`
 
-	// AgeMS is the time since the ownership was last renewed, in milliseconds. It is only set in responses. The client
-	// subtracts it from its own clock, so the clocks need not be synchronized.
+	// AgeMS is the age that the SDK should see, in milliseconds. It is only set in responses. The client subtracts it
+	// from its own clock, so clocks need not be synchronized.
 	AgeMS int64 `json:"age_ms"`
 }
 
@@ -118,7 +117,7 @@ type checkpoint struct {
 	Offset         *string `json:"offset,omitzero"`
 }
 
-// number is a 64-bit integer. It is a string in JSON if some languages could not represent it as a number.
+// number is a 64-bit integer. It is encoded as a JSON string if it is too large for some languages' numbers.
 type number int64
 
 func (n number) MarshalJSON() ([]byte, error) { return record.AppendInteger(nil, int64(n)), nil }
@@ -193,7 +192,7 @@ func (t callTimeout) duration() time.Duration {
 	return milliseconds(t.TimeoutMS, defaultTimeout, 0, maxTimeout)
 }
 
-// milliseconds returns the duration that a client has asked for, between least and most, or usual if it has not.
+// milliseconds returns a requested duration clamped to [least, most], or usual if the client did not request one.
 func milliseconds(requested int64, usual, least, most time.Duration) time.Duration {
 	if requested <= 0 {
 		return usual
@@ -201,7 +200,7 @@ func milliseconds(requested int64, usual, least, most time.Duration) time.Durati
 	return max(least, time.Duration(min(requested, most.Milliseconds()))*time.Millisecond)
 }
 
-// decodeStrictly decodes a JSON value. It rejects unknown fields, so that clients notice misspelt names.
+// decodeStrictly decodes a JSON value. It rejects unknown fields, so that clients notice misspelled names.
 func decodeStrictly(text []byte, into any) error {
 	return json.Unmarshal(text, into, json.RejectUnknownMembers(true)) //nolint:wrapcheck // Callers wrap it.
 }
@@ -216,7 +215,7 @@ type failure struct {
 type failureData struct {
 	Name string `json:"name"`
 
-	// Retry says whether the same call may succeed later.
+	// Retry reports whether the same call may succeed later.
 	Retry bool `json:"retry"`
 }
 

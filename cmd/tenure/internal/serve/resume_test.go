@@ -27,7 +27,7 @@ func (s *testServer) resumed(was ownership) *testClient {
 	return c
 }
 
-// reject writes a checkpoint of partition 0, and demands an error.
+// reject writes a checkpoint of partition 0, and requires an error.
 func (c *testClient) reject(sequenceNumber int64, name string) {
 	c.t.Helper()
 	failed := c.update("0", sequenceNumber)
@@ -98,7 +98,7 @@ func TestAResumedReaderDoesNotOverwriteOthers(t *testing.T) {
 }
 
 // A client whose readers are open lists no checkpoints. Its checkpoints must still name their event hub: otherwise a
-// hub that is created again is not read from its first event.
+// hub that is recreated is not read from its first event.
 func TestAResumedReaderKeepsItsHub(t *testing.T) {
 	t.Parallel()
 	for _, gap := range []string{"nothing happens", "there is no checkpoint", "the hub is silent", "the hub is replaced"} {

@@ -7,9 +7,9 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// scanUpdate decodes a call of methodUpdate in the form in which the packages for Python and JavaScript send it: the
-// fields in their order, without white space, and strings without escapes. That takes a sixth of the time of [parse]
-// and [decodeStrictly], which decode all other lines. A client can send tens of thousands of checkpoints a second.
+// scanUpdate is the fast path for a methodUpdate call as the Python and JavaScript packages send it: fields in order,
+// no white space, and no escapes. It is six times as fast as [parse] and [decodeStrictly], which decode all other
+// lines. A client can send tens of thousands of checkpoints per second.
 func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	s := scanner{rest: string(line)}
 	if !s.skip(`{"jsonrpc":"2.0","id":`) {
@@ -35,13 +35,13 @@ func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	return jsontext.Value(digits), p, !s.unusual && s.rest == ""
 }
 
-// scanner takes a line apart from its start.
+// scanner consumes a line from left to right.
 type scanner struct {
 	rest    string
-	unusual bool // the line has another form
+	unusual bool // the line does not fit the fast path
 }
 
-// skip takes a text if it is next, and reports whether it was.
+// skip consumes text if it comes next, and reports whether it did.
 func (s *scanner) skip(text string) (found bool) {
 	s.rest, found = strings.CutPrefix(s.rest, text)
 	return found
@@ -49,7 +49,7 @@ func (s *scanner) skip(text string) (found bool) {
 
 func (s *scanner) expect(text string) { s.unusual = !s.skip(text) || s.unusual }
 
-// text takes start, which ends with a quotation mark, and the rest of a string. It returns the string.
+// text consumes start, which ends with a quotation mark, and the rest of a string. It returns the string.
 func (s *scanner) text(start string) string {
 	s.expect(start)
 	n := 0
@@ -62,7 +62,7 @@ func (s *scanner) text(start string) string {
 	return text
 }
 
-// digits takes an integer that is not negative, and returns its digits.
+// digits consumes a non-negative integer, and returns its digits.
 func (s *scanner) digits() string {
 	n := 0
 	for n < len(s.rest) && s.rest[n] >= '0' && s.rest[n] <= '9' {

@@ -196,15 +196,15 @@ func TestResume(t *testing.T) {
 	require.Nil(t, second.update("stolen", 21))
 }
 
-// SDK clients consider an old ownership expired. But an ownership is valid as long as its lease, and neither members nor
-// the Blob gateway rewrite their records. So only a client's own ownerships age.
+// SDK clients consider an old ownership expired. But an ownership is valid as long as its lease, and neither members
+// nor the Blob gateway rewrite their records. So only a client's own ownerships age.
 func TestAges(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c, other := s.client(false, nil), s.client(false, nil)
 	mine := c.claimOne("0", "ann", "")
 	other.list()
-	require.Eventually(t, func() bool { return c.list()["0"].AgeMS >= 50 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return c.list()["0"].AgeMS >= 50 }, waitTimeout, time.Millisecond)
 	require.Zero(t, other.list()["0"].AgeMS)
 	renewed := time.Now()
 	c.claimOne("0", "ann", mine.ETag)
@@ -227,7 +227,7 @@ func TestUnreadPartitions(t *testing.T) {
 			}
 		}
 		require.ElementsMatch(t, ids, expired)
-		require.Less(t, other.list()["unread"].AgeMS, patience.Milliseconds(), "others leave it to its owner")
+		require.Less(t, other.list()["unread"].AgeMS, waitTimeout.Milliseconds(), "others leave it to its owner")
 		read = c.claimOne("read", "ann", read.ETag)
 	}
 	requireUnread() // It may just have begun to read.
@@ -269,7 +269,7 @@ func TestAbandonedPartitions(t *testing.T) {
 		require.Nil(t, c.call(methodPing, object{}, nil))
 		_, owned := c.list()["abandoned"]
 		return !owned
-	}, patience, 10*time.Millisecond)
+	}, waitTimeout, 10*time.Millisecond)
 	require.Equal(t, "ann", c.list()["renewed"].OwnerID)
 }
 
@@ -357,7 +357,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// A defect that one call meets ends only that call.
+// A panic fails only the call that caused it.
 func TestPanicsEndOneCall(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{Hub: func(context.Context, tenure.Group) string { panic("a defect") }})

@@ -31,7 +31,7 @@ const (
 	// helloTimeout is how long a client may take to send its first line.
 	helloTimeout = 10 * time.Second
 
-	// reauthenticateInterval is the shortest time between two checks of a client's token and certificate.
+	// reauthenticateInterval is the minimum interval between two checks of a client's token and certificate.
 	reauthenticateInterval = time.Second
 )
 
@@ -60,16 +60,15 @@ type session struct {
 	broken  bool // a write has failed; protected by writing
 
 	mu     sync.Mutex
-	unsent []byte // lines that the call which wrote the first of them will send; protected by mu
+	unsent []byte // buffered lines, sent by the call that added the first one; protected by mu
 
-	calls       *workers
-	held        []*update                   // wait for the next ones that the client has sent already
-	lastUpdates map[partition]chan struct{} // closed when the last checkpoint of the partition has been stored or rejected
+	calls       *pool
+	held        []*update                   // checkpoints waiting to be batched with those already in the read buffer
+	lastUpdates map[partition]chan struct{} // closed once the partition's latest checkpoint is stored or rejected
 }
 
-// Serve serves a client until its connection is closed or ctx ends. Set remote for a connection over a network: if it
-// breaks without a goodbye, the client keeps its partitions until the session times out, because the client may still
-// be running.
+// Serve serves a client until its connection closes or ctx is canceled. Set remote for a network connection: if it
+// breaks without a goodbye, the client may still be running, so it keeps its partitions until the session times out.
 func (s *Server) Serve(ctx context.Context, conn Conn, remote bool) {
 	defer func() { _ = conn.Close() }() // It may already be closed.
 	ctx, stopReading := context.WithCancelCause(ctx)
@@ -78,9 +77,9 @@ func (s *Server) Serve(ctx context.Context, conn Conn, remote bool) {
 	sess := &session{
 		server: s, conn: conn, lines: bufio.NewReaderSize(conn, maxHello), log: s.log,
 		timeout: helloTimeout, stopReading: stopReading,
-		calls: newWorkers(maxCalls), lastUpdates: make(map[partition]chan struct{}),
+		calls: newPool(maxCalls), lastUpdates: make(map[partition]chan struct{}),
 	}
-	defer sess.calls.end()
+	defer sess.calls.close()
 	if from, ok := conn.(net.Conn); ok {
 		sess.network = connlimit.Network(from.RemoteAddr())
 	}
@@ -92,13 +91,13 @@ func (s *session) serve(ctx context.Context, remote bool) {
 		return
 	}
 	s.log.Info("client connected", zap.Duration("session_timeout", s.timeout))
-	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. But not for long, because
-	// handleCalls may be waiting for one.
+	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. They do so only briefly,
+	// because handleCalls may be blocked on one.
 	callCtx, cancelCalls := cleanupctx.Context(ctx)
 	err := background.Contain(s.log, func() error { return s.handleCalls(ctx, callCtx) })
 	if errors.Is(err, io.EOF) && remote {
 		s.log.Info("connection lost, the client keeps its partitions until the session times out")
-		_ = s.conn.Close() // The session needs no file while it waits.
+		_ = s.conn.Close() // This frees the descriptor while the session waits.
 		background.Pause(ctx, s.timeout)
 	}
 	s.close(ctx)
@@ -110,8 +109,8 @@ func (s *session) serve(ctx context.Context, remote bool) {
 	s.log.Info("session ended", zap.String("reason", reasonOf(err)))
 }
 
-// close closes the client's store. That refuses further calls, so close first waits for the checkpoints that the client
-// has sent.
+// close closes the client's store. A closed store rejects calls, so close first waits for the checkpoints that the
+// client has sent.
 func (s *session) close(ctx context.Context) {
 	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
@@ -124,11 +123,11 @@ func (s *session) close(ctx context.Context) {
 	s.client.close(ctx, s.log)
 }
 
-// reasonOf says why handleCalls returned err, for the log and the client.
+// reasonOf describes why handleCalls returned err, for the log and the client.
 func reasonOf(err error) string {
 	switch {
 	case errors.Is(err, io.EOF), err == nil:
-		return "the client has closed the connection"
+		return "the client closed the connection"
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return "the client was silent for longer than the session timeout"
 	case errors.Is(err, context.Canceled):
@@ -141,7 +140,7 @@ func reasonOf(err error) string {
 // may continue.
 func (s *session) handshake(ctx context.Context) bool {
 	authenticated := s.server.unauthenticated.Add(s.network, func() {
-		s.stopReading(errors.New("there are too many clients that are not authenticated"))
+		s.stopReading(errors.New("too many unauthenticated clients"))
 	})
 	defer authenticated()
 	line, err := s.readLine(ctx, maxHello)
@@ -191,10 +190,10 @@ func (s *session) handshake(ctx context.Context) bool {
 // readLine returns the next line. It fails if the line does not arrive within the session timeout, or with
 // [lines.ErrTooLong].
 func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
-	if s.lines.Buffered() == 0 { // The timeout starts when the session begins to wait for the client.
+	if s.lines.Buffered() == 0 { // The timeout starts when the session starts waiting for the client.
 		_ = s.conn.SetReadDeadline(time.Now().Add(s.timeout)) // Regular files have no deadlines, and never block.
 	}
-	if ctx.Err() != nil { // This deadline may have replaced the one that Serve set when ctx ended.
+	if ctx.Err() != nil { // This deadline may have replaced the one that Serve set when ctx was canceled.
 		return nil, context.Cause(ctx)
 	}
 	line, err := lines.Read(s.lines, limit)
@@ -204,8 +203,8 @@ func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
 	return line, err
 }
 
-// handleCalls reads and handles calls until ctx ends or the connection fails. It returns nil after a goodbye. The calls
-// run with callCtx.
+// handleCalls reads and handles calls until ctx is canceled or the connection fails. It returns nil after a goodbye.
+// The calls run with callCtx.
 func (s *session) handleCalls(ctx, callCtx context.Context) error {
 	defer s.startHeld(callCtx)
 	for {
@@ -247,7 +246,7 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 
 // hasLine reports whether the next line can be read without waiting for the client.
 func (s *session) hasLine() bool {
-	buffered, _ := s.lines.Peek(s.lines.Buffered()) // This many bytes are always there.
+	buffered, _ := s.lines.Peek(s.lines.Buffered()) // Peeking at buffered bytes cannot fail.
 	return bytes.IndexByte(buffered, '\n') >= 0
 }
 
@@ -311,7 +310,7 @@ func (s *session) dispatch(ctx context.Context, call request) {
 			return
 		}
 	default:
-		s.respond(call.ID, nil, unknownMethod.failf("there is no method %q", call.Method))
+		s.respond(call.ID, nil, unknownMethod.failf("unknown method %q", call.Method))
 		return
 	}
 	if err != nil {
@@ -321,7 +320,7 @@ func (s *session) dispatch(ctx context.Context, call request) {
 	s.startHeld(ctx)
 	s.calls.start(func() { s.answer(call.ID, func() (any, error) { return work(ctx) }) })
 	if call.Method == methodResume {
-		s.calls.wait() // The calls after it depend on it.
+		s.calls.wait() // Later calls depend on its outcome.
 	}
 }
 
@@ -347,11 +346,12 @@ func (s *session) respond(id jsontext.Value, result any, err error) {
 	}
 }
 
-// maxUnsent is how many bytes of responses may wait while others are being written. Calls with further ones wait.
+// maxUnsent is how many bytes of responses may be buffered during a write. Beyond that, calls block.
 const maxUnsent = 64 << 10
 
-// write writes a line to the client, together with those of other calls that end at the same time: etcd confirms many
-// checkpoints at once. The call whose line is the first one writes them all. serve waits for all calls.
+// write sends a line to the client. etcd confirms checkpoints in batches, so it coalesces the lines of calls that
+// return together: the call that buffered the first line writes them all. No line is lost, because serve waits for all
+// calls.
 func (s *session) write(r response) {
 	line := r.line()
 	s.mu.Lock()
@@ -360,7 +360,7 @@ func (s *session) write(r response) {
 	mayWait := len(s.unsent) < maxUnsent
 	s.mu.Unlock()
 	if first {
-		runtime.Gosched() // lets the others add theirs
+		runtime.Gosched() // lets other calls add their lines
 	} else if mayWait {
 		return
 	}
@@ -373,12 +373,12 @@ func (s *session) write(r response) {
 	if len(lines) == 0 { // Another call has written them.
 		return
 	}
-	if s.broken { // Otherwise each response would wait for a client that hangs, and could follow half a line.
+	if s.broken { // Otherwise each response would block on a hung client, and could follow a partial line.
 		return
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(s.timeout)) // See readLine.
 	if _, err := s.conn.Write(lines); err != nil {
 		s.broken = true
-		s.stopReading(fmt.Errorf("the client does not read its responses: %w", err))
+		s.stopReading(fmt.Errorf("the client is not reading its responses: %w", err))
 	}
 }

@@ -17,11 +17,11 @@ type update struct {
 	at      tenure.Checkpoint
 	timeout time.Duration
 
-	previous <-chan struct{} // done of the partition's update before this one; nil for its first
+	previous <-chan struct{} // done of the partition's previous update; nil for the first
 	done     chan struct{}   // closed when this checkpoint and all earlier ones have been stored or rejected
 }
 
-// hold keeps a checkpoint until [session.startHeld].
+// hold queues a checkpoint until [session.startHeld].
 func (s *session) hold(id jsontext.Value, p updateParams) {
 	c := p.Checkpoint
 	at := partition{s.client.group(c.group), c.PartitionID}
@@ -34,8 +34,8 @@ func (s *session) hold(id jsontext.Value, p updateParams) {
 	s.lastUpdates[at], s.held = u.done, append(s.held, u)
 }
 
-// startHeld writes the checkpoints that the client has sent together. The store then needs few requests for them: the
-// first ones would otherwise be on their way to etcd before the last ones are decoded.
+// startHeld starts the queued checkpoints together, so that the store can batch them. Otherwise the first ones would be
+// in flight before the last ones are decoded.
 func (s *session) startHeld(ctx context.Context) {
 	for rest := s.held; len(rest) > 0; {
 		n := 1
@@ -49,9 +49,9 @@ func (s *session) startHeld(ctx context.Context) {
 	s.held = s.held[:0]
 }
 
-// sharedTimeout is the timeout of several calls. One timer for each would cost 5 % of the time of a call.
+// sharedTimeout is the timeout of several calls. A timer per call would add 5% to each call's CPU time.
 type sharedTimeout struct {
-	calls  atomic.Int64 // that have not ended
+	calls  atomic.Int64 // still running
 	cancel context.CancelFunc
 }
 
