@@ -147,11 +147,11 @@ func (c *blobClient) noteOwner(o tenure.Ownership, from *connection) (g *blobGro
 // list returns a group's ownerships. Each is either a day old or a day in the future, so that neither the client's
 // clock nor its expiration interval affects which partitions it considers available.
 func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blobapi.Blob, error) {
-	l, term, err := c.listInOneTerm(ctx, group)
+	l, err := c.listOwnership(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	holdsOff := c.holdOff(group, l, term)
+	holdsOff := c.holdOff(group, l)
 	c.checkFailedClaims(ctx, group, l)
 	if !holdsOff {
 		if c.sdk.takesOffers {
@@ -170,29 +170,14 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blobapi.Bl
 	return blobs, nil
 }
 
-// listInOneTerm returns a listing during which the lease was trusted. Another could lack the client's own records,
-// which the store has yet to reclaim.
-func (c *blobClient) listInOneTerm(ctx context.Context, group tenure.Group) (*listing, *lease.Term, error) {
-	defer c.beginWait()()
-	for {
-		term, err := c.keeper.Term(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		if l, err := c.listOwnership(ctx, group); err != nil || term.Err() == nil {
-			return l, term, err
-		}
-	}
-}
-
 // holdOff keeps listing the previous owners of unowned partitions for one TTL after the lease was lost, and reports
 // whether it does. After an etcd outage all leases expire together, and the first client back would otherwise take the
 // partitions that the others are still reading.
-func (c *blobClient) holdOff(group tenure.Group, l *listing, term *lease.Term) bool {
+func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 	c.blobMu.Lock()
 	defer c.blobMu.Unlock()
 	g := c.blobGroups[group]
-	if g.term != nil && g.term != term {
+	if g.term != nil && g.term != l.term {
 		g.holdOffUntil = time.Now().Add(c.keeper.TTL())
 	}
 	holdsOff := time.Now().Before(g.holdOffUntil)
@@ -201,7 +186,7 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing, term *lease.Term) b
 			l.entries[o.PartitionID] = &entry{Ownership: o}
 		}
 	}
-	g.term, g.records = term, g.records[:0]
+	g.term, g.records = l.term, g.records[:0]
 	for _, e := range l.entries {
 		g.records = append(g.records, e.Ownership)
 	}

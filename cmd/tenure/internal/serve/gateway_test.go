@@ -39,7 +39,7 @@ func TestGatewayClaims(t *testing.T) {
 	require.NotNil(t, bob.tryClaim("1", "", etag), "a release ignores the etag")
 	require.Equal(t, map[string][]string{"bob": {"0"}}, f.owners())
 	bob.stopGateway()
-	require.Empty(t, ann.list())
+	require.Empty(t, f.owners())
 }
 
 func TestGatewayFencesCheckpoints(t *testing.T) {

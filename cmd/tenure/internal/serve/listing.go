@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/lease"
 )
 
 const (
@@ -23,6 +24,7 @@ const (
 
 // listing is a group's ownerships as one client sees them.
 type listing struct {
+	term    *lease.Term       // in which the records were read
 	entries map[string]*entry // by partition ID
 	ids     []string          // all known partitions, owned or not, sorted
 	growing bool              // the previous listing knew fewer partitions, so there may be still more
@@ -46,7 +48,7 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 		return nil, err
 	}
 	c.readPartitions(ctx, group)
-	records, err := c.processorStore.ListOwnership(ctx, group)
+	records, term, err := c.listInOneTerm(ctx, group)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +60,7 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 		g.round, g.roundBegan = g.round+1, time.Now()
 	}
 	g.forgetLost(records)
-	l := &listing{entries: make(map[string]*entry, len(records)), own: g.owners()}
+	l := &listing{term: term, entries: make(map[string]*entry, len(records)), own: g.owners()}
 	if len(l.own) == 1 && g.round-g.lastOwnerRound <= 1 {
 		l.owner = g.lastOwner
 	}
@@ -81,6 +83,20 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 		l.ids = slices.Compact(l.ids)
 	}
 	return l, nil
+}
+
+// listInOneTerm returns records that were read while the lease was trusted. Others could lack the client's own, which
+// the store has yet to reclaim.
+func (c *client) listInOneTerm(ctx context.Context, group tenure.Group) ([]tenure.Ownership, *lease.Term, error) {
+	for {
+		term, err := c.keeper.Term(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if records, err := c.processorStore.ListOwnership(ctx, group); err != nil || term.Err() == nil {
+			return records, term, err
+		}
+	}
 }
 
 // readPartitions refreshes the group's partition IDs if they are due. If there is no other source, the first call takes

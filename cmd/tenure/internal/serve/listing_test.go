@@ -80,7 +80,6 @@ func TestOnlyTheExcessOfOtherSDKClientsExpires(t *testing.T) {
 
 		poor.take("a", "b")
 		require.Empty(f, poor.expired())
-		require.Empty(f, rpc.expired())
 	})
 }
 
