@@ -121,9 +121,10 @@ func (c *blobClient) noteOwner(o tenure.Ownership, from *connection) (g *blobGro
 		maps.DeleteFunc(connections, func(conn *connection, _ bool) bool { return conn.closed.Load() })
 	}
 	if g.owners[o.OwnerID] == nil {
+		held := c.held(o.Group)
 		for earlier, connections := range g.owners {
 			switch forgetClosed(connections); {
-			case !c.holdsAny(o.Group, earlier):
+			case !slices.ContainsFunc(held, func(o tenure.Ownership) bool { return o.OwnerID == earlier }):
 				delete(g.owners, earlier)
 			case len(connections) == 0:
 				delete(g.owners, earlier)
@@ -181,9 +182,13 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 		g.holdOffUntil = time.Now().Add(c.keeper.TTL())
 	}
 	holdsOff := time.Now().Before(g.holdOffUntil)
-	for _, o := range g.records {
-		if holdsOff && l.entries[o.PartitionID] == nil && !l.own[o.OwnerID] {
-			l.entries[o.PartitionID] = &entry{Ownership: o}
+	if holdsOff {
+		// The store does not reclaim a partition whose pending checkpoint has already found the record gone.
+		others := slices.DeleteFunc(g.records, func(o tenure.Ownership) bool { return l.own[o.OwnerID] })
+		for _, o := range slices.Concat(c.held(group), others) {
+			if l.entries[o.PartitionID] == nil {
+				l.entries[o.PartitionID] = &entry{Ownership: o}
+			}
 		}
 	}
 	g.term, g.records = l.term, g.records[:0]
