@@ -32,8 +32,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
-// Links and connections are lost repeatedly. There are no checkpoints, so events would be repeated if a partition did
-// not continue after the last handled event.
+// Links and connections are lost repeatedly. No progress is checkpointed, so events would be repeated if a partition
+// did not continue after the last handled event.
 func TestLinkLossRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	for name, retries := range map[string]azeventhubs.RetryOptions{
@@ -54,7 +54,9 @@ func TestLinkLossRepeatsNothing(t *testing.T) {
 			}
 			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), hubrules.Fold(s.group()))
 			require.NoError(t, err)
-			require.Empty(t, checkpoints)
+			for _, c := range checkpoints {
+				require.Equal(t, int64(-1), c.Position.SequenceNumber(), "only the start is stored")
+			}
 			a.stop()
 			s.requireOnceInOrder()
 			require.NotContains(t, s.events["a"], "failed")
@@ -188,6 +190,27 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 	require.Equal(t, int64(10), s.handled["1"][0].sequence)
 	require.Len(t, s.handled["0"], 10)
 	require.Len(t, s.handled["1"], 10)
+}
+
+// The SDKs start at the latest event if there is no checkpoint. So a consumer stores its start before it has handled
+// anything, in case one of them takes over. Events that had expired before that are not reported as lost.
+func TestTheEarliestPositionIsRemembered(t *testing.T) {
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 2})
+	s.hub.Append("1", 10)
+	s.hub.Expire("1", 10)
+	a := s.join("a", program{})
+	awaitCheckpoint(t, s, "0", -1)
+	awaitCheckpoint(t, s, "1", 9)
+	a.stop()
+	s.hub.Append("", 20)
+	core, logs := observer.New(zap.WarnLevel)
+	b := s.join("b", program{log: core})
+	s.awaitAll()
+	b.stop()
+	require.Len(t, s.handled["0"], 10)
+	require.Len(t, s.handled["1"], 10)
+	require.Empty(t, logs.FilterMessageSnippet("expired").All())
 }
 
 // A hub was deleted and recreated, and a checkpoint without a sequence number is past its end. The error names the

@@ -45,7 +45,7 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 	if after.IsZero() {
 		r.start = startWithout(r.options.StartPositions, r.partition.ID)
 		r.env.Log.Info("starting without a checkpoint", zap.String("start", describe(r.start)))
-		if !isLatest(r.start) {
+		if !isLatest(r.start) && !isSet(r.start.Earliest) {
 			return after, nil
 		}
 	}
@@ -57,6 +57,8 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 		}
 	}
 	switch {
+	case after.IsZero() && !isLatest(r.start):
+		return beforeRetained(end), nil
 	case after.IsZero():
 		return tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset), nil
 	case hubclient.IsOfEarlierHub(end, r.generation, after):
