@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -156,7 +157,9 @@ func read(t *testing.T) repository {
 		}
 		if entry.IsDir() {
 			switch base := entry.Name(); {
-			case base == "node_modules", base == "bin", base == "dist", base != "." && base[0] == '.':
+			case base == "node_modules", base == "bin", base == "dist":
+				return fs.SkipDir
+			case base[0] == '.' && !slices.Contains([]string{".", ".ci", ".github"}, base):
 				return fs.SkipDir
 			}
 			r.files[name] = ""

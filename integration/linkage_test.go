@@ -95,7 +95,7 @@ func TestTheCommandStaysLean(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../cmd/tenure").Output()
 	require.NoError(t, err)
-	require.Contains(t, string(out), "/sdk/storage/azblob\n")
+	require.Contains(t, string(out), "/sdk/storage/azblob/container\n")
 	for _, unwanted := range []string{
 		"github.com/apache/arrow", "github.com/goccy/go-json", "github.com/google/flatbuffers", "github.com/jackc/pgx",
 		"github.com/stretchr/testify",

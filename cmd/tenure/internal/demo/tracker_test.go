@@ -197,7 +197,7 @@ func TestMembersThatEndOrLoseTheirLease(t *testing.T) {
 
 	s = newTestTracker(t, phase{})
 	s.recordExit("bob", "exit status 0")
-	require.ErrorContains(t, context.Cause(s.ctx), "bob ended unexpectedly: exit status 0")
+	require.ErrorContains(t, context.Cause(s.ctx), "bob exited unexpectedly: exit status 0")
 }
 
 // Members send several checkpoints in one request, each in a nested transaction.
