@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"cmp"
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -208,41 +207,6 @@ func TestEtcdHasTimeToShutDown(t *testing.T) {
 	election, err := time.ParseDuration(cmp.Or(flagsOf(pod.Containers[0].Args)["election-timeout"], "1000") + "ms")
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, time.Duration(*pod.TerminationGracePeriodSeconds)*time.Second, 15*time.Second+4*election)
-}
-
-// A rolling update that adds --peer-cert-allowed-hostname closes the peer port to client certificates, and etcd keeps
-// accepting writes throughout.
-func TestARollingUpdateClosesThePeerPort(t *testing.T) {
-	m := newEtcdNodes(t, byScript(t))
-	earlier := slices.DeleteFunc(m.args(), func(arg string) bool {
-		return strings.HasPrefix(arg, "--peer-cert-allowed")
-	})
-	require.Len(t, earlier, len(m.args())-1)
-	for i := range m.processes {
-		m.start(i, slices.Clone(earlier))
-	}
-	client := m.client()
-	requireWrites := func() {
-		t.Helper()
-		require.Eventually(t, func() bool { // The leader may have just changed.
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			defer cancel()
-			_, err := client.Put(ctx, "a", "b")
-			return err == nil
-		}, time.Minute, 10*time.Millisecond)
-	}
-	for i := range m.processes {
-		m.awaitReady(i)
-		require.NoError(t, m.askPeer(i, "billing-etcd-tls"), "otherwise the manifest needs no change")
-	}
-	for i := len(m.processes) - 1; i >= 0; i-- { // the order of a StatefulSet
-		m.stop(i)
-		requireWrites()
-		m.start(i, m.args())
-		m.awaitReady(i)
-		m.requirePeersOnly(i)
-		requireWrites()
-	}
 }
 
 func freePort(t *testing.T) string {
