@@ -18,7 +18,7 @@ const MAX_LINE = 1 << 20;
 const MAX_STDERR = 2_000; // characters of standard error to include in an error
 
 const INSTALL =
-  'Install it with "make build" in a clone of Tenure and add its folder bin to PATH, ' +
+  'Install it with "make build" in a clone of Tenure and add its bin directory to PATH, ' +
   'or name it with the option "command" or the environment variable TENURE_COMMAND.';
 
 /**

@@ -70,7 +70,7 @@ func (a *app) complete(
 		namesOf = inspect.PartitionNames
 	case "MEMBER":
 		namesOf = inspect.MemberNames
-	case "FILE", "FOLDER":
+	case "FILE", "DIR":
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	const directiveNone = cobra.ShellCompDirectiveNoFileComp

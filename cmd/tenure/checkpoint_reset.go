@@ -188,8 +188,8 @@ handler, and the next owner starts at the new checkpoint. If that is another mem
 handlers may overlap briefly. --force does not work for Event Hubs SDK processors, which would
 continue from their own position. Stop them instead.
 
---dry-run shows the changes without making them. It never disconnects a reader, even with --force,
-and reports the positions that it cannot read as a result. The command writes in batches, and fails
+--dry-run shows the changes without making them. It never disconnects a reader, even with --force.
+If that prevents it from resolving a position, it says so. The command writes in batches, and fails
 if the group changes concurrently. In that case, run it again.`
 
 // rewriteFlags are the flags of commands that change checkpoints.

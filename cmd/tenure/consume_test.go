@@ -71,11 +71,11 @@ func TestFoldersThatCannotBeRead(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	for path, words := range map[string]string{
-		file:                         file + " is not a folder",
+		file:                         file + " is not a directory",
 		filepath.Join(dir, "orders"): "no such file or directory",
 	} {
 		command(t, nil, "consume", "--dev", "--source", "files:"+path, "--group", "orders/billing").
-			require(t, exitUsage, "--source files:"+path, words, "Give a folder that this user can read")
+			require(t, exitUsage, "--source files:"+path, words, "Give a directory that this user can read")
 	}
 	// The folder is valid, so the next problem is reported.
 	command(t, nil, "consume", "--source", "files:"+dir, "--group", "orders/billing").

@@ -20,7 +20,7 @@ client at localhost:2379. It has no authentication. The JSON gateway is disabled
 open in your browser cannot use it. Only this machine can reach it unless you change --listen.
 
 All commands with --dev share this etcd, whether or not "tenure dev" is running. Its data is stored
-in --dev-dir. To start over, delete that folder.`
+in --dev-dir. To start over, delete that directory.`
 
 func (a *app) devCommand() *cobra.Command {
 	var listen string
@@ -71,7 +71,7 @@ const devReady = `etcd %[1]s is ready at %[2]s. Press Ctrl-C to stop it. In anot
   tenure top
 
 A Go program connects with clientv3.Config{Endpoints: []string{"%[2]s"}}.
-Data is stored in %[3]s. To start over, delete that folder.
+Data is stored in %[3]s. To start over, delete that directory.
 `
 
 const devEtcdName = "dev-etcd"
@@ -79,7 +79,7 @@ const devEtcdName = "dev-etcd"
 // devEtcdCommand returns the hidden command that --dev starts as a separate process.
 func (a *app) devEtcdCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:    devEtcdName + " FOLDER",
+		Use:    devEtcdName + " DIR",
 		Short:  "Run the etcd of --dev until its last client has disconnected",
 		Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {

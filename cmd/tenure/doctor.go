@@ -25,7 +25,7 @@ history, and counts checkpoints for 5 seconds to estimate when etcd would reach 
 
 For each group, it reports a missing or inactive planner, unowned partitions and why they are
 unowned, handlers that fail or appear to hang, partitions that do not move, clock skew, corrupt
-records, controls, and names that differ only in case.
+records, cordons, drains, pins, pauses, and names that differ only in case.
 
 The command deletes everything that it writes. Exit status 1 means that it found a problem. Exit
 status 3 means that etcd cannot be used.`

@@ -57,7 +57,7 @@ func (a *app) groupListCommand() *cobra.Command {
 
 func (a *app) groupShowCommand() *cobra.Command {
 	return a.viewCommand(&outputFlags{}, &cobra.Command{
-		Use: "show GROUP", Short: "Show a group: its problems, controls and members",
+		Use: "show GROUP", Short: "Show a group: its problems, members, cordons, drains, pins and pauses",
 		Example: "  tenure group show orders/billing",
 	}, (*view).group)
 }

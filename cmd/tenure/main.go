@@ -45,7 +45,7 @@ func main() {
 // closeInheritedOnExec marks inherited file descriptors close-on-exec. The etcd started by --dev outlives this process,
 // and would otherwise keep a script's lock or pipe open.
 func closeInheritedOnExec() {
-	open, _ := os.ReadDir("/dev/fd") // Without this folder, children inherit the descriptors.
+	open, _ := os.ReadDir("/dev/fd") // Without this directory, children inherit the descriptors.
 	for _, entry := range open {
 		if fd, err := strconv.Atoi(entry.Name()); err == nil && fd > int(os.Stderr.Fd()) {
 			syscall.CloseOnExec(fd)

@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
-// misplaced is a setting that should be the path of a file or folder but is not, often because it holds the secret
+// misplaced is a setting that should be the path of a file or directory but is not, often because it holds the secret
 // itself. Errors from package os quote paths, so errors and logs replace the value with the setting's name.
 type misplaced struct{ name, value string }
 
@@ -35,7 +35,7 @@ func (a *app) findMisplaced(flags *pflag.FlagSet) {
 	}
 	flags.VisitAll(func(flag *pflag.Flag) {
 		kind, _ := pflag.UnquoteUsage(flag)
-		if (kind == "file" || kind == "folder") && flag.Name != "dev-dir" { // --dev creates that folder.
+		if (kind == "file" || kind == "directory") && flag.Name != "dev-dir" { // --dev creates that directory.
 			add(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
 		}
 	})

@@ -64,7 +64,7 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 				files["--"+flag.Name] = true
 			}
 			for _, secret := range secrets {
-				if kind != "file" && kind != "folder" && !strings.Contains(secret, "SharedAccessKey") {
+				if kind != "file" && kind != "directory" && !strings.Contains(secret, "SharedAccessKey") {
 					continue // Nobody can tell a password from a name.
 				}
 				try(of, "--"+flag.Name, hub, append(requires[flag.Name], "--"+flag.Name+"="+secret)...)

@@ -69,7 +69,7 @@ func (a *app) monitorCommand() *cobra.Command {
 	f.define(flags, "localhost:9090",
 		"serve the page, /metrics, /replicas, /healthz and /readyz on this `address`")
 	flags.StringVar(&f.secrets.Folder, "connection-string-dir", "",
-		"`folder` with one Event Hubs connection string per file")
+		"`directory` with one Event Hubs connection string per file")
 	flags.BoolVar(&f.secrets.Identity, "azure-identity", false,
 		"use this machine's Azure identity for event hubs that have no connection string")
 	flags.BoolVar(&f.allowChanges, "allow-changes", false,

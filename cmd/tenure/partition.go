@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-const partitionHelp = `Show and control the partitions of a group. Members act on controls immediately.`
+const partitionHelp = `Show and control the partitions of a group. Members act on pins and pauses immediately.`
 
 func (a *app) partitionCommand() *cobra.Command {
 	return commands("partition", "Show and control the partitions of a group", partitionHelp,
@@ -25,7 +25,7 @@ func (a *app) partitionCommand() *cobra.Command {
 		a.partitionPauseCommand(), a.partitionResumeCommand(), a.partitionReleaseCommand(), a.partitionRemoveCommand())
 }
 
-const partitionListHelp = `List a group's partitions with their owners, checkpoints and controls.
+const partitionListHelp = `List a group's partitions with their owners, checkpoints, pins and pauses.
 "-o wide" adds the reasons.
 
 With --source, the command also shows the lag: the number of events after the checkpoint.
@@ -78,8 +78,8 @@ func (v *view) partitions(source *consume.Flags) error {
 func (a *app) partitionShowCommand() *cobra.Command {
 	return a.viewCommand(&outputFlags{}, &cobra.Command{
 		Use: "show GROUP PARTITION", Short: "Show a partition and its former owners",
-		Long: `Show a partition: its owner, its checkpoint, its controls, and its former owners since etcd's last
-compaction.`,
+		Long: `Show a partition: its owner, its checkpoint, its pin or pause, and its former owners since etcd's
+last compaction.`,
 		Example: "  tenure partition show orders/billing 7",
 	}, (*view).partition)
 }

@@ -15,7 +15,7 @@ type partitionFlags struct {
 }
 
 func (f *partitionFlags) definePartitions(flags *pflag.FlagSet) {
-	flags.IntVar(&f.partitions, "partitions", 0, "number of partitions; their ids are 0, 1, 2, ...")
+	flags.IntVar(&f.partitions, "partitions", 0, "number of partitions; their IDs are 0, 1, 2, ...")
 	flags.Var(&listValue{all: &f.partitionIDs}, "partition-ids",
 		"`ids` of the partitions, separated by commas, instead of --partitions")
 }
@@ -28,7 +28,7 @@ func (f *partitionFlags) checkPartitions(p *problems) {
 	case p.given("partition-ids"):
 		sorted := slices.Sorted(slices.Values(f.partitionIDs))
 		p.wantf(len(sorted) > 0 && sorted[0] != "" && len(slices.Compact(sorted)) == len(f.partitionIDs),
-			"--partition-ids must be ids separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
+			"--partition-ids must be IDs separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
 	default:
 		p.wantf(f.partitions > 0 && f.partitions <= maxPartitions,
 			"--partitions must be from 1 to %d, not %d", maxPartitions, f.partitions)

@@ -30,8 +30,8 @@ such as a Go program that uses Tenure or an SDK processor. Use a separate consum
 peeking. That is best in any case, because a consumer group allows only five readers per partition.
 If the connection string has an EntityPath, --group defaults to that event hub and $Default.
 
-Files: With --source files:DIR, each file in the folder is a partition, and each complete line is an
-event. Files need no --group.`
+Files: With --source files:DIR, each file in the directory is a partition, and each complete line is
+an event. Files need no --group.`
 
 const peekExamples = `  # Print the last 10 events of each partition of the event hub orders
   export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...'
@@ -43,7 +43,7 @@ const peekExamples = `  # Print the last 10 events of each partition of the even
   # Print event 812 of partition 7
   tenure peek --group orders/support --partition 7 --from sequence:812 --count 1
 
-  # Print the lines of a folder's files, and wait for more
+  # Print the lines of a directory's files, and wait for more
   tenure peek --source files:./orders --follow`
 
 func (a *app) peekCommand() *cobra.Command {

@@ -28,7 +28,7 @@ groups, and "tenure top", which shows a group live.
 --endpoints selects your etcd, version 3.5.0 or newer (recommended: 3.5.33, 3.6.14, 3.7.1 or newer).
 --dev uses a development etcd on this machine instead. It starts with the first --dev command and
 stops a few seconds after the last one exits. All commands with the same --dev-dir share it, and
-only you can connect to it. To start over, delete that folder.
+only you can connect to it. To start over, delete that directory.
 
 Every global flag except --dev can be set through an environment variable: TENURE_ENDPOINTS sets
 --endpoints. Tenure also reads etcdctl's variables for the same flags (ETCDCTL_ENDPOINTS,
@@ -193,7 +193,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 		"how long to wait for etcd at startup; by default, consume, run, serve and monitor wait until it answers")
 	flags.BoolVar(&a.etcd.Dev, "dev", false, "use a development etcd on this machine, and start it if necessary")
 	flags.StringVar(&a.etcd.DevDir, "dev-dir", "",
-		"data `folder` for --dev, initially empty (default: tenure/dev in your cache folder)")
+		"data `directory` for --dev, initially empty (default: tenure/dev in your cache directory)")
 	flags.DurationVar(&a.devLinger, "dev-linger", devetcd.DefaultLinger,
 		"how long the --dev etcd keeps running after its last client has disconnected")
 	flags.StringVar(&a.logLevel, "log-level", "",
@@ -259,14 +259,14 @@ func (a *app) prepareDev() error {
 	if a.etcd.DevDir == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {
-			return &problem.Error{Kind: problem.Usage, What: "--dev found no cache folder for its data",
-				Do: "Specify a folder with --dev-dir.", Err: err}
+			return &problem.Error{Kind: problem.Usage, What: "--dev found no cache directory for its data",
+				Do: "Specify a directory with --dev-dir.", Err: err}
 		}
 		a.etcd.DevDir = filepath.Join(cache, "tenure", "dev")
 	}
 	dir, err := filepath.Abs(a.etcd.DevDir)
 	if err != nil {
-		return fmt.Errorf("find the folder of --dev-dir: %w", err)
+		return fmt.Errorf("find the directory of --dev-dir: %w", err)
 	}
 	a.etcd.DevDir = dir
 	a.etcd.DevCommand = []string{thisProgram(), devEtcdName, dir, "--dev-linger", a.devLinger.String()}

@@ -41,10 +41,10 @@ func ownVersion() string { return cmp.Or(identity.Version(), "(unknown)") }
 // manCommand writes the man pages for a release. It is hidden, since only packagers need it.
 func (a *app) manCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "man FOLDER", Short: "Write a man page for each command into a folder", Hidden: true,
+		Use: "man DIR", Short: "Write a man page for each command into a directory", Hidden: true,
 		RunE: func(command *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil { //nolint:gosec // Man pages are public.
-				return fmt.Errorf("create the folder: %w", err)
+				return fmt.Errorf("create the directory: %w", err)
 			}
 			root := command.Root()
 			root.DisableAutoGenTag = true // It contains a date, and builds must be reproducible.

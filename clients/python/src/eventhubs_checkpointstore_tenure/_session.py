@@ -32,7 +32,7 @@ _MAX_LINE = 1 << 20
 _USAGE_ERROR = 2  # exit status for a wrong flag, or a version of tenure without this command
 
 _INSTALL = (
-    'Install it with "make build" in a clone of Tenure and add its folder bin to PATH, '
+    'Install it with "make build" in a clone of Tenure and add its bin directory to PATH, '
     "or name it with the argument command or the environment variable TENURE_COMMAND."
 )
 

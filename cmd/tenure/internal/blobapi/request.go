@@ -32,7 +32,7 @@ type Operation int
 const (
 	// Acknowledge succeeds without using the store: containers are not stored, and neither is .NET's probe.
 	Acknowledge Operation = iota
-	// ListNothing lists a prefix that is not that of a group's ownerships or checkpoints.
+	// ListNothing lists a prefix that matches neither a group's ownerships nor its checkpoints.
 	ListNothing
 	ListOwnership
 	ListCheckpoints

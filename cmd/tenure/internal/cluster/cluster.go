@@ -19,8 +19,8 @@ import (
 type Settings struct {
 	connect.Settings
 
-	// Dev selects the shared development etcd in the folder DevDir instead of Endpoints. DevCommand is the program and
-	// arguments that start it.
+	// Dev selects the shared development etcd in the directory DevDir instead of Endpoints. DevCommand is the program
+	// and arguments that start it.
 	Dev        bool
 	DevDir     string
 	DevCommand []string

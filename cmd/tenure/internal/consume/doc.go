@@ -2,10 +2,10 @@
 // owns, and "tenure peek", which prints events in the same format without joining.
 //
 // Events come from a [Stream], the interface behind every command's --source flag. hub*.go implements it for event
-// hubs, and files*.go for folders.
+// hubs, and files*.go for directories.
 //
-// For a folder, each partition has one goroutine, a printer. It encodes the next lines while the pipe's reader consumes
-// the previous ones, and checkpoints in the background, covering only lines that have been read. While etcd is
+// For a directory, each partition has one goroutine, a printer. It encodes the next lines while the pipe's reader
+// consumes the previous ones, and checkpoints in the background, covering only lines that have been read. While etcd is
 // unreachable, the checkpoint blocks, and the printer stops within CheckpointInterval, or sooner if the reader is fast.
 // That bounds the number of lines printed twice. For event hubs, package balancer/eventhubs does the same.
 //

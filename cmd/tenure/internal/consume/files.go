@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	sourceInterval = time.Second // between listings of the folder
+	sourceInterval = time.Second // between listings of the directory
 
 	// maxMissing limits how many partitions with missing files a member gives up at a time, because its member record
 	// lists them until they are removed.
@@ -31,10 +31,10 @@ const (
 )
 
 // FilesHelp describes --source files.
-const FilesHelp = `Files: With --source files:DIR, each file of a folder is a partition, and each line an event. All
-processes must see the same folder. The command finds new files, and follows files as they grow. It
-ignores folders, hidden files, compressed files and backups (app.log~). A line is limited to 1
-MiB, and is printed once it is complete.
+const FilesHelp = `Files: With --source files:DIR, each file in a directory is a partition, and each line an event. All
+processes must see the same directory. The command finds new files, and follows files as they grow.
+It ignores subdirectories, hidden files, compressed files and backups (app.log~). A line is limited
+to 1 MiB, and is printed once it is complete.
 
 Changed files: If a file still starts with the content already read, the command prints only the new
 lines, for example after an editor or rsync saves a longer copy. Otherwise it restarts at the first
@@ -42,7 +42,7 @@ line. It reads deleted files to their end, and removes their partitions and chec
 file is a new partition. Do not use the command for rotated logs, because it would print
 their lines again. Use a log shipper, such as Fluent Bit or Vector.`
 
-// Files is the [Stream] of a folder's files.
+// Files is the [Stream] of a directory's files.
 type Files struct {
 	*filestream.Folder
 
@@ -52,7 +52,7 @@ type Files struct {
 	log   *zap.Logger
 }
 
-// OpenFiles opens the folder of a group.
+// OpenFiles opens the directory of a group.
 func OpenFiles(dir string, r Request) (*Files, error) {
 	from, err := placeAt(r.From)
 	if err != nil {
@@ -61,7 +61,7 @@ func OpenFiles(dir string, r Request) (*Files, error) {
 	folder, err := filestream.Open(dir, r.Log)
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--source files:" + dir + " cannot be read", Err: err,
-			Do: "Give a folder that this user can read. It may be empty."}
+			Do: "Give a directory that this user can read. It may be empty."}
 	}
 	return &Files{folder, r.Group, r.From, from, r.Log}, nil
 }
@@ -100,8 +100,8 @@ type filesConsumer struct {
 	out    *output
 
 	// Only source uses these. The balancer never calls it concurrently.
-	home fs.FileInfo // the folder when it was last listed
-	ours []string    // partitions whose file is or was in that folder
+	home fs.FileInfo // the directory when it was last listed
+	ours []string    // partitions whose file is or was in that directory
 }
 
 // source returns the partitions whose files this member can read. It removes the others from the group.
@@ -120,8 +120,8 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 		c.ours = nil
 	case len(missing) < len(known): // The process has just started. The missing files were deleted earlier.
 		c.ours = known
-	case len(known) > 0: // This may be the wrong folder.
-		c.Log.Warn("folder has no file that the group has read", zap.Int("partitions", len(known)))
+	case len(known) > 0: // This may be the wrong directory.
+		c.Log.Warn("directory has no file that the group has read", zap.Int("partitions", len(known)))
 	}
 	c.home, c.ours = home, slices.Sorted(slices.Values(slices.Concat(listed, both(known, c.ours))))
 	if len(known) == 0 {
@@ -229,7 +229,7 @@ func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) e
 // Group implements [Stream].
 func (f *Files) Group() tenure.Group { return f.group }
 
-// Check does nothing, because [OpenFiles] has already validated the folder.
+// Check does nothing, because [OpenFiles] has already validated the directory.
 func (*Files) Check(context.Context) error { return nil }
 
 // PositionBefore returns the end of a partition. It fails unless at is zero, because lines have no timestamps.

@@ -54,8 +54,8 @@ type Stream interface {
 	// Lag returns the number of a partition's events after a position, which may be zero, excluding the processed runs.
 	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Run) (int64, error)
 
-	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time is
-	// zero. With a checkpoint there, a member resumes with the first event at or after the time.
+	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time
+	// is zero. With a checkpoint there, a member resumes with the first event at or after the time.
 	PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error)
 
 	// Complete fills in the parts of an imported checkpoint's position that the stream can look up.

@@ -72,12 +72,12 @@ const nextSteps = `
 `
 
 // Run runs the demo. It returns nil if all checks passed, and [context.Canceled] if ctx was canceled or the user quit
-// early. By the time it returns, its processes and its etcd have stopped. Run removes its temporary folder, unless
-// something failed, in which case the error names the folder.
+// early. By the time it returns, its processes and its etcd have stopped. Run removes its temporary directory, unless
+// something failed, in which case the error names the directory.
 func Run(ctx context.Context, config Config) error {
 	folder, err := os.MkdirTemp("", "tenure-demo-")
 	if err != nil {
-		return fmt.Errorf("create a folder for logs: %w", err)
+		return fmt.Errorf("create a directory for logs: %w", err)
 	}
 	r := &runner{Config: config, folder: folder}
 	var lines bytes.Buffer // printed at the end, because the view fills the terminal
@@ -160,7 +160,7 @@ func (r *runner) pauseDave() {
 // run runs all phases.
 func (r *runner) run(ctx context.Context) (err error) {
 	if err = os.Mkdir(r.stream(""), 0o700); err != nil {
-		return fmt.Errorf("create the stream's folder: %w", err)
+		return fmt.Errorf("create the stream's directory: %w", err)
 	}
 	for id := range r.partitions {
 		if err = os.WriteFile(r.stream(id), nil, 0o600); err != nil {
@@ -270,7 +270,7 @@ func (r *runner) show() error {
 
 // start starts a member.
 func (r *runner) start(name string) {
-	log, err := os.Create(filepath.Join(r.folder, name+".log")) //nolint:gosec // The folder is the demo's own.
+	log, err := os.Create(filepath.Join(r.folder, name+".log")) //nolint:gosec // The directory is the demo's own.
 	r.check("create a log", err)
 	defer log.Close()                                //nolint:errcheck // The process has its own copy.
 	process := exec.CommandContext(r.ctx, r.Program, //nolint:gosec // It is this program.

@@ -1,7 +1,7 @@
 // Package demo implements "tenure demo". The members of one group share the partitions of a stream while one member
 // joins, one is drained, one is killed, and one is paused for longer than its lease. Nothing is simulated: etcd is
-// embedded in the demo's process, the stream is a folder of files, and each member is a "tenure consume" process whose
-// standard output the demo reads.
+// embedded in the demo's process, the stream is a directory of files, and each member is a "tenure consume" process
+// whose standard output the demo reads.
 //
 // Each change is one phase. A phase makes the change, then waits until the members share the partitions equally and
 // have printed all events appended so far. All effects of a change are therefore attributed to its phase.

@@ -306,7 +306,7 @@ func TestOpenErrors(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "file")
 		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		_, err := open(t, filepath.Join(file, "dev"), time.Second)
-		require.ErrorContains(t, err, "create the --dev data folder")
+		require.ErrorContains(t, err, "create the --dev data directory")
 		require.ErrorContains(t, err, file)
 	})
 	t.Run("path that is too long for a socket", func(t *testing.T) {

@@ -30,10 +30,10 @@ const (
 	quota = 512 << 20
 )
 
-// ErrInUse means that another server is using the folder.
-var ErrInUse = errors.New("another etcd serves the --dev data folder")
+// ErrInUse means that another server is using the directory.
+var ErrInUse = errors.New("another etcd serves the --dev data directory")
 
-// Serve runs the folder's etcd until it has had no clients for the linger, or until ctx is canceled.
+// Serve runs the directory's etcd until it has had no clients for the linger, or until ctx is canceled.
 func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	defer syscall.Umask(syscall.Umask(0o077)) // Only this user may access the socket and files.
 	f := folder(dir)
@@ -49,7 +49,7 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	case errors.Is(err, context.DeadlineExceeded):
 		return ErrInUse
 	case err != nil:
-		return fmt.Errorf("lock the --dev data folder: %w", err)
+		return fmt.Errorf("lock the --dev data directory: %w", err)
 	}
 	// This runs last: etcd must have closed its data before the next server starts.
 	defer func() { err = errors.Join(err, server.Unlock()) }()

@@ -25,7 +25,7 @@ const (
 	openTimeout   = time.Minute
 )
 
-// Session is a client of the folder's server. While a session is open, the server runs, and is restarted if it is
+// Session is a client of the directory's server. While a session is open, the server runs, and is restarted if it is
 // killed.
 type Session struct {
 	folder  folder
@@ -36,8 +36,8 @@ type Session struct {
 	stopWatching func()
 }
 
-// Open opens a session. It starts the folder's server if needed, and returns once the server responds. The session
-// outlives ctx. command is a command line that calls [Serve] for the same folder.
+// Open opens a session. It starts the directory's server if needed, and returns once the server responds. The session
+// outlives ctx. command is a command line that calls [Serve] for the same directory.
 func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*Session, error) {
 	s := &Session{folder: folder(dir), command: command, log: log, lock: folder(dir).lock("clients")}
 	if err := s.connect(ctx); err != nil {
@@ -47,8 +47,8 @@ func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*
 	return s, nil
 }
 
-// connect locks "clients", which keeps the server running, and returns when a server answers. It creates the folder and
-// starts a server if necessary.
+// connect locks "clients", which keeps the server running, and returns when a server answers. It creates the directory
+// and starts a server if necessary.
 func (s *Session) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
@@ -58,9 +58,9 @@ func (s *Session) connect(ctx context.Context) error {
 	// Lock before looking for a server: one that is shutting down holds the lock until it has exited.
 	clients := s.folder.lock("clients")
 	if _, err := clients.TryRLockContext(ctx, lockInterval); err != nil {
-		return fmt.Errorf("the --dev data folder cannot be used, or its last etcd does not end: %w", err)
+		return fmt.Errorf("the --dev data directory cannot be used, or its last etcd does not end: %w", err)
 	}
-	_ = s.lock.Unlock() // The file of a previous lock may have been removed with the folder.
+	_ = s.lock.Unlock() // The file of a previous lock may have been removed with the directory.
 	s.lock = clients
 	var ended <-chan error // from the server that this call started; nil if it started none
 	for !s.serverAnswers(ctx) {
@@ -94,7 +94,7 @@ func (s *Session) Endpoint() string {
 func (s *Session) Close() error {
 	s.stopWatching()
 	if err := s.lock.Unlock(); err != nil {
-		return fmt.Errorf("unlock the --dev data folder: %w", err)
+		return fmt.Errorf("unlock the --dev data directory: %w", err)
 	}
 	return nil
 }

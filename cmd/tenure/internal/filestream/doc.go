@@ -1,7 +1,7 @@
-// Package filestream presents a folder as a partitioned stream: each file is a partition, and each line an event.
+// Package filestream presents a directory as a partitioned stream: each file is a partition, and each line an event.
 //
-// A partition is named after its file. Symbolic links to files outside the folder are partitions too. Hidden files,
-// compressed files, backups (app.log~) and subfolders are not.
+// A partition is named after its file. Symbolic links to files outside the directory are partitions too. Hidden files,
+// compressed files, backups (app.log~) and subdirectories are not.
 //
 // A line ends with "\n" or "\r\n". Its text excludes that terminator and any leading NUL bytes. An incomplete last line
 // is not read until its terminator is written. Lines are numbered from 0 in each file, like events in Event Hubs. A

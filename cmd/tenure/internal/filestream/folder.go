@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 )
 
-// Folder is a stream whose partitions are the files of a folder. It is safe for concurrent use.
+// Folder is a stream whose partitions are the files of a directory. It is safe for concurrent use.
 type Folder struct {
 	dir     string
 	log     *zap.Logger
@@ -30,21 +30,21 @@ type Folder struct {
 	open    atomic.Int64
 }
 
-// Open opens the folder at path. It fails if path is not a readable folder.
+// Open opens the directory at path. It fails if path is not a readable directory.
 func Open(path string, log *zap.Logger) (*Folder, error) {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
 		return nil, err //nolint:wrapcheck // It names the path.
 	case !info.IsDir():
-		return nil, fmt.Errorf("%s is not a folder", path)
+		return nil, fmt.Errorf("%s is not a directory", path)
 	}
 	f := &Folder{dir: path, log: log, maxOpen: int64(min(pipes.MaxFiles(), 1<<20)) / 2}
 	_, _, err = f.Partitions()
 	return f, err
 }
 
-// Partitions returns the sorted names of the files that are partitions. info identifies the folder itself, since its
+// Partitions returns the sorted names of the files that are partitions. info identifies the directory itself, since its
 // path resolves to a different one when a file system is mounted or unmounted.
 func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 	dir, err := os.Open(f.dir)
@@ -89,8 +89,8 @@ func isIgnored(name string) bool {
 		slices.Contains([]string{".gz", ".bz2", ".xz", ".zst"}, filepath.Ext(name))
 }
 
-// isFile reports whether an entry is a regular file, or a link to one outside the folder. A file that is linked within
-// the folder would be read twice.
+// isFile reports whether an entry is a regular file, or a link to one outside the directory. A file that is linked
+// within the directory would be read twice.
 func (f *Folder) isFile(entry fs.DirEntry) bool {
 	if entry.Type()&fs.ModeSymlink == 0 {
 		return entry.Type().IsRegular()
@@ -116,7 +116,7 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 	if f.open.Add(1) > f.maxOpen {
 		return nil, at, &fs.PathError{Op: "open", Path: path, Err: syscall.EMFILE}
 	}
-	file, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // The user named the folder.
+	file, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // The user named the directory.
 	if err != nil {
 		return nil, at, err //nolint:wrapcheck // It names the path.
 	}

@@ -51,7 +51,7 @@ func TestOpenFailsWithoutAFolder(t *testing.T) {
 	s := newTestFolder(t)
 	s.appendTo("file", "")
 	_, err := Open(s.path("file"), zap.NewNop())
-	require.EqualError(t, err, s.path("file")+" is not a folder")
+	require.EqualError(t, err, s.path("file")+" is not a directory")
 	_, err = Open(s.path("none"), zap.NewNop())
 	require.EqualError(t, err, "stat "+s.path("none")+": no such file or directory")
 }

@@ -98,7 +98,7 @@ func GroupPage(
 func (p *Page) Routes() map[string]http.Handler {
 	assets, err := fs.Sub(files, "page")
 	if err != nil {
-		panic(err) // The folder is embedded.
+		panic(err) // The directory is embedded.
 	}
 	static := http.FileServerFS(assets)
 	only := func(enabled bool, handler http.Handler) http.Handler {
