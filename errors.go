@@ -56,8 +56,8 @@ var (
 	// to write all keys on the lease, and to read the key that confirms renewals.
 	ErrPermissionDenied = errors.New("etcd denied permission")
 
-	// ErrUnsupported means that the endpoint cannot keep leases alive. It is etcd older than 3.5, kine (k3s's replacement
-	// for etcd), or etcd's gRPC proxy with authentication enabled or a TTL below 5 s.
+	// ErrUnsupported means that the endpoint cannot keep leases alive. This applies to etcd before 3.5, to kine (k3s's
+	// replacement for etcd), and to etcd's gRPC proxy if authentication is enabled or the TTL is below 5 s.
 	ErrUnsupported = errors.New("leases cannot be kept on this endpoint")
 )
 

@@ -32,7 +32,7 @@ type Directory struct {
 	group  tenure.Group
 }
 
-// DirectoryOptions configure a [Directory].
+// DirectoryOptions configures a [Directory].
 type DirectoryOptions struct {
 	// Prefix must be the [Options].Prefix of the group's members. Defaults to TENURE_PREFIX for a client
 	// from package etcdenv, and otherwise to "/tenure/v1".

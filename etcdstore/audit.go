@@ -30,7 +30,7 @@ const auditsPerTTL = 3
 // and deletes orphaned claims.
 //
 // Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrLeaseGone], after
-// which a reclaim decides which partitions the store keeps.
+// which the store tries to reclaim its partitions on a new lease.
 func (s *Store) Audit(ctx context.Context) error {
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {

@@ -61,8 +61,8 @@ func (w *write) supersedes(earlier *write) bool {
 //   - [tenure.ErrInvalidArgument], [tenure.ErrPermissionDenied], [tenure.ErrClosed], and etcd's own errors for invalid
 //     ops.
 //
-// If one of the first three also matches [tenure.ErrOutcomeUnknown], an earlier copy of the request may have been
-// applied before another writer replaced its checkpoint.
+// "Nothing was written" does not hold if the error also matches [tenure.ErrOutcomeUnknown]: an earlier attempt may have
+// succeeded, and another writer may have overwritten it since.
 func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clientv3.Op) error {
 	return o.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
 }

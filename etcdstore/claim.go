@@ -23,9 +23,9 @@ var ErrAlreadyClaimed = errors.New("already claimed")
 
 // ClaimOptions configures [Store.Claim].
 type ClaimOptions struct {
-	// Take lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag means
-	// that no record may exist. Entries for partitions that are not being claimed are ignored. Defaults to none, so
-	// partitions with other owners are not claimed.
+	// Take lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag requires
+	// that the partition has no record. Entries for partitions that are not being claimed are ignored. Defaults to
+	// none, so partitions with other owners are not claimed.
 	Take []tenure.Ownership
 
 	// Keep also returns the claims that the owner already holds, as the same pointers. Use it in a loop that claims all
@@ -59,7 +59,7 @@ type ClaimOptions struct {
 // other.
 //
 // Claiming a partition that the owner already holds returns [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart
-// is set. Without them, only one of several concurrent calls returns the partition. For goroutines that each take the
+// is set. If neither is set, only one of several concurrent calls wins the partition. For goroutines that each take the
 // next free partition, use [Store.ClaimNext].
 //
 // An empty owner relinquishes the partitions listed in Take: their records remain, without an owner ID. This is what

@@ -56,9 +56,9 @@ func (o *Claim) Record() tenure.Ownership { return o.record }
 // lower.
 func (o *Claim) FencingToken() int64 { return o.revision }
 
-// Start returns the position to resume after, or the zero position if there is no checkpoint. It was read in the
-// claim's transaction, so an earlier owner cannot write a later checkpoint. If the error is [tenure.ErrCorruptRecord],
-// do not start processing, or events may be lost.
+// Start returns the position to resume after, or the zero position if there is no checkpoint. The position is read
+// atomically with the claim, so no previous owner's fenced write can change it afterwards. If the error is
+// [tenure.ErrCorruptRecord], do not start processing, or events may be lost.
 func (o *Claim) Start() (tenure.Position, error) {
 	if o.start == nil {
 		return tenure.Position{}, o.startErr
@@ -101,12 +101,13 @@ func (o *Claim) Context() context.Context { return o.ctx }
 //
 // The partition is released even if Release returns an error. Unless the error is [tenure.ErrOutcomeUnknown], last was
 // not written, and the next owner resumes from the previous checkpoint. If etcd does not respond, the store keeps
-// trying. If last is zero, releasing a partition that was already lost is not an error. While last is being written, no
-// other release deletes the record, and only a claim with [ClaimOptions].Take replaces it.
+// trying. If last is zero, releasing a partition that was already lost is not an error. While last is being written,
+// concurrent releases leave the ownership record in place, and the only claim that can replace it is one with
+// [ClaimOptions].Take.
 //
 // If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
-// [Claim.Context], which Release itself cancels. A deadline that has already passed counts as a cancellation. A future
-// deadline is always honored.
+// [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend
+// a deadline that was still in the future when Release was called.
 func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
 	if last.IsZero() {
 		return o.release(ctx, nil, ops)

@@ -9,8 +9,8 @@ import (
 // Dependent is a component that attaches keys to a keeper's lease, such as a store. A keeper has at most one, because
 // the lease identifies the owner.
 type Dependent interface {
-	// Reads returns the operations that the keeper reads after each renewal, so that one request both confirms the
-	// renewal and polls the dependent's keys. There must be at least one read. The keys need not exist, but the
+	// Reads returns the read operations that the keeper executes after each renewal, so that one request both confirms
+	// the renewal and polls the dependent's keys. There must be at least one read. The keys need not exist, but the
 	// client's user must be allowed to read them. The keeper calls observe with the responses once the renewal is
 	// confirmed. Renewals overlap, so a later call may see an earlier revision. Neither function may block.
 	Reads() (reads []clientv3.Op, observe func(*clientv3.TxnResponse))

@@ -17,17 +17,18 @@ const (
 
 // DialOptions returns the recommended gRPC options for an etcd client that keeps leases. Call it once for each client.
 //
-// With these options, a client with a password shares one authentication among all requests that need a token, and no
-// timeout cancels an authentication that etcd is working on. Without them, etcd's client authenticates for each gRPC
-// stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd about
-// 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. Clients without a password
-// are not affected.
+// With these options, a client with a password shares one authentication among all requests that need a token, and a
+// request's timeout does not cancel an Authenticate call in flight. Without them, etcd's client authenticates for each
+// gRPC stream that it opens, and for each request that was sent with an expired token. Each authentication costs etcd
+// about 70 ms of CPU time; docs/scaling.md in the repository shows how long a whole fleet takes. Clients without a
+// password are not affected.
 //
 // All clients try to reconnect every second. gRPC's default backoff grows to two minutes, by which time the lease has
 // expired.
 //
-// All clients close their watch and keepalive streams when their last endpoint starts to shut down, and resume them
-// afterwards. Otherwise etcd waits 7 s for them by default, during which no renewal can be confirmed.
+// All clients close their watch and keepalive streams when their last reachable etcd node starts a graceful shutdown,
+// and reopen them once a node is reachable again. Open gRPC streams would delay the shutdown by 7 s by default, during
+// which no renewal can be confirmed.
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay

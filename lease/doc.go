@@ -1,5 +1,6 @@
 /*
-Package lease keeps etcd leases alive, notices their loss in time, and builds locks and leader election on them.
+Package lease keeps etcd leases alive, detects their loss before they expire, and builds locks and leader election on
+them.
 
 # Locks
 
@@ -13,8 +14,8 @@ lock's lease can expire:
 		// The printer was busy for 5 s.
 	}
 
-Every caller runs the function, one after another. A lock does not remember that work was done: if several processes
-send the same daily report, the function must check a marker key, and write that key with [Lock.Fence].
+Every caller runs the function, one after another. A lock provides mutual exclusion, not deduplication: if several
+processes send the same daily report, the function must check a marker key, and write that key with [Lock.Fence].
 
 # Leaders
 
@@ -184,18 +185,19 @@ lease. When [Keeper.Term] returns a term, reclaiming is complete.
 
 # Guarantees
 
-  - Trust expires before etcd can delete the lease's keys for lack of renewal, whatever the network and the etcd nodes
-    do: dropped packets, delays, late responses, leader changes, paused leaders that still respond. This requires that
-    the clocks of this machine and of etcd's leader run at the same rate, within the margin.
+  - Trust expires before the lease's TTL can run out, despite dropped packets, delays, late responses, leader changes
+    and paused leaders that still respond. This requires that the clocks of this machine and of etcd's leader run at
+    the same rate, within the margin. etcd can still revoke a lease early; see below.
   - After Close returns nil, the keys are gone. After it returns an error, they are deleted when the lease expires.
 
 Not guaranteed:
 
   - That etcd keeps a lease it has renewed. A leader that was paused for longer than the TTL may revoke such a lease
     when it resumes (docs/testing.md in the repository). The next renewal ends the term. Watch the keys that matter.
-  - That your code notices in time. A process can be paused for any duration between checking Err and acting on it.
-    Protect writes that must not happen after ownership is lost with a fence: a comparison in the same etcd transaction.
-  - Anything about a lease that another client revokes, or a virtual machine that hides its pauses from every clock.
-    Fences hold in both cases.
+  - That your code stops before the lease expires. A process can be paused for any duration between checking Err and
+    acting on it. Protect writes that must not happen after ownership is lost with a fence: a comparison in the same
+    etcd transaction.
+  - Timely detection if another client revokes the lease, or if a virtual machine is paused without its clocks
+    advancing. Fences hold in both cases.
 */
 package lease

@@ -185,8 +185,8 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // and does nothing if the keeper is already closed.
 //
 // If ctx is canceled before or during the call, Close still tries for up to 2 s, so "defer keeper.Close(ctx)" deletes
-// the keys even after a signal. A deadline that has already passed counts as a cancellation. A future deadline is
-// always honored.
+// the keys even after a signal. The extra 2 s also apply if ctx has already expired, but never extend a deadline that
+// was still in the future when Close was called.
 func (k *Keeper) Close(ctx context.Context) error {
 	late, cancel := cleanupctx.Context(ctx)
 	defer cancel()

@@ -31,7 +31,7 @@ type LockOptions struct {
 	LeaseTTL time.Duration
 
 	// MaxWait limits how long to wait for the lock, not how long it is held. If it is negative, WithLock does not wait
-	// for other holders. Even with a shorter MaxWait, etcd gets 5 s to respond. It must be zero for Lead.
+	// for other holders. A limit below 5 s still leaves etcd 5 s to respond. [Lead] requires MaxWait to be zero.
 	//
 	// Defaults to no limit.
 	MaxWait time.Duration
@@ -56,7 +56,8 @@ func (l *Lock) Owned() context.Context { return l.owned }
 
 // FencingToken returns a number that increases with every acquisition of the lock in this etcd cluster. A system
 // outside etcd can use it to reject former holders: it stores the highest token that it has seen, and rejects lower
-// ones. It accepts a former holder until it has seen the new token, so send that first.
+// ones. Such a system accepts the previous holder's writes until it sees the new token, so send it a request with the
+// token before you rely on the lock.
 func (l *Lock) FencingToken() int64 { return l.record.modRevision }
 
 // Fence returns an etcd compare that succeeds only while the lock is held. The transaction must contain an operation:
@@ -74,7 +75,7 @@ func (l *Lock) Fence() clientv3.Cmp {
 // [Lock.Fence] or [Lock.FencingToken].
 //
 // If fn was called, WithLock returns its error. If the lock was lost before fn returned, the error also wraps
-// ErrLockLost, even if fn returned nil. Otherwise the error wraps:
+// ErrLockLost, even if fn returned nil. If fn was not called, the error wraps:
 //
 //   - [ErrLocked] if another caller still held the lock, or was ahead in the queue, after MaxWait;
 //   - ctx's error, or [context.DeadlineExceeded] if etcd did not respond within MaxWait. If etcd is the reason, the

@@ -11,8 +11,8 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// startAdded makes partitions that were added after the group started begin at their first event. It returns the subset
-// of ids that the member may list. ctx must be the context of the member's source.
+// startAdded makes partitions that were added to a running group start at their first event. It returns the subset of
+// ids that the member may list. ctx must be the context of the member's source.
 func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, ids []string) ([]string, error) {
 	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
 		return ids, nil

@@ -47,9 +47,9 @@ type Ledger[T any] interface {
 // Record is what a [Ledger] has recorded for one generation of a partition.
 type Record struct {
 	// ID identifies the destination, and must survive a restore from a backup. If it differs from the ID in the
-	// checkpoint, the record proves nothing about earlier events: the consumer logs a warning and does not rewind. If
-	// the former ID comes back, that destination receives the events that it lost and those applied elsewhere in the
-	// meantime.
+	// checkpoint, the consumer treats it as a different destination: it logs a warning and does not rewind. If you
+	// switch back to a previous destination, the consumer redelivers the events that this destination has lost, and
+	// those that were applied elsewhere in the meantime.
 	ID string
 
 	// Name distinguishes several records of a partition in one destination. A new name is treated like a new ID, except

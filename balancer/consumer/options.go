@@ -13,9 +13,9 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Options configure a consumer.
+// Options configures a consumer.
 type Options struct {
-	// Options configure the consumer as a member of its group. StallLimit applies to each handler call: when it
+	// Options configures the consumer as a member of its group. StallLimit applies to each handler call: when it
 	// expires, the context is canceled and the partition restarts. If the call then returns and its events have
 	// sequence numbers, it counts as failed unless its error is transient: a batch is split, and a single event uses up
 	// one of its SkipAfter attempts. If the stream is a [Lagger], Lag defaults to its Lag method.
@@ -45,10 +45,11 @@ type Options struct {
 	// partition. To ignore an event, return nil. Defaults to 10.
 	MaxConsecutiveSkips int
 
-	// CheckpointCount is the maximum number of processed events per partition that no checkpoint covers, and so bounds
-	// how many a crash repeats. If only pages have positions, a crash also repeats the current page. It also caps the
-	// batch size, and concurrent batches share a quarter of it. Defaults to the largest of 1,000, the batch size, and
-	// (if Concurrency is above 1) 4 × Concurrency × the batch size.
+	// CheckpointCount is the maximum number of events that a partition may process beyond its stored checkpoint, and so
+	// bounds how many a crash repeats. If the stream has a position per page rather than per event, a crash also
+	// repeats the current page. CheckpointCount also caps the batch size, and concurrent batches share a quarter of it.
+	// Defaults to the largest of 1,000, the batch size, and (if Concurrency is above 1) 4 × Concurrency × the batch
+	// size.
 	CheckpointCount int
 
 	// ReadAhead is the maximum number of events to request from a partition at a time. Up to twice as many are

@@ -14,7 +14,7 @@ import (
 // defaultSilenceLimit is the interval at which members poll the lag, so that both share a query.
 const defaultSilenceLimit = 30 * time.Second
 
-// Options configure a [Stream].
+// Options configures a [Stream].
 type Options struct {
 	// StartPositions are the start positions of partitions without a checkpoint. Partitions that are added to the hub
 	// later never start at the latest event.

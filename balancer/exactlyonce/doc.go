@@ -56,9 +56,10 @@
 //
 // # How it works
 //
-// Only one run at a time may write the record of a partition or part. A run reads the record when it starts. Each of
-// its transactions begins with a statement that locks a row of the record, provided that the row is unchanged since the
-// run last read or wrote it. The next run, in any process, first takes over these rows: it waits for the previous run's
-// open transactions, and fences all later ones. A process also starts a new run if the outcome of a COMMIT is unknown,
-// or if the record was restored.
+// The progress of each partition or part is kept in a record in Tenure's own tables. A run is the right to update that
+// record, and only one run holds it at a time. A run reads the record when it starts. Each of its transactions starts
+// with a statement that locks a row of the record, provided that the row is unchanged since the run last read or wrote
+// it. The next run, in any process, first takes over these rows: it waits for the previous run's open transactions, and
+// fences all later ones. A process also starts a new run if the outcome of a COMMIT is unknown, or if the record was
+// restored.
 package exactlyonce

@@ -25,7 +25,7 @@ import (
 // survive a JSON round trip, such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named
 // field.
 //
-// A part that was given up is retried from its committed cursor whenever a process of the job starts or restarts.
+// A permanently failed part is retried from its committed cursor whenever a process of the job starts or restarts.
 //
 // name, together with the job's group and the part, identifies the record in the database. Keep it stable across
 // deployments: under a new name every part starts over, even if it was done. Only the database decides whether a part

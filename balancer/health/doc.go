@@ -18,8 +18,8 @@ The probes send no requests to etcd. They respond with 200 and "ok", or with 503
     cannot continue, or etcd or the stream has rejected the credentials for five minutes. It passes during startup, a
     drain, and an etcd outage. Give the probe a timeout of at least 6 s.
   - /readyz fails until the first member is added, and while any member is not ready: it has not joined its group, has
-    no lease, is leaving, or none of its handlers has worked yet. So a rollout of a program that always fails stops at
-    the first pod. A job that is done is ready. A job that has failed is not, until [Handler.Remove] is called.
+    no lease, is leaving, or none of its handlers has proved healthy yet. So a rollout of a program that always fails
+    stops at the first pod. A job that is done is ready. A job that has failed is not, until [Handler.Remove] is called.
   - /metrics serves the metrics of all members, with the label "group", and the metrics of [Options].Gatherer.
 
 The handler does not authenticate clients, so do not serve it on a public port. Its responses can name groups,

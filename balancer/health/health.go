@@ -30,7 +30,7 @@ type Member interface {
 	Metrics() prometheus.Collector
 }
 
-// Options configure a [Handler].
+// Options configures a [Handler].
 type Options struct {
 	// Gatherer provides the program's own metrics. Do not register the members' metrics with it. Defaults to
 	// [prometheus.DefaultGatherer], which includes the metrics of the Go runtime and the process.

@@ -21,14 +21,14 @@ type exhaustedPart struct {
 	run       memberctx.Run
 	lastError string
 	permanent bool // the handler marked the error as permanent, so no other machine would succeed
-	recorded  bool // the part is recorded as given up in etcd, or is about to be
+	recorded  bool // the part is recorded as permanently failed in etcd, or is about to be
 }
 
 // maxErrorText is the maximum length in bytes of an error in a record, because every member reads the records.
 const maxErrorText = 500
 
-// giveUp stops working on a part, and blocks until ctx is canceled. The part drains when it is given up for the whole
-// group, or when it moves to a member that has not tried it.
+// giveUp stops working on a part, and blocks until ctx is canceled. The part drains when it is recorded as permanently
+// failed, or when it moves to a member that has not tried it.
 func (r *partRun) giveUp(ctx context.Context, err error) {
 	class, _ := retry.ClassOf(err)
 	h := exhaustedPart{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
@@ -46,8 +46,8 @@ func (r *partRun) giveUp(ctx context.Context, err error) {
 	}
 }
 
-// giveUpParts records exhausted parts as given up, until ctx is canceled. Each round handles all of them, so the number
-// of requests does not depend on how many parts fail.
+// giveUpParts records exhausted parts as permanently failed, until ctx is canceled. Each round handles all of them, so
+// the number of requests does not depend on how many parts fail.
 func (j *Job) giveUpParts(ctx context.Context) {
 	const shortest, longest = 100 * time.Millisecond, 5 * time.Second
 	pause := backoff.New(shortest, longest)
@@ -76,7 +76,7 @@ func (j *Job) giveUpParts(ctx context.Context) {
 	}
 }
 
-// recordFailed gives up a part for the whole group if its failure cannot be this machine's fault.
+// recordFailed marks a part as permanently failed for the whole group if its failure cannot be this machine's fault.
 func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	records := parts[0].run.Records()
 	group := records.NewReader(j.group)

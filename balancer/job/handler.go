@@ -50,8 +50,8 @@ func Whole(do func(ctx context.Context, part Part) error) Handler {
 // a custom JSON encoding are allowed, as C or as a named field. That includes [time.Time], which keeps its nanoseconds
 // and UTC offset but not the name of its location, so compare it with Equal.
 //
-// The part is given up if its cursor cannot be stored (it exceeds 64 KiB, or contains invalid UTF-8), or if the stored
-// cursor cannot be decoded into C.
+// The part fails permanently if its cursor cannot be stored (it exceeds 64 KiB, or contains invalid UTF-8), or if the
+// stored cursor cannot be decoded into C.
 func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done bool, err error)) Handler {
 	if step == nil {
 		return Handler{}

@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// Error lists the parts that were given up. All other parts are done; running the job again retries the failed ones.
+// Error lists the permanently failed parts. All other parts are done; running the job again retries the failed ones.
 type Error struct {
 	Parts  int               // number of parts in the job
 	Failed map[string]string // first line of the last error, by part ID
@@ -91,8 +91,8 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	return s, nil
 }
 
-// exhausted reports whether the job has ended. Only the group's records show whether parts were given up, and whether a
-// process that joined later is retrying them.
+// exhausted reports whether the job has ended. Only the group's records show whether parts have failed permanently, and
+// whether a process that joined later is retrying them.
 func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error) {
 	found, err := j.read(ctx, records)
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 	"github.com/tenure-go/tenure/internal/session"
 )
 
-// Options configure a [Router].
+// Options configures a [Router].
 type Options struct {
 	// Prefix must be the [balancer.Options].Prefix of the group's members. Defaults to TENURE_PREFIX for a client
 	// from package etcdenv, and otherwise to "/tenure/v1".

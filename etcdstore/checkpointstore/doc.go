@@ -33,7 +33,8 @@
 //     disconnects that reader when the new owner connects, and the store rejects its late checkpoints.
 //   - An error from ListOwnership or ClaimOwnership stops the Processor's Run. The store therefore retries transient
 //     failures until the context is canceled, and does not return errors for corrupt records.
-//   - An error from ListCheckpoints leaves a partition owned but never delivered, so the store handles it the same way.
+//   - If ListCheckpoints fails, the Processor keeps the partition but never reads it, so the store handles that call
+//     the same way.
 //   - An error from SetCheckpoint is returned to the program. After [tenure.ErrOwnershipLost], close the partition's
 //     client. [tenure.ErrCheckpointConflict] is returned once if another client, such as an operator's tool, wrote the
 //     checkpoint. The next write succeeds.
@@ -73,6 +74,7 @@
 // the Processor would start at the end of the stream and lose events.
 //
 // A process can keep renewing its lease although its consumer has stopped or hangs. If the consumer does not use the
-// store for [Options.IdleLimit], or for three times its longest pause if that is longer, the store releases its
-// partitions and logs an error. Until the second listing, the limit is at least ten minutes.
+// store for [Options.IdleLimit], or for three times the longest interval seen between its calls if that is longer, the
+// store releases its partitions and logs an error. Until the Processor's second ListOwnership call, the limit is at
+// least ten minutes.
 package checkpointstore

@@ -23,7 +23,7 @@ import (
 type Options struct {
 	// IdleLimit is how long a consumer may go without using the store before the store releases its partitions, even if
 	// the process is alive. Set it to at least four times the Processor's update interval. The limit grows to three
-	// times the consumer's longest pause if that is longer. Defaults to 60 s.
+	// times the longest interval seen between the consumer's calls, if that is longer. Defaults to 60 s.
 	IdleLimit time.Duration
 
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false: a

@@ -70,7 +70,7 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 	return nil, fmt.Errorf("etcdenv: %w", err)
 }
 
-// Settings are the defaults that a client from [Connect] carries.
+// Settings are the defaults that [Connect] reads from the environment and attaches to the client.
 type Settings struct {
 	// Prefix is TENURE_PREFIX without a trailing slash. Defaults to "/tenure/v1".
 	Prefix string

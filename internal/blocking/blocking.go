@@ -16,8 +16,8 @@ type Calls struct {
 	dropped int
 }
 
-// New returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once no
-// call is blocked any more.
+// New returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once all
+// blocked calls have returned.
 func New(timeout time.Duration, resumed func(dropped int)) *Calls {
 	return &Calls{timeout: timeout, resumed: resumed}
 }

@@ -141,8 +141,7 @@ func IsDead(name string) bool {
 	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
 }
 
-// Forget deletes the file of a lock that no process needs to check any more. It leaves any other file with that name
-// alone.
+// Forget deletes the file of a lock that no longer needs to be checked. It leaves any other file with that name alone.
 func Forget(name string) {
 	if find(name) != nil {
 		_ = os.Remove(path(name)) // Another process may have deleted it.

@@ -72,7 +72,7 @@ func (p *Store) lacksOffset(c tenure.Checkpoint) bool {
 }
 
 // wouldStrand reports whether a claim would take a partition from its owner although the processor cannot start at its
-// checkpoint. The store would have to release it again, and nobody would read it until the owner's next round.
+// checkpoint. The store would have to release it again, and it would stay unread until the owner's next round.
 func (p *Store) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
 	if !p.options.NeedsOffset || o.ETag == "" || o.OwnerID == "" {
 		return false
