@@ -25,8 +25,8 @@ func mallocs(do func()) float64 {
 	return float64(after.Mallocs - before.Mallocs)
 }
 
-// allocations measures the allocations per checkpoint, claim and listed ownership, by the store and etcd's client
-// together. etcd runs in another process. The limits are 20 % above the numbers at the time when they were set.
+// allocations measures the combined allocations of the store and the etcd client per checkpoint, claim and listed
+// ownership. etcd runs in a separate process. The limits were set 20% above the values measured at the time.
 func allocations(t *testing.T) []figure {
 	t.Helper()
 	const (
@@ -92,14 +92,14 @@ func allocations(t *testing.T) []figure {
 		return err
 	})
 	return []figure{
-		{name: "a claim, one of 1,024", values: claims, unit: "objects", limit: new(58.0)},
-		{name: "a checkpoint, 64 callers", values: checkpoints, unit: "objects", limit: new(45.0)},
-		{name: "a put with etcd's client, 64 callers", values: puts, unit: "objects"},
-		{name: "a listed ownership, one of 1,024", values: listed, unit: "objects", limit: new(22.0)},
+		{name: "per claim, in a batch of 1,024", values: claims, unit: "objects", limit: new(58.0)},
+		{name: "per checkpoint, 64 callers", values: checkpoints, unit: "objects", limit: new(45.0)},
+		{name: "per put with the etcd client, 64 callers", values: puts, unit: "objects"},
+		{name: "per ownership, in a list of 1,024", values: listed, unit: "objects", limit: new(22.0)},
 	}
 }
 
-// TestAllocations checks the limits, because allocations determine the speed.
+// TestAllocations enforces the limits, because allocations determine throughput.
 func TestAllocations(t *testing.T) {
 	for _, f := range allocations(t) {
 		t.Log(f)

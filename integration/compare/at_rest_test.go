@@ -18,35 +18,35 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// "make bench-before" also builds this file in an older commit, so it should use little of the other files.
+// "make bench-before" also builds this file in the baseline commit, so keep its dependencies on other files small.
 
-// Measurements of clients.
+// Measures of etcd clients.
 const (
-	etcdTime       = "processor time of etcd"
-	clientsTime    = "processor time of all clients"
-	clientRequests = "requests of each client"
+	etcdTime       = "CPU time of etcd"
+	clientsTime    = "CPU time of all clients"
+	clientRequests = "requests per client"
 	newLeases      = "leases granted"
 	newRevisions   = "revisions of etcd"
 )
 
-// startClients starts clients of etcd, and returns a function that stops them. Their starts are spread over the
-// interval between two renewals. Clients that were started together would renew together, which costs etcd less than
-// half: it wakes up once for many of them.
+// startClients starts etcd clients and returns a function that stops them. The starts are spread over one renewal
+// interval. Clients that start together would renew together, which more than halves etcd's load because it wakes up
+// once for many of them.
 type startClients func(t *testing.T, a *apart, n int) (stop func())
 
-// startMembers starts the members of a group, which has two partitions for each.
+// startMembers starts a group of n members with two partitions each.
 func startMembers(t *testing.T, a *apart, n int) (stop func()) {
 	t.Helper()
 	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), 2*n, usualTTL)
-	g.mirror.Close() // It would use as much processor time as several members.
+	g.mirror.Close() // It would use as much CPU time as several members.
 	spread(n, func(int) { g.add(1) })
 	awaitEven(t, a.client, 2*n, n)
 	awaitRest(t, a.client)
 	return g.end
 }
 
-// startBareClients starts clients that only keep a lease and read a key after each renewal. Tenure's guarantees need no
-// more than that.
+// startBareClients starts clients that only keep a lease alive and read a key after each renewal, which is all that
+// Tenure's guarantees require.
 func startBareClients(t *testing.T, a *apart, n int) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func startBareClients(t *testing.T, a *apart, n int) (stop func()) {
 	}
 }
 
-// keepBareLease puts a key on a lease, and renews the lease until ctx ends.
+// keepBareLease attaches a key to a lease and renews the lease until ctx is canceled.
 func keepBareLease(ctx context.Context, client *clientv3.Client, key string) error {
 	granted, err := client.Grant(ctx, int64(usualTTL.Seconds()))
 	if err != nil {
@@ -97,11 +97,10 @@ func keepBareLease(ctx context.Context, client *clientv3.Client, key string) err
 	}
 }
 
-// startPause is the least time between the starts of two clients. If thousands start within seconds, requests for new
-// leases time out.
+// startPause is the minimum interval between client starts. If thousands start within seconds, lease grants time out.
 const startPause = 20 * time.Millisecond
 
-// spread calls start n times, spread over the interval between two renewals or a longer time.
+// spread calls start n times, evenly spaced over at least one renewal interval.
 func spread(n int, start func(i int)) {
 	var starting sync.WaitGroup
 	defer starting.Wait()
@@ -113,11 +112,11 @@ func spread(n int, start func(i int)) {
 	}
 }
 
-// measureClients measures n clients and their etcd for some time.
+// measureClients measures n clients and their etcd for the given duration.
 func measureClients(t *testing.T, start startClients, n int, length time.Duration) map[string]float64 {
 	t.Helper()
 	var results map[string]float64
-	t.Run("clients", func(t *testing.T) { // closes all clients and etcd at its end
+	t.Run("clients", func(t *testing.T) { // its cleanup closes all clients and etcd
 		a := newApart(t)
 		defer start(t, a, n)()
 		before := a.metrics(t)
@@ -144,20 +143,21 @@ func atRest(n int, length time.Duration) comparison {
 	}
 	return comparison{
 		name: fmt.Sprintf("%d members at rest", n),
-		about: fmt.Sprintf("Nothing happens for %v. Each member has its own client, a lease of 10 s, and two partitions "+
-			"of one group. The bare clients only keep a lease, and read a key after each renewal. Tenure's guarantees need "+
-			"no more than that. Renewals are spread over time. The clients run in one process, and etcd in another.", length),
+		about: fmt.Sprintf("The group is idle for %v. Each member has its own client and a lease with a TTL of 10 s, and "+
+			"owns two partitions. The bare clients only keep a lease alive and read a key after each renewal, which is all "+
+			"that Tenure's guarantees require. Client starts are staggered over time. The clients run in one process, and "+
+			"etcd in another.", length),
 		candidates: []candidate{{"Tenure", measure(startMembers)}, {bare, measure(startBareClients)}},
 		rows: []row{
-			{measure: etcdTime, unit: "% of a processor", scale: 100, lessIsBetter: true, peer: bare, target: 0.77},
-			{measure: clientsTime, unit: "% of a processor", scale: 100, lessIsBetter: true, peer: bare},
-			{measure: clientRequests, unit: "a second", scale: 1, lessIsBetter: true, peer: bare, target: 0.92},
+			{measure: etcdTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: bare, target: 0.77},
+			{measure: clientsTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: bare},
+			{measure: clientRequests, unit: "per second", scale: 1, lessIsBetter: true, peer: bare, target: 0.92},
 		},
 	}
 }
 
-// TestClientsAtRest measures the clients that TENURE_AT_REST describes as JSON, and prints a line of results for "make
-// bench-before". A group at rest loses no lease and writes nothing, however long that lasts.
+// TestClientsAtRest measures the clients that TENURE_AT_REST describes in JSON, and prints a line of results for "make
+// bench-before". An idle group must lose no lease and write nothing, however long it runs.
 func TestClientsAtRest(t *testing.T) {
 	text := os.Getenv("TENURE_AT_REST")
 	if text == "" {
@@ -176,6 +176,6 @@ func TestClientsAtRest(t *testing.T) {
 	}
 	r := measureClients(t, start, n, length)
 	fmt.Printf("FIGURES %.2f %.2f %.2f\n", 100*r[etcdTime], 100*r[clientsTime], r[clientRequests])
-	assert.Zero(t, r[newLeases], "clients that have lost their lease were granted new ones")
+	assert.Zero(t, r[newLeases], "clients lost their leases and were granted new ones")
 	assert.Zero(t, r[newRevisions], "records have changed")
 }

@@ -1,25 +1,23 @@
 #!/usr/bin/env bash
-# Measures this build and that of another commit in turns, and prints both beside each other: the median of ROUNDS turns
-# (3, and more of the short ones). It fails if this build needs more than the other one divided by 0.9 for anything.
-# Nothing else should run meanwhile.
+# Runs the same measurements alternately with this build and a baseline commit, and prints the medians of ROUNDS rounds
+# side by side (3 by default, more for short measurements). It fails if any result exceeds the baseline's divided by
+# 0.9. Run it on an otherwise idle machine.
 #
 #   integration/compare/before.sh COMMIT
 #
-# To add a measurement, write a test in paths_test.go that prints "FIGURES" and numbers of which less is better. Then add
-# here what they are, and the name of the test. Each build runs it with its own packages, and with its own command as
-# TENURE_COMMAND. A commit with an older API has a folder in testdata, with the files that are different for it.
+# To add a measurement, write a test in paths_test.go that prints "FIGURES" followed by numbers for which lower is
+# better. Then add the names of the figures and of the test here. Each build runs the test with its own packages, and
+# with its own binary as TENURE_COMMAND. The tests must compile in the baseline commit.
 #
-# ONLY is a regular expression for the titles to measure. It defaults to all.
+# ONLY is a regular expression that selects measurements by title. Defaults to all.
 set -euo pipefail
-commit=${1:?"which commit is to be compared with? Give BEFORE=COMMIT"} rounds=${ROUNDS:-3} slower=()
+commit=${1:?"missing baseline commit: pass BEFORE=COMMIT"} rounds=${ROUNDS:-3} slower=()
 cd "$(dirname "$0")"
 folder=$(mktemp -d)
 trap 'git worktree remove --force "$folder/before"; rm -rf "$folder"' EXIT
 git worktree add --quiet --detach "$folder/before" "$commit"
-older=testdata/$(git rev-parse --short=8 "$commit") files=(before_test.go at_rest_test.go paths_test.go)
-[ ! -d "$older" ] || files=("$older"/*)
-cp consumers_test.go shares_test.go "${files[@]}" "$folder/before/integration/compare/"
-build() { # name, folder of the repository
+cp consumers_test.go shares_test.go before_test.go at_rest_test.go paths_test.go "$folder/before/integration/compare/"
+build() { # name, repository directory
 	(cd "$2" && go build -o "$folder/$1.tenure" ./cmd/tenure)
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
 }
@@ -29,10 +27,10 @@ ln "$folder/now.test" "$folder/bare clients.test"
 
 cat <<END
 
-## Beside an earlier build
+## Compared with an earlier build
 
-"Before" is commit $(git rev-parse --short "$commit"), and "now" $(git rev-parse --short HEAD). Both were measured in turns, and
-the numbers are medians. Less is better, and ratios above 1 mean that this build needs less.
+"Before" is commit $(git rev-parse --short "$commit"), and "now" is $(git rev-parse --short HEAD). The builds ran alternately, and
+the numbers are medians. Lower is better, and a ratio above 1 favors this build.
 END
 
 run() { # build, test, title; adds a line to the results
@@ -40,16 +38,16 @@ run() { # build, test, title; adds a line to the results
 		sed -n 's/^.*FIGURES //p' >>"$folder/$1.$3"
 }
 median() { awk -v c="$column" '{ print $c }' "$folder/$1" | sort -g | awk 'NF { v[++n] = $1 } END { print v[int((n + 1) / 2)] }'; }
-isWorse() { # before, now; 1 more in the last digit is not, because processor times count in steps of 0.01 s
+isWorse() { # before, now; ignores 1 in the last digit, because CPU time has a resolution of 0.01 s
 	awk -v b="$1" -v a="$2" 'BEGIN { split(a, part, "."); exit !(b > 0 && b < 0.9 * a && a - b > 1.5 / 10 ^ length(part[2])) }'
 }
-compare() { # title, build; prints a table of this build beside that one
+compare() { # title, build; prints a table that compares this build with that one
 	printf '\n| %s | %s | now | ratio |\n|---|--:|--:|--:|\n' "$1" "$2"
 	for ((column = 1; column <= ${#names[@]}; column++)); do
 		name=${names[column - 1]} before=$(median "$2.$1") now=$(median "now.$1")
 		[ -n "$before$now" ] || continue # Only some sizes have this figure.
 		ratio=$(awk -v b="${before:-0}" -v a="${now:-0}" 'BEGIN { if (b > 0 && a > 0) printf "%.2f", b / a }')
-		printf '| %s | %s | %s | %s |\n' "$name" "${before:-not done in 5 minutes}" "${now:-not done in 5 minutes}" "$ratio"
+		printf '| %s | %s | %s | %s |\n' "$name" "${before:-no result within 5 minutes}" "${now:-no result within 5 minutes}" "$ratio"
 		if [ "$2" = before ] && { [ -z "$now" ] || isWorse "${before:-$now}" "$now"; }; then
 			slower+=("$1: $name")
 		fi
@@ -65,37 +63,37 @@ measure() { # title, test
 	compare "$1" before
 }
 
-names=("processor time, µs" "time, µs")
-rounds=${ROUNDS:-9} measure "a line of a file, by tenure consume" TestLinesOfFiles
+names=("CPU time, µs" "time, µs")
+rounds=${ROUNDS:-9} measure "a line of a file with tenure consume" TestLinesOfFiles
 names=("time, µs")
-rounds=${ROUNDS:-5} measure "an event of a hub, in batches" TestEventsOfAHub
-rounds=${ROUNDS:-5} measure "an event of 10 ms, 64 keys at a time" TestKeysAtATime
+rounds=${ROUNDS:-5} measure "an event from a hub, in batches" TestEventsOfAHub
+rounds=${ROUNDS:-5} measure "a 10 ms event, 64 keys at a time" TestKeysAtATime
 rounds=${ROUNDS:-5} measure "an event, exactly once in Postgres" TestEventsExactlyOnce
 rounds=${ROUNDS:-5} measure "an event, exactly once, 16 calls at a time" TestConcurrentEventsExactlyOnce
 rounds=${ROUNDS:-5} measure "an event, exactly once, 16 batches at a time" TestConcurrentBatchesExactlyOnce
 names=("time, ms")
-rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestPoisonEvents # Timers decide, not the machine.
-names=("etcd's CPU time, %" "Raft entries a second")
+rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestPoisonEvents # Dominated by timers.
+names=("etcd's CPU time, %" "Raft entries per second")
 measure "500 plain handlers with a position every 5 s" TestPositionsOfPlainHandlers
-names=("fullest minus emptiest pod, if they start together" "if they start one by one")
+names=("partition spread, pods started together" "partition spread, pods started one by one")
 measure "4 pods with 3 streams of 2 partitions" TestSharesOfSeveralStreams
 names=("moves")
 rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestMovesOfARollout # It takes two minutes.
-names=("time, s" "times as long as fork and exec")
-rounds=${ROUNDS:-5} measure "start of 1,000 workers, by tenure run" TestStartOfWorkers
+names=("time, s" "time relative to fork and exec")
+rounds=${ROUNDS:-5} measure "starting 1,000 workers with tenure run" TestStartOfWorkers
 
-names=("processor time beside the same transaction without the store, µs" "times as long as that")
+names=("extra CPU time compared with a bare transaction, µs" "time relative to a bare transaction")
 rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestCheckpointsOfOneCaller
-names=("processor time, µs" "time, µs")
+names=("CPU time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestCheckpointsOfOnePartition
-names+=("times as long as the Go store")
+names+=("time relative to the Go store")
 rounds=${ROUNDS:-9} measure "a checkpoint through tenure serve, 64 callers" TestCallsOfServe
-names=("processor time, ms" "time, ms")
+names=("CPU time, ms" "time, ms")
 rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestListOfOwnerships
 
-names=("etcd's processor time, %" "members' processor time, %" "requests a second for each member")
+names=("etcd's CPU time, %" "members' CPU time, %" "requests per member per second")
 title="400 members at rest"
-rounds=${ROUNDS:-5} # Their processor times vary by a tenth.
+rounds=${ROUNDS:-5} # Their CPU times vary by 10%.
 if isWanted "$title"; then
 	for ((i = 0; i < rounds; i++)); do
 		TENURE_AT_REST='{"Members":400,"For":"20s"}' run before TestClientsAtRest "$title"
@@ -107,7 +105,7 @@ if isWanted "$title"; then
 fi
 
 rounds=${ROUNDS:-3}
-names=("cold start, s" "members' processor time for it, s" "etcd's, s" "etcd has sent, MB" "heap a member, MiB" "more members have their share, s")
+names=("cold start, s" "members' CPU time, s" "etcd's CPU time, s" "sent by etcd, MB" "heap per member, MiB" "until balanced after more join, s")
 TENURE_SIZE='{"Partitions":128,"Members":8,"TTL":10}' measure "128 partitions, 8 members" TestOneSize
 TENURE_SIZE='{"Partitions":10000,"Members":200,"TTL":10}' measure "10,000 partitions, 200 members" TestOneSize
 TENURE_SIZE='{"Partitions":10000,"Members":100,"More":100,"TTL":10}' measure "10,000 partitions, 100 members, and 100 more" TestOneSize
@@ -118,31 +116,31 @@ cat <<END
 ### Targets for these paths
 
 Times depend on the machine, so a missed target does not fail this comparison. The target for 64 callers on one
-partition is a ratio: 1.5 times the rate of commit 4d065a4.
+partition is relative: 1.5 times the rate of commit 4d065a4.
 
 | | at most | now | |
 |---|--:|--:|---|
 END
-target() { # title, column, limit, what the figure is
+target() { # title, column, limit, name of the figure
 	isWanted "$1" || return 0
 	now=$(column=$2 median "now.$1")
 	verdict=$(awk -v now="$now" -v limit="$3" 'BEGIN { print now != "" && now <= limit ? "met" : "**missed**" }')
 	printf '| %s: %s | %s | %s | %s |\n' "$1" "$4" "$3" "$now" "$verdict"
 }
-target "a line of a file, by tenure consume" 1 0.4 "processor time, µs"
-target "a line of a file, by tenure consume" 2 0.333 "time, µs (3 million a second)"
-target "start of 1,000 workers, by tenure run" 2 1.4 "times as long as fork and exec"
-target "a checkpoint, one caller" 1 5 "processor time, µs"
-target "a checkpoint, one caller" 2 1.053 "times as long as the transaction (0.95 of its rate)"
-target "a checkpoint through tenure serve, 64 callers" 1 25 "processor time, µs"
-target "a checkpoint through tenure serve, 64 callers" 3 1.25 "times as long as the Go store (0.8 of its rate)"
-target "4 pods with 3 streams of 2 partitions" 1 1 "fullest minus emptiest pod, together"
-target "4 pods with 3 streams of 2 partitions" 2 1 "fullest minus emptiest pod, one by one"
+target "a line of a file with tenure consume" 1 0.4 "CPU time, µs"
+target "a line of a file with tenure consume" 2 0.333 "time, µs (3 million per second)"
+target "starting 1,000 workers with tenure run" 2 1.4 "time relative to fork and exec"
+target "a checkpoint, one caller" 1 5 "CPU time, µs"
+target "a checkpoint, one caller" 2 1.053 "time relative to a bare transaction (0.95 of its rate)"
+target "a checkpoint through tenure serve, 64 callers" 1 25 "CPU time, µs"
+target "a checkpoint through tenure serve, 64 callers" 3 1.25 "time relative to the Go store (0.8 of its rate)"
+target "4 pods with 3 streams of 2 partitions" 1 1 "partition spread, pods started together"
+target "4 pods with 3 streams of 2 partitions" 2 1 "partition spread, pods started one by one"
 target "a rollout of 8 pods with 32 partitions" 1 36 "moves"
 target "100,000 partitions, 1,000 members" 1 9 "cold start, s"
 
 if [ ${#slower[@]} -gt 0 ]; then
-	printf '\nThis build needs more than the earlier one for:\n\n'
+	printf '\nRegressions compared with the earlier build:\n\n'
 	printf -- '- %s\n' "${slower[@]}"
 	exit 1
 fi

@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestOneSize measures a group of one size, which TENURE_SIZE contains as JSON, and prints a line of results. "make
-// bench-before" also builds this file in an older commit to compare both, so it should use little of the other files.
+// TestOneSize measures a group whose size TENURE_SIZE specifies in JSON, and prints a line of results. "make
+// bench-before" also builds this file in the baseline commit, so keep its dependencies on other files small.
 func TestOneSize(t *testing.T) {
 	text := os.Getenv("TENURE_SIZE")
 	if text == "" {
@@ -29,7 +29,7 @@ func TestOneSize(t *testing.T) {
 	a := newApart(t)
 	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), size.Partitions, time.Duration(size.TTL)*time.Second)
 	defer g.end()
-	g.mirror.Close() // It would use as much processor time as several members.
+	g.mirror.Close() // It would use as much CPU time as several members.
 	heap, before, began := heldHeap(), a.metrics(t), time.Now()
 	g.add(size.Members)
 	cold := awaitEven(t, a.client, size.Partitions, size.Members).Sub(began)
@@ -56,8 +56,9 @@ func heldHeap() float64 {
 	return float64(stats.HeapAlloc)
 }
 
-// awaitEven waits until this number of members own all partitions, in shares that differ by at most one, and returns
-// when that was so. Until all are owned, it only counts them, which costs less. The time for their list does not count.
+// awaitEven waits until the given number of members own all partitions, in shares that differ by at most one, and
+// returns when that state was observed. Until all partitions are owned it only counts them, which is cheaper. The time
+// for the final listing is excluded.
 func awaitEven(t *testing.T, client *clientv3.Client, partitions, members int) time.Time {
 	t.Helper()
 	const prefix = "/tenure/v1/bench.example/scale/bench/ownership/"

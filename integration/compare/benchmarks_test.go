@@ -38,7 +38,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if spec := os.Getenv(memberEnv); spec != "" {
-		fmt.Fprintln(os.Stderr, "the member has stopped:", runMember(spec))
+		fmt.Fprintln(os.Stderr, "the member stopped:", runMember(spec))
 		os.Exit(1)
 	}
 	os.Exit(etcdtest.Run(m,
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 			"(*Namespace).startNegotiateClaimRenewer.func3")))
 }
 
-// record is as long as a checkpoint record of Tenure. The alternatives write it.
+// record has the size of a Tenure checkpoint record. The alternatives write it.
 const record = `{"sequence_number":123456,"offset":123456789,"owner_id":"consumer-0",` +
 	`"last_modified_time":"2026-01-01T00:00:00.000000000Z","write_id":"ABCDEFGHIJKLMNOPQRSTUVWXYZ-1a"}`
 
@@ -63,19 +63,19 @@ func claimsOf(group tenure.Group, n int) []tenure.Ownership {
 	return claims
 }
 
-// environment is an etcd that syncs its data to disk, with a store and other clients.
+// environment is an etcd cluster that syncs to disk, with a store and other clients.
 type environment struct {
 	endpoints []string
 	client    *clientv3.Client
 	keeper    *lease.Keeper
 	store     *groupstest.Store
-	turn      time.Duration // duration of a measurement of writes
+	turn      time.Duration // duration of one write measurement
 
 	blobs      *checkpoints.BlobStore // may be nil
 	blobGroups int
 
 	groups    int
-	latencies []float64 // of the latest measurement of writes, sorted
+	latencies []float64 // from the latest write measurement, sorted
 }
 
 func newEnvironment(t *testing.T, members int, turn time.Duration) *environment {
@@ -84,8 +84,8 @@ func newEnvironment(t *testing.T, members int, turn time.Duration) *environment 
 	return newEnvironmentOn(t, cluster.Endpoints(), cluster.Client(t), turn)
 }
 
-// newEnvironmentWithProcess runs etcd in a separate process. Comparisons between processes need that: if one of them
-// ran etcd, it would not have to wake another process.
+// newEnvironmentWithProcess runs etcd in a separate process. Comparisons between processes require this: a process that
+// embeds etcd would have an unfair advantage, because it need not wake another process.
 func newEnvironmentWithProcess(t *testing.T, turn time.Duration) *environment {
 	t.Helper()
 	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults, withSpace)
@@ -104,10 +104,10 @@ func newEnvironmentOn(t *testing.T, endpoints []string, client *clientv3.Client,
 	return w
 }
 
-// withSpace lets etcd keep everything that a run writes, because nothing is compacted.
+// withSpace raises etcd's quota to hold everything that a run writes, because nothing is compacted.
 func withSpace(cfg *embed.Config) { cfg.QuotaBackendBytes = 16 << 30 }
 
-// withBlobs adds a container of an Azurite.
+// withBlobs adds a BlobStore backed by an Azurite container.
 func (w *environment) withBlobs(t *testing.T) {
 	t.Helper()
 	client, err := container.NewClientFromConnectionString(azurite.Start(t).ConnectionString(), "checkpoints", nil)
@@ -118,15 +118,14 @@ func (w *environment) withBlobs(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestBenchmarks measures everything in one run, and writes a page and its plots to the folder TENURE_BENCH_OUT.
-// TENURE_BENCH is full or quick; without it, the test is skipped. A missed target does not fail the test, because
-// machines differ.
+// TestBenchmarks runs all benchmarks, and writes a page and its plots to the directory TENURE_BENCH_OUT. It is skipped
+// unless TENURE_BENCH is full or quick. A missed target does not fail the test, because machines differ.
 func TestBenchmarks(t *testing.T) {
 	mode := os.Getenv("TENURE_BENCH")
 	rounds, resting, planned, planners := 5, time.Minute, 1_000_000, 2_000
 	idle := 400                        // members at rest
 	read := 500_000                    // events
-	writing, turn := 21, time.Second/2 // rounds and duration of measurements of writes, which vary more
+	writing, turn := 21, time.Second/2 // rounds and duration of write measurements, which are noisier
 	sizes := []size{{1000, 50}, {1000, 200}, {10_000, 50}, {10_000, 200}}
 	switch mode {
 	case full:
@@ -139,18 +138,18 @@ func TestBenchmarks(t *testing.T) {
 		t.Skip("run make bench or make bench-quick")
 	}
 	out := os.Getenv("TENURE_BENCH_OUT")
-	require.NotEmpty(t, out, "TENURE_BENCH_OUT must be the folder for the results")
+	require.NotEmpty(t, out, "TENURE_BENCH_OUT must be the directory for the results")
 	require.NoError(t, os.MkdirAll(filepath.Join(out, "benchmarks"), 0o755))
 	began := time.Now()
 	var page bytes.Buffer
-	rates, tails := newLines("callers", "writes per second"), newLines("latency, ms", "fraction of the writes")
+	rates, tails := newLines("callers", "writes per second"), newLines("latency, ms", "fraction of writes")
 	converged := newLines("partitions", "seconds until balanced")
-	var sdk []float64 // times of its Processor, balanced and greedy
+	var sdk []float64 // cold start times of the SDK's Processor, balanced and greedy
 
-	t.Run("one member", func(t *testing.T) {
+	t.Run("one etcd node", func(t *testing.T) {
 		w := newEnvironment(t, 1, turn)
 		w.withBlobs(t)
-		page.WriteString("## One member\n\n")
+		page.WriteString("## One etcd node\n\n")
 		page.WriteString(w.claims(t, 1024).run(t, rounds).table() + "\n")
 		for _, callers := range []int{1, 64, 256, 1024} {
 			o := w.checkpoints(t, callers, callers).run(t, writing)
@@ -187,7 +186,7 @@ func TestBenchmarks(t *testing.T) {
 			converging := w.convergence(t, size.partitions, size.members, min(rounds, 5), size.within)
 			if size.members == 8 {
 				converged.add("cold start, 8 members", float64(size.partitions), median(converging[0].values))
-				converged.add("one more member", float64(size.partitions), median(converging[1].values))
+				converged.add("one member joins", float64(size.partitions), median(converging[1].values))
 			}
 			all = append(all, converging...)
 		}
@@ -243,19 +242,22 @@ func TestBenchmarks(t *testing.T) {
 			{
 				name: what + "cold start until balanced", values: []float64{largest.cold}, unit: "s", limit: new(3.0),
 			},
-			{name: what + "processor time of all members for that", values: []float64{largest.ours}, unit: "s", limit: new(5.0)},
 			{
-				name: what + "death of a member until balanced", values: []float64{largest.recovered}, unit: "s",
+				name: what + "CPU time of all members for the cold start", values: []float64{largest.ours}, unit: "s",
+				limit: new(5.0),
+			},
+			{
+				name: what + "until balanced after a member is killed", values: []float64{largest.recovered}, unit: "s",
 				limit: new(usualTTL.Seconds() + 2),
 			},
 			{
-				name:   what + "until balanced after a pause of all members that is longer than the TTL",
+				name:   what + "until balanced after all members are paused for longer than the TTL",
 				values: []float64{largest.again}, unit: "s", limit: new(6.0),
 			},
 			{name: what + "heap per member", values: []float64{largest.heap / (1 << 20)}, unit: "MiB", limit: new(3.0)},
 			{name: whatShort + "cold start until balanced", values: []float64{cold}, unit: "s", limit: new(15.0)},
 			{
-				name: whatShort + "death of a member until balanced", values: []float64{recovered}, unit: "s",
+				name: whatShort + "until balanced after a member is killed", values: []float64{recovered}, unit: "s",
 				limit: new(shortTTL.Seconds() + 2),
 			},
 		}
@@ -268,9 +270,9 @@ func TestBenchmarks(t *testing.T) {
 		}
 		page.WriteString(figures(aboutScale, scale...) + costTable(all))
 	})
-	t.Run("three members", func(t *testing.T) {
+	t.Run("three etcd nodes", func(t *testing.T) {
 		w := newEnvironment(t, 3, turn)
-		page.WriteString("## Three members\n\nAll members run on the same machine and disk.\n\n")
+		page.WriteString("## Three etcd nodes\n\nAll three nodes share one machine and one disk.\n\n")
 		page.WriteString(w.claims(t, 1024).run(t, rounds).table() + "\n")
 		page.WriteString(w.checkpoints(t, 256, 256).run(t, writing).table() + "\n")
 	})
@@ -303,35 +305,34 @@ const (
 type size struct{ partitions, members int }
 
 const aboutProcessors = "### The Event Hubs SDK's Processor\n\nThe SDK's own load balancing, with Tenure's store and " +
-	"a simulated service. The interval is about 200 ms here; the default is 10 s. The number of rounds is that of the " +
-	"processor with the most rounds."
+	"the simulated hub. The balancing interval is about 200 ms here; the default is 10 s. Round counts are the maximum " +
+	"over all Processors."
 
 const aboutBars = "Cold start until balanced, compared with the SDK's Processor"
 
-const aboutLeases = "### Leases\n\nLeases have a TTL of 2 s, and the network stops between two renewals. A negative " +
-	"time means that the keeper notices the loss before others can own its partitions."
+const aboutLeases = "### Leases\n\nLeases have a TTL of 2 s, and the network is cut between two renewals. A negative " +
+	"time means that the holder detects the loss before another process can claim its partitions."
 
-const aboutAllocations = "### Allocations\n\nAllocations of the store and etcd's client together. etcd runs in " +
-	"another process. A test checks the targets."
+const aboutAllocations = "### Allocations\n\nCombined allocations of the store and the etcd client. etcd runs in a " +
+	"separate process. A test enforces the targets."
 
-const aboutScale = "### Scale\n\nAll members start at the same time. They run in one process, each with its own " +
-	"client and a lease of 10 s, except one that runs in its own process and is killed. etcd runs in another process on " +
-	"the same machine. ∞ means that the group was never balanced, because leases expired on the overloaded machine."
+const aboutScale = "### Scale\n\nAll members start simultaneously, each with its own client and, unless noted, a TTL " +
+	"of 10 s. They share one process, except for the member that is killed. etcd runs in a separate process on the " +
+	"same machine. ∞ means that the group never became balanced, because leases expired on the overloaded machine."
 
-const intro = "# Benchmarks\n\n" +
-	"Written by `make bench` (this run: %s), on %s. Everything runs on that machine: callers, etcd with its data " +
-	"synced to disk, and the systems that Tenure is compared with. In each of %d rounds, all candidates are measured " +
-	"once, in a different order each time. Measurements of writes have %d rounds of %v each. Ratios compare results of " +
-	"the same round, and are above 1 if Tenure is better. Absolute numbers depend on the machine. The run took %v.\n\n" +
+const intro = "# Benchmarks\n\nGenerated by `make bench` (%s run) on %s. Everything runs on that machine: the " +
+	"callers, etcd (syncing to disk), and the systems that Tenure is compared with. Each of %d rounds measures every " +
+	"candidate once, in a different order. Write benchmarks run %d rounds of %v each. Ratios compare results from the " +
+	"same round, and a ratio above 1 favors Tenure. Absolute numbers depend on the machine. The run took %v.\n\n" +
 	"![Cold start until balanced](benchmarks/processor.svg)\n\n" +
 	"![Checkpoints by number of callers](benchmarks/rates.svg)\n\n" +
-	"![Latency of checkpoints](benchmarks/latencies.svg)\n\n" +
+	"![Checkpoint latency](benchmarks/latencies.svg)\n\n" +
 	"![Time until partitions are balanced](benchmarks/convergence.svg)\n\n"
 
-// machine describes the machine.
+// machine returns the CPU, platform and Go version.
 func machine(t *testing.T) string {
 	t.Helper()
-	model := "unknown processor"
+	model := "unknown CPU"
 	if text, err := os.ReadFile("/proc/cpuinfo"); err == nil {
 		for line := range strings.Lines(string(text)) {
 			if name, found := strings.CutPrefix(line, "model name\t: "); found {
@@ -340,7 +341,7 @@ func machine(t *testing.T) string {
 			}
 		}
 	}
-	return fmt.Sprintf("%d processors (%s), %s/%s, %s", runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH,
+	return fmt.Sprintf("%d CPUs (%s), %s/%s, %s", runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH,
 		runtime.Version())
 }
 

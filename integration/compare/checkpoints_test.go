@@ -20,14 +20,14 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// The names of measurements.
+// Names of measures.
 const (
 	duration      = "time"
 	rate          = "rate"
 	medianLatency = "median latency"
 	p99           = "p99 latency"
-	entries       = "Raft entries per 1,000"
-	logged        = "bytes in etcd's log per 1,000"
+	entries       = "Raft entries"
+	logged        = "etcd WAL volume"
 )
 
 // write is a caller's nth write.
@@ -55,8 +55,8 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 	}
 	const (
 		puts   = "plain puts"
-		packed = "unconditional puts, 100 in a transaction"
-		fenced = "fenced puts, 100 in a transaction"
+		packed = "unconditional puts, 100 per transaction"
+		fenced = "fenced puts, 100 per transaction"
 		blob   = "the Go BlobStore on Azurite"
 	)
 	contenders := []candidate{
@@ -64,7 +64,7 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 		{puts, func(t *testing.T) measures { return w.measureWrites(t, callers, put) }},
 	}
 	rows := []row{
-		{measure: rate, unit: "a second", scale: 1, peer: puts, target: rateTarget(callers, partitions)},
+		{measure: rate, unit: "per second", scale: 1, peer: puts, target: rateTarget(callers, partitions)},
 		{measure: medianLatency, unit: "ms", scale: 1e3, lessIsBetter: true, peer: puts},
 		{measure: p99, unit: "ms", scale: 1e3, lessIsBetter: true, peer: puts},
 	}
@@ -78,10 +78,13 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 			candidate{packed, func(t *testing.T) measures { return w.pack(t, keys, nil) }},
 			candidate{fenced, func(t *testing.T) measures { return w.pack(t, keys, fences) }})
 		rows = append(rows,
-			row{measure: rate, unit: "a second", scale: 1, peer: packed, target: 0.6},
-			row{measure: rate, unit: "a second", scale: 1, peer: fenced},
-			row{measure: entries, unit: "a count", scale: 1, lessIsBetter: true, peer: puts, target: entriesTarget(callers)},
-			row{measure: logged, unit: "KB", scale: 1e-3, lessIsBetter: true, peer: puts})
+			row{measure: rate, unit: "per second", scale: 1, peer: packed, target: 0.6},
+			row{measure: rate, unit: "per second", scale: 1, peer: fenced},
+			row{
+				measure: entries, unit: "per 1,000 writes", scale: 1, lessIsBetter: true, peer: puts,
+				target: entriesTarget(callers),
+			},
+			row{measure: logged, unit: "KB per 1,000 writes", scale: 1e-3, lessIsBetter: true, peer: puts})
 	}
 	if callers == 1 {
 		const sameTxn = "the same transaction without the store"
@@ -96,15 +99,15 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 		contenders = append(contenders, candidate{blob, func(t *testing.T) measures {
 			return w.measureWrites(t, callers, w.putBlob)
 		}})
-		rows = append(rows, row{measure: rate, unit: "a second", scale: 1, peer: blob})
+		rows = append(rows, row{measure: rate, unit: "per second", scale: 1, peer: blob})
 	}
-	name := fmt.Sprintf("Checkpoints, %d callers, each its own partition", callers)
-	about := "Tenure compares the ownership and the replaced checkpoint in each write; a put compares nothing. Each " +
-		"caller waits for a response before it writes again."
+	name := fmt.Sprintf("Checkpoints, %d callers, one partition each", callers)
+	about := "Each Tenure write is conditional on the ownership and on the previous checkpoint, whereas a plain put is " +
+		"unconditional. Each caller waits for a response before it writes again."
 	switch {
 	case callers == 1:
 		name = "Checkpoints, one caller"
-		about += " \"The same transaction\" has the same two compares and the put, with a timeout and nothing else."
+		about += " \"The same transaction\" sends the same two compares and the put directly, with only a timeout added."
 	case partitions == 1:
 		name = fmt.Sprintf("Checkpoints, %d callers on one partition", callers)
 	}
@@ -113,8 +116,8 @@ func (w *environment) checkpoints(t *testing.T, callers, partitions int) compari
 	}
 }
 
-// writeWithoutStore returns a write with the same compares and put as a checkpoint, and a timeout. The difference to a
-// checkpoint is the cost of the store.
+// writeWithoutStore returns a write with the same compares and put as a checkpoint, and a timeout. Comparing it with a
+// checkpoint isolates the store's overhead.
 func (w *environment) writeWithoutStore(owned *etcdstore.Claim) write {
 	const key = "/peer/chained"
 	var last *clientv3.TxnResponse
@@ -127,13 +130,13 @@ func (w *environment) writeWithoutStore(owned *etcdstore.Claim) write {
 		defer cancel()
 		last, err = w.client.Txn(ctx).If(owned.Fence(), chain).Then(clientv3.OpPut(key, record)).Commit()
 		if err == nil && !last.Succeeded {
-			return errors.New("the compares have failed")
+			return errors.New("the compares failed")
 		}
 		return err
 	}
 }
 
-// The targets for ratios to plain puts.
+// rateTarget returns the target ratio of Tenure's rate to that of plain puts, or 0 if there is none.
 func rateTarget(callers, partitions int) float64 {
 	switch {
 	case partitions == 1 && callers > 1:
@@ -153,7 +156,7 @@ func entriesTarget(callers int) float64 {
 	return 0
 }
 
-// measureWrites lets callers write for the duration of a measurement.
+// measureWrites runs concurrent callers that write in a loop for w.turn.
 func (w *environment) measureWrites(t *testing.T, callers int, write write) measures {
 	t.Helper()
 	took := make([][]float64, callers)
@@ -186,7 +189,7 @@ func (w *environment) measureWrites(t *testing.T, callers int, write write) meas
 	}
 }
 
-// raft returns the number of proposals that etcd has applied and the size of its log in bytes. For several members,
+// raft returns the number of proposals that etcd has applied and the bytes written to its WAL. With several etcd nodes,
 // these are sums.
 func (w *environment) raft(t *testing.T) (proposals, bytes float64) {
 	t.Helper()
@@ -212,8 +215,8 @@ func (w *environment) pack(t *testing.T, keys []string, fences []clientv3.Cmp) m
 	return w.measureWrites(t, len(keys), p.put)
 }
 
-// packer packs waiting puts into transactions of up to 100, with three in flight. It shows what is possible without
-// expected revisions, ordered writes, failing fences and lost responses.
+// packer batches pending puts into transactions of up to 100, with three in flight. It shows the rate that is possible
+// without handling expected revisions, write ordering, failed fences or lost responses.
 type packer struct {
 	client  *clientv3.Client
 	keys    []string
@@ -266,7 +269,7 @@ func (p *packer) commit(ctx context.Context, batch []*packedPut) error {
 	}
 	resp, err := p.client.Txn(ctx).If(compares...).Then(puts...).Commit()
 	if err == nil && !resp.Succeeded {
-		return errors.New("a fence has failed")
+		return errors.New("a fence failed")
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// claimsInTurn is the number of repetitions in a measurement of a fast candidate.
+// claimsInTurn is the number of repetitions per measurement for the fast candidates.
 const claimsInTurn = 10
 
 // averageClaim returns the average time to claim all partitions. release runs after each repetition and is not timed.
@@ -62,10 +62,9 @@ func (w *environment) claims(t *testing.T, partitions int) comparison {
 	)
 	c := comparison{
 		name: fmt.Sprintf("Claim %d free partitions", partitions),
-		about: fmt.Sprintf("All claims succeed. The times do not include the releases. Those of Tenure and of 64 "+
-			"goroutines are averages of %d repetitions, because etcd may still be busy with the writes of the previous "+
-			"candidate. Azurite is an emulator on the same machine, in memory and without a network, and not the real "+
-			"service.", claimsInTurn),
+		about: fmt.Sprintf("All claims succeed. Releases are not timed. The times for Tenure and for 64 goroutines are "+
+			"averages of %d repetitions, because etcd may still be busy with the previous candidate's writes. Azurite is a "+
+			"local, in-memory emulator with no network latency, not the real service.", claimsInTurn),
 		candidates: []candidate{
 			{"Tenure", func(t *testing.T) measures {
 				t.Helper()
@@ -113,7 +112,7 @@ func (w *environment) claims(t *testing.T, partitions int) comparison {
 	return c
 }
 
-// claimBlobs claims partitions with the Go BlobStore. Each time it uses another group, because blobs are not deleted.
+// claimBlobs claims partitions with the Go BlobStore. Each call uses a new group, because the blobs are never deleted.
 func (w *environment) claimBlobs(t *testing.T, partitions int) float64 {
 	t.Helper()
 	w.blobGroups++

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// comparison compares Tenure with alternatives. Each round measures all candidates once, in a different order, so that
-// other load on the machine affects all of them. Only ratios within a round count.
+// comparison compares Tenure with alternatives. Each round measures every candidate once, in a different order, so that
+// background load affects all of them alike. Ratios are computed only within a round.
 type comparison struct {
 	name       string
 	about      string // description of the measurement
@@ -27,13 +27,13 @@ type candidate struct {
 // measures are the results of a measurement, by name.
 type measures map[string]float64
 
-// row is a row of the results: one measurement, compared with one alternative.
+// row is a table row that compares one measure with one alternative.
 type row struct {
 	measure      string
 	unit         string
 	scale        float64 // factor from the measured value to the unit
-	lessIsBetter bool    //
-	subject      string  // the compared candidate; "" means Tenure
+	lessIsBetter bool
+	subject      string // the compared candidate; "" means Tenure
 	peer         string
 	target       float64 // minimum ratio; 0 means none
 }
@@ -42,10 +42,10 @@ type row struct {
 type results struct {
 	comparison
 
-	rounds []map[string]measures // by contender
+	rounds []map[string]measures // by candidate
 }
 
-// run runs a comparison. The first round is a warm-up and does not count.
+// run runs the comparison. The first round is a warm-up and is discarded.
 func (c comparison) run(t *testing.T, rounds int) results {
 	t.Helper()
 	o := results{comparison: c}
@@ -62,8 +62,8 @@ func (c comparison) run(t *testing.T, rounds int) results {
 	return o
 }
 
-// order returns the order of the candidates in a round. The first one changes each time, and the direction every other
-// time, because a measurement may affect the next one.
+// order returns the order of the candidates in a round. It rotates every round and reverses every other round, because
+// one measurement can affect the next.
 func (c comparison) order(round int) []candidate {
 	first := round % len(c.candidates)
 	order := slices.Concat(c.candidates[first:], c.candidates[:first])

@@ -12,16 +12,15 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
-const aboutConcurrency = "One partition has events of 1,000 keys in random order. With a concurrency of 16, the " +
-	"handler is called for up to 16 keys at a time. It takes 10 ms for each event, as a request to a service " +
-	"would, or nothing."
+const aboutConcurrency = "One partition contains events for 1,000 keys in random order. With a concurrency of 16, " +
+	"the handler runs for up to 16 keys at a time. It takes 10 ms per event, simulating a request to a service."
 
 const (
-	processorTime = "processor time"
-	allocated     = "allocations"
+	cpuTime   = "CPU time"
+	allocated = "allocations"
 )
 
-// concurrency compares several calls of the handler in one partition with one at a time.
+// concurrency compares concurrent and sequential handler calls within one partition.
 func (w *environment) concurrency(t *testing.T, events int) []comparison {
 	t.Helper()
 	r := &reading{world: w, hub: hubsim.Start(t, hubsim.Options{Partitions: 1, Events: events, BodySize: bodyOfRead})}
@@ -34,23 +33,24 @@ func (w *environment) concurrency(t *testing.T, events int) []comparison {
 	const unit = "events per second"
 	one := calls(1, 0).name
 	return []comparison{{
-		name: "Several calls in one partition", about: aboutConcurrency,
+		name: "Concurrent calls in one partition", about: aboutConcurrency,
 		candidates: []candidate{calls(64, busy), calls(16, busy), calls(1, busy)},
 		rows: []row{
 			{measure: rate, unit: unit, scale: 1, subject: calls(16, 0).name, peer: one, target: 15},
 			{measure: rate, unit: unit, scale: 1, subject: calls(64, 0).name, peer: one, target: 55},
 		},
 	}, {
-		name: "The same without work", about: fmt.Sprintf("The handler returns at once. There are %d events.", events),
+		name:       "Concurrent calls with a no-op handler",
+		about:      fmt.Sprintf("The handler returns immediately. Tenure processes %d events with a concurrency of 16.", events),
 		candidates: []candidate{calls(16, idle), calls(1, idle)},
 		rows: []row{
-			{measure: processorTime, unit: "µs per event", scale: 1e6, lessIsBetter: true, peer: one, target: 0.95},
+			{measure: cpuTime, unit: "µs per event", scale: 1e6, lessIsBetter: true, peer: one, target: 0.95},
 			{measure: allocated, unit: "per event", scale: 1, lessIsBetter: true, peer: one},
 		},
 	}}
 }
 
-// handled measures a consumer whose handler works for a while on each event.
+// handled measures a consumer whose handler spends the duration work on each event.
 func (r *reading) handled(t *testing.T, concurrency int, work time.Duration, events int) measures {
 	t.Helper()
 	keys := make([]string, 1000)
@@ -61,7 +61,7 @@ func (r *reading) handled(t *testing.T, concurrency int, work time.Duration, eve
 		events = min(events, int(2*time.Second/work)*concurrency)
 	}
 	counted := (&reading{events: int64(events)}).count()
-	used := processorTimeNow(t)
+	used := cpuTimeNow(t)
 	took := time.Duration(0)
 	allocations := mallocs(func() {
 		p := program{
@@ -84,11 +84,11 @@ func (r *reading) handled(t *testing.T, concurrency int, work time.Duration, eve
 	})
 	n := float64(events)
 	return measures{
-		rate: n / took.Seconds(), processorTime: (processorTimeNow(t) - used).Seconds() / n, allocated: allocations / n,
+		rate: n / took.Seconds(), cpuTime: (cpuTimeNow(t) - used).Seconds() / n, allocated: allocations / n,
 	}
 }
 
-func processorTimeNow(t *testing.T) time.Duration {
+func cpuTimeNow(t *testing.T) time.Duration {
 	t.Helper()
 	var usage syscall.Rusage
 	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))

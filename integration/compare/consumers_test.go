@@ -22,8 +22,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-// The tests of this file are like those of paths_test.go, for whole programs. They use Tenure only through
-// driver_test.go, so that a commit with another API can have a driver of its own in testdata.
+// The tests in this file are like those in paths_test.go, but measure whole programs. They use Tenure only through
+// driver_test.go, which before.sh does not copy, so the baseline commit uses its own driver.
 
 // hubEvent is an event of a hub.
 type hubEvent = *azeventhubs.ReceivedEventData
@@ -34,7 +34,7 @@ type program struct {
 	connectionString string
 	group            string
 
-	batch       int // events for each call
+	batch       int // events per call
 	concurrency int
 	key         func(hubEvent) string
 	skipAfter   int
@@ -62,7 +62,7 @@ func inBackground(t *testing.T, run func(context.Context) error) (stop func()) {
 	}
 }
 
-// printTimeOfEvents prints the microseconds for each event, from the first to the last.
+// printTimeOfEvents prints the microseconds per event, measured from the first event to the last.
 func printTimeOfEvents(t *testing.T, events int, run func(ctx context.Context, count func()) error) {
 	t.Helper()
 	counted := (&reading{events: int64(events)}).count()
@@ -81,7 +81,7 @@ func TestEventsOfAHub(t *testing.T) {
 	})
 }
 
-// TestKeysAtATime has 1,000 keys in one partition, and a handler that takes 10 ms.
+// TestKeysAtATime uses 1,000 keys in one partition, and a handler that takes 10 ms.
 func TestKeysAtATime(t *testing.T) {
 	const events = 20_000
 	p := newProgram(t, hubsim.Options{Partitions: 1, Events: events}, 1)
@@ -101,7 +101,7 @@ func TestEventsExactlyOnce(t *testing.T) {
 	applyEvents(t, newProgram(t, hubsim.Options{Partitions: readPartitions, Events: events}, 100), events)
 }
 
-// TestConcurrentEventsExactlyOnce has 1,000 keys in one partition, and 16 concurrent transactions of one event each.
+// TestConcurrentEventsExactlyOnce uses 1,000 keys in one partition, and 16 concurrent transactions of one event each.
 func TestConcurrentEventsExactlyOnce(t *testing.T) { applyConcurrently(t, 15_000, 1) }
 
 // TestConcurrentBatchesExactlyOnce is the same with transactions of up to 100 events.
@@ -133,8 +133,8 @@ func applyEvents(t *testing.T, p program, events int) {
 	})
 }
 
-// TestPoisonEvents prints the milliseconds for each event of 8 partitions over a minute. One event in 100 always fails,
-// and is skipped after three attempts.
+// TestPoisonEvents consumes 8 partitions for a minute and prints the milliseconds per event. One event in 100 always
+// fails, and is skipped after three attempts.
 func TestPoisonEvents(t *testing.T) {
 	const partitions, length = 8, time.Minute
 	p := newProgram(t, hubsim.Options{Partitions: partitions, Events: 40_000}, 1)
@@ -153,8 +153,8 @@ func TestPoisonEvents(t *testing.T) {
 	fmt.Printf("FIGURES %.2f\n", length.Seconds()*1e3/float64(processed.Load()))
 }
 
-// TestPositionsOfPlainHandlers prints etcd's CPU time in percent, and its Raft entries a second. 10 members have 50
-// handlers each. Each handler has a timer with a random phase, and a new position every 5 s.
+// TestPositionsOfPlainHandlers prints etcd's CPU usage in percent and its Raft entries per second. 10 members run 50
+// handlers each. Each handler records a new position every 5 s, at a random phase.
 func TestPositionsOfPlainHandlers(t *testing.T) {
 	commandToMeasure(t) // skips
 	const members, interval, length = 10, 5 * time.Second, 20 * time.Second

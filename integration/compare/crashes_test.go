@@ -17,13 +17,14 @@ import (
 	"github.com/tenure-go/tenure/internal/liveness"
 )
 
-const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. The " +
-	"time is from the kill until the first worker or handler runs again, in a process with the same owner id. For " +
-	"comparison, the lock of the process is deleted before the kill, so that its successor cannot see that it is dead."
+const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. Time is " +
+	"measured from the kill until the first worker or handler runs in a new process with the same owner ID. For " +
+	"comparison, the process's liveness lock is deleted before the kill, so that its successor cannot detect that it " +
+	"is dead."
 
 const crashPartitions = 4
 
-// crashes measures how long partitions stand still after a process was killed.
+// crashes measures how long partitions go unprocessed after a process is killed.
 func (w *environment) crashes(t *testing.T, rounds int) []figure {
 	t.Helper()
 	binary := buildTenure(t)
@@ -46,8 +47,8 @@ func (w *environment) crashes(t *testing.T, rounds int) []figure {
 		name  string
 		start func(tenure.Group, string) *exec.Cmd
 	}{
-		{"`tenure run` is started again at once", run},
-		{"a Go program is started again at once", program},
+		{"`tenure run` is restarted immediately", run},
+		{"a Go program is restarted immediately", program},
 	} {
 		now, before := figure{name: c.name, unit: "s", limit: new(0.5)}, figure{name: "the same without the lock", unit: "s"}
 		for range rounds {
@@ -72,7 +73,7 @@ func (w *environment) newCrash(start func(tenure.Group, string) *exec.Cmd, locke
 	return &crash{w, groupOf(fmt.Sprintf("crash-%d", w.groups)), start, locked}
 }
 
-// process starts a member, and returns its output, which has an empty line for each worker or handler that has started.
+// process starts a member and returns its output, which contains an empty line for each started worker or handler.
 func (c *crash) process(t *testing.T, owner string) (*exec.Cmd, io.Reader) {
 	t.Helper()
 	printed, pipe, err := os.Pipe()
@@ -91,7 +92,7 @@ func awaitLines(t *testing.T, printed io.Reader, n int) {
 	require.NoError(t, err)
 }
 
-// kill kills a process, and returns when.
+// kill kills a process and returns the time of the kill.
 func (c *crash) kill(t *testing.T, process *exec.Cmd, owner string) time.Time {
 	t.Helper()
 	members, err := c.world.store.ListMembers(t.Context(), c.group)

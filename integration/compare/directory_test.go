@@ -28,11 +28,11 @@ const (
 	lookup               = "a lookup"
 )
 
-// directory compares directories with what a program would do without them, and returns the tables.
+// directory compares directories with plain etcd watches and reads, and returns the tables.
 func (w *environment) directory(t *testing.T, rounds int) string {
 	t.Helper()
 	ours, bare := groupOf("directory"), groupOf("watched")
-	const peer = "etcd's watch, or a read of one key"
+	const peer = "a bare watch, or a single-key read"
 	var requests []float64
 	w.reclaim(t, ours, directoryPartitions, "first:80")
 	w.reclaim(t, bare, directoryPartitions, "first:80")
@@ -43,9 +43,9 @@ func (w *environment) directory(t *testing.T, rounds int) string {
 	}
 	o := comparison{
 		name: "Find the owner of a partition",
-		about: fmt.Sprintf("%d directories follow a group with %d partitions. Each has its own client, and all are in one "+
-			"process; etcd is in another. The time is from sending the claims until the last directory has them. The bare "+
-			"watches only count events.", directories, directoryPartitions),
+		about: fmt.Sprintf("%d directories follow a group with %d partitions. Each has its own client. They run in one "+
+			"process, and etcd in another. Time is measured from sending the claims until the last directory has seen "+
+			"them. The bare watches only count events.", directories, directoryPartitions),
 		candidates: []candidate{
 			{"Tenure", func(t *testing.T) measures {
 				t.Helper()
@@ -80,14 +80,14 @@ func (w *environment) directory(t *testing.T, rounds int) string {
 	for i := range visible {
 		visible[i] *= 1e3
 	}
-	return o.table() + "\n" + figures("The targets for directories:",
+	return o.table() + "\n" + figures("Targets for directories:",
 		figure{name: "a change of owner is visible everywhere", values: visible, unit: "ms", limit: new(100.0)},
 		figure{name: "requests during a million lookups", values: requests, limit: new(0.0)})
 }
 
 func ownershipsOf(group tenure.Group) string { return "/tenure/v1/" + group.String() + "/ownership/" }
 
-// reclaim gives the first partitions of a group new ownerships.
+// reclaim claims the first partitions of a group again, with the given address.
 func (w *environment) reclaim(t *testing.T, group tenure.Group, partitions int, address string) {
 	t.Helper()
 	won, err := w.store.Claim(t.Context(), group, "consumer-0", harness.Partitions(partitions),
@@ -96,7 +96,7 @@ func (w *environment) reclaim(t *testing.T, group tenure.Group, partitions int, 
 	require.Len(t, won, partitions)
 }
 
-// follower waits until the first partitions of its group have an address.
+// follower waits until the first partitions of its group have the given address.
 type follower func(partitions int, address string)
 
 func followDirectory(t *testing.T, client *clientv3.Client, group tenure.Group) follower {
@@ -129,7 +129,7 @@ func followWatch(t *testing.T, client *clientv3.Client, group tenure.Group) foll
 	}
 }
 
-// spread returns the seconds from claiming partitions until all followers have seen that.
+// spread claims partitions and returns the seconds until all followers have seen the claims.
 func (w *environment) spread(t *testing.T, group tenure.Group, partitions int, followers []follower) float64 {
 	t.Helper()
 	w.groups++
@@ -149,7 +149,8 @@ func (w *environment) spread(t *testing.T, group tenure.Group, partitions int, f
 	})
 }
 
-// lookups returns the seconds that a lookup in a new directory takes, and the requests during a million of them.
+// lookups performs a million lookups in a new directory, and returns the seconds per lookup and the number of requests
+// sent.
 func (w *environment) lookups(t *testing.T, group tenure.Group) (each, requests float64) {
 	t.Helper()
 	var sent atomic.Int64

@@ -1,3 +1,3 @@
-// Package compare measures Tenure and alternatives to its parts. It is a separate module, so that Tenure does not
-// depend on the alternatives.
+// Package compare benchmarks Tenure against alternatives to its components. It is a separate module so that Tenure does
+// not depend on those alternatives.
 package compare

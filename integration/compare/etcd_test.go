@@ -16,8 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
-// apart is an etcd with one member in a separate process, so that its processor time can be told apart from the
-// members'.
+// apart is a single-node etcd in a separate process, so that its CPU time can be measured apart from the members'.
 type apart struct {
 	endpoints []string
 	client    *clientv3.Client
@@ -35,7 +34,7 @@ func newApart(t *testing.T) *apart {
 	return a
 }
 
-// metrics are etcd's metrics and this process's processor time in seconds.
+// metrics holds etcd's metrics and this process's CPU time in seconds.
 type metrics struct {
 	at       time.Time
 	families map[string]*dto.MetricFamily

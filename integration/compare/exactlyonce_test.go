@@ -24,11 +24,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-const aboutExactlyOnce = "A function inserts a row for each event. A consumer calls it with a transaction that " +
-	"also records the event. It is compared with the same function in a plain transaction of pgx. Postgres runs on the " +
-	"same machine, and does not wait for its disk. "
+const aboutExactlyOnce = "A function inserts one row per event. A consumer calls it in a transaction that also " +
+	"records the event. The baseline calls the same function in a plain pgx transaction. Postgres runs on the same " +
+	"machine and does not wait for disk writes."
 
-// delayedConn adds a delay to each answer of a server, as a network with this round-trip time does.
+// delayedConn delays each response from the server to simulate a network's round-trip time.
 type delayedConn struct {
 	net.Conn
 
@@ -49,7 +49,7 @@ func (c *delayedConn) Read(data []byte) (int, error) {
 	return n, err
 }
 
-// exactlyOnce compares transactions with a record of their events with plain ones, for a number of calls at a time.
+// exactlyOnce compares transactions that record their events with plain transactions, at a concurrency of calls.
 func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target float64) comparison {
 	t.Helper()
 	server, err := pgtest.New()
@@ -106,8 +106,8 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 	}
 	about := aboutExactlyOnce
 	if delay > 0 {
-		name += fmt.Sprintf(", %v of network", delay)
-		about += "The function's first statement travels with BEGIN and the record, so there is one round trip less."
+		name += fmt.Sprintf(", %v round-trip time", delay)
+		about += " The function's first statement is sent together with BEGIN and the record, which saves one round trip."
 	}
 	const plain = "a plain transaction"
 	return comparison{
@@ -147,7 +147,7 @@ func endless(_ context.Context, _ string, after tenure.Position) (page consumer.
 	return page, nil
 }
 
-// afterGaps compares the start of a partition whose sequence numbers have had many gaps with that of a new one.
+// afterGaps compares the startup time of a partition with many gaps in its sequence numbers to that of a new partition.
 func afterGaps(t *testing.T, gaps int64) comparison {
 	t.Helper()
 	server, err := pgtest.New()
@@ -201,9 +201,10 @@ func afterGaps(t *testing.T, gaps int64) comparison {
 	consume(t, "gaps", last)
 	const fresh = "a new partition"
 	return comparison{
-		name: fmt.Sprintf("Exactly once in Postgres, start after %d gaps", gaps),
-		about: "Every second sequence number of the stream is missing. The time is from the claim of the partition until " +
-			"the first statement of its next event has returned. The target is at most 1.5 times that of a new partition.",
+		name: fmt.Sprintf("Exactly once in Postgres, startup after %d gaps", gaps),
+		about: "Every other sequence number in the stream is missing. Time is measured from claiming the partition until " +
+			"the first statement for its next event returns. The target is at most 1.5 times as long as for a new " +
+			"partition.",
 		candidates: []candidate{{"Tenure", func(t *testing.T) measures {
 			last += 2
 			return consume(t, "gaps", last)

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// leaseKeeper keeps a lease. It returns the lease and a channel that is closed when it notices the loss.
+// leaseKeeper keeps a lease alive. keep returns the lease and a channel that is closed when the loss is detected.
 type leaseKeeper struct {
 	name string
 	keep func(t *testing.T, client *clientv3.Client) (id clientv3.LeaseID, lost <-chan struct{}, end func())
@@ -45,8 +45,8 @@ func leaseKeepers() []leaseKeeper {
 	}
 }
 
-// leases measures the time until there is a lease, and whether its keeper notices the loss before etcd deletes the
-// keys. In each round, the network stops at another moment between two renewals.
+// leases measures the time to acquire a lease, and whether its keeper detects the loss before etcd deletes the keys.
+// Each round cuts the network at a different point between two renewals.
 func (w *environment) leases(t *testing.T, rounds int) []figure {
 	t.Helper()
 	var all []figure
@@ -67,7 +67,7 @@ func (w *environment) leases(t *testing.T, rounds int) []figure {
 			require.NoError(t, err)
 			watching, stop := context.WithTimeout(t.Context(), time.Minute)
 			deleted := w.client.Watch(watching, key, clientv3.WithRev(put.Header.Revision+1))
-			// There is no signal for a renewal. Each round stops the network at another moment.
+			// There is no signal for a renewal. Each round cuts the network at a different point.
 			time.Sleep(2*time.Second + shortTTL/3*time.Duration(round)/time.Duration(rounds))
 			proxy.Silence()
 			noticed := make(chan time.Time, 1)
@@ -85,8 +85,8 @@ func (w *environment) leases(t *testing.T, rounds int) []figure {
 			_ = client.Close()
 		}
 		all = append(all,
-			figure{name: k.name + ": time until the first lease", values: granted, unit: "ms"},
-			figure{name: k.name + ": notices the loss, relative to the deletion of the keys", values: late, unit: "s"},
+			figure{name: k.name + ": time to acquire the first lease", values: granted, unit: "ms"},
+			figure{name: k.name + ": loss detected, relative to key deletion", values: late, unit: "s"},
 		)
 	}
 	all[1].limit = new(0.0)

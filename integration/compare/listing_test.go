@@ -27,8 +27,8 @@ func (w *environment) listing(t *testing.T, partitions int) comparison {
 	)
 	return comparison{
 		name: fmt.Sprintf("List %d ownerships", partitions),
-		about: fmt.Sprintf("A measurement has %d repetitions without changes in between, so Tenure need not decode the "+
-			"records again. The mirror follows a watch and reads nothing.", times),
+		about: fmt.Sprintf("Each measurement lists the unchanged records %d times, so Tenure does not have to decode "+
+			"them again. The mirror is updated by a watch and sends no reads.", times),
 		candidates: []candidate{
 			{"Tenure", func(*testing.T) measures {
 				took := seconds(func() {
@@ -63,4 +63,4 @@ func (w *environment) listing(t *testing.T, partitions int) comparison {
 	}
 }
 
-const fromMirror = "time, from the mirror"
+const fromMirror = "time from the mirror"

@@ -20,13 +20,15 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-const aboutLogins = "### Logins\n\n40 members start at the same time, each with its own client, until all 40 " +
-	"partitions are handled. etcd runs in another process, with its default cost of passwords."
+const aboutLogins = "### Authentication\n\n40 members start simultaneously, each with its own client. Time is " +
+	"measured until all 40 partitions have a running handler. etcd runs in a separate process, with its default bcrypt " +
+	"cost."
 
 // loginMembers is the number of members, and of partitions.
 const loginMembers = 40
 
-// logins compares the start of a fleet with a password to that of the same fleet without one, and to the logins alone.
+// logins compares fleet startup with password authentication to startup without it, and to the time for authentication
+// alone.
 func logins(t *testing.T, rounds int) []figure {
 	t.Helper()
 	var open, closed, ratio, serial []float64
@@ -58,13 +60,13 @@ func logins(t *testing.T, rounds int) []figure {
 		{name: "with a password", values: closed, unit: "s"},
 		{name: "ratio of the two", values: ratio, unit: "×"},
 		{
-			name: "with a password, relative to one login for each member, one after another", values: serial, unit: "×",
+			name: "with a password, relative to authenticating each member once, sequentially", values: serial, unit: "×",
 			limit: new(1.5),
 		},
 	}
 }
 
-// startFleet returns how many seconds it takes until members handle all partitions.
+// startFleet starts a fleet and returns the seconds until every partition has a running handler.
 func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -110,7 +112,7 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 	select {
 	case <-all:
 	case <-ctx.Done():
-		t.Fatal("the fleet has not started")
+		t.Fatal("the fleet did not start")
 	}
 	took := time.Since(began).Seconds()
 	stop()
@@ -118,7 +120,7 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 	return took
 }
 
-// TestLogins prints what TestBenchmarks writes about logins.
+// TestLogins prints the authentication section of TestBenchmarks.
 func TestLogins(t *testing.T) {
 	if os.Getenv("TENURE_BENCH") == "" {
 		t.Skip("set TENURE_BENCH=quick")

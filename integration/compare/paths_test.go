@@ -26,12 +26,12 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 )
 
-// Each test of this file measures something that is done very often, or that people wait for, and prints a line of
-// figures. "make bench-before" runs each in turns with this build and an older one. It also builds this file in the
-// older commit, so the tests should use little of the other files. To add one, write it here, and add its figures to
-// before.sh. Less must be better.
+// Each test in this file measures a hot path or a delay that users notice, and prints a line of figures, for which
+// lower must be better. "make bench-before" runs each test alternately with this build and a baseline. It also builds
+// this file in the baseline commit, so keep its dependencies on other files small. To add a test, write it here and
+// list its figures in before.sh.
 
-// commandToMeasure returns the path of the tenure command of the build that is measured.
+// commandToMeasure returns the path of the tenure binary under test.
 func commandToMeasure(t *testing.T) string {
 	t.Helper()
 	path := os.Getenv("TENURE_COMMAND")
@@ -41,7 +41,7 @@ func commandToMeasure(t *testing.T) string {
 	return path
 }
 
-// TestLinesOfFiles measures the processor time and the time for a line that tenure consume prints to a pipe.
+// TestLinesOfFiles measures the CPU time and wall time per line that tenure consume prints to a pipe.
 func TestLinesOfFiles(t *testing.T) {
 	command, folder := commandToMeasure(t), t.TempDir()
 	const files, each = 4, 400_000
@@ -72,7 +72,7 @@ func TestLinesOfFiles(t *testing.T) {
 	fmt.Printf("FIGURES %.3f %.3f\n", perLine(used), perLine(took))
 }
 
-// cpuTimeOf returns the processor time that a process has used.
+// cpuTimeOf returns the CPU time that a process has used.
 func cpuTimeOf(t *testing.T, pid int) time.Duration {
 	t.Helper()
 	const ofProcess = 2 // see clock_getcpuclockid(3)
@@ -81,8 +81,7 @@ func cpuTimeOf(t *testing.T, pid int) time.Duration {
 	return time.Duration(used.Nano())
 }
 
-// TestStartOfWorkers measures how long tenure run needs to start 1,000 shells, and compares that with a loop of fork
-// and exec.
+// TestStartOfWorkers measures how long tenure run takes to start 1,000 shells, compared with a fork and exec loop.
 func TestStartOfWorkers(t *testing.T) {
 	command := commandToMeasure(t)
 	const workers = 1000
@@ -120,8 +119,8 @@ func TestStartOfWorkers(t *testing.T) {
 // writeCheckpoint writes a checkpoint of the nth partition.
 type writeCheckpoint func(n int, sequenceNumber int64) error
 
-// startStore returns a function that writes checkpoints of so many partitions. It uses the interface of the Event Hubs
-// SDK, because that does not change.
+// startStore returns a function that writes checkpoints for the given number of partitions. It uses the Event Hubs
+// SDK's interface, which is stable across commits.
 func startStore(t *testing.T, etcd *clientv3.Client, partitions int) writeCheckpoint {
 	t.Helper()
 	write, _ := startListedStore(t, etcd, partitions)
@@ -159,7 +158,8 @@ func startListedStore(t *testing.T, etcd *clientv3.Client, partitions int) (writ
 	}
 }
 
-// timeWrites lets each caller write so many times, one write after the other, and returns the time for a write.
+// timeWrites runs concurrent callers that each make the given number of sequential writes, and returns the elapsed time
+// per write.
 func timeWrites(t *testing.T, callers, times int, write writeCheckpoint) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -178,9 +178,9 @@ func timeWrites(t *testing.T, callers, times int, write writeCheckpoint) time.Du
 	return time.Since(began) / time.Duration(callers*times)
 }
 
-// TestCheckpointsOfOneCaller compares a checkpoint with a transaction that has the same two compares and the put. It
-// measures how much more processor time this process needs, while the process itself answers all writes, and then how
-// many times as long the checkpoint takes with etcd.
+// TestCheckpointsOfOneCaller compares a checkpoint with a bare transaction that has the same two compares and put. It
+// prints the checkpoint's extra CPU time, measured with writes answered in-process, and the ratio of their latencies
+// against etcd.
 func TestCheckpointsOfOneCaller(t *testing.T) {
 	commandToMeasure(t) // skips the test unless builds are compared
 	var answers atomic.Bool
@@ -211,20 +211,20 @@ func TestCheckpointsOfOneCaller(t *testing.T) {
 	}
 	answers.Store(true)
 	const times = 5000
-	processorTime := func(write writeCheckpoint) time.Duration {
+	cpuTime := func(write writeCheckpoint) time.Duration {
 		before := cpuTimeOf(t, os.Getpid())
 		timeWrites(t, 1, times, write)
 		return cpuTimeOf(t, os.Getpid()) - before
 	}
 	var more time.Duration
 	for range turns {
-		more += processorTime(checkpoint) - processorTime(bare)
+		more += cpuTime(checkpoint) - cpuTime(bare)
 	}
 	fmt.Printf("FIGURES %.2f %.3f\n", more.Seconds()*1e6/turns/times, took.Seconds()/tookBare.Seconds())
 }
 
-// answerWrites returns an interceptor. While answers is true, it answers transactions that begin with a put itself, and
-// does not send them to etcd.
+// answerWrites returns an interceptor that, while answers is true, responds to transactions that start with a put
+// instead of sending them to etcd.
 func answerWrites(answers *atomic.Bool) grpc.UnaryClientInterceptor {
 	var revision atomic.Int64
 	revision.Store(1 << 40) // more than etcd has
@@ -243,8 +243,8 @@ func answerWrites(answers *atomic.Bool) grpc.UnaryClientInterceptor {
 	}
 }
 
-// TestCheckpointsOfOnePartition measures the processor time and the time for a checkpoint if 64 callers write those of
-// the same partition.
+// TestCheckpointsOfOnePartition measures the CPU time and wall time per checkpoint when 64 callers write to the same
+// partition.
 func TestCheckpointsOfOnePartition(t *testing.T) {
 	commandToMeasure(t) // as above
 	checkpoint := startStore(t, newApart(t).client, 1)
@@ -255,8 +255,8 @@ func TestCheckpointsOfOnePartition(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
 }
 
-// TestListOfOwnerships measures the processor time and the time to list the owners of 1,024 partitions, as each
-// processor of an SDK does all the time.
+// TestListOfOwnerships measures the CPU time and wall time to list the owners of 1,024 partitions, which every SDK
+// Processor does in each round.
 func TestListOfOwnerships(t *testing.T) {
 	commandToMeasure(t) // as above
 	const partitions, times = 1024, 200
@@ -269,8 +269,8 @@ func TestListOfOwnerships(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e3/times, time.Since(began).Seconds()*1e3/times)
 }
 
-// TestCallsOfServe measures the processor time that tenure serve needs for a checkpoint, and the time, if 64 callers of
-// one client write. It compares the time with that of the Go store in this process.
+// TestCallsOfServe measures the CPU time of tenure serve and the wall time per checkpoint when 64 callers share one
+// client. It compares the wall time with the in-process Go store.
 func TestCallsOfServe(t *testing.T) {
 	const callers, times, turns = 64, 125, 4
 	a := newApart(t)

@@ -13,12 +13,12 @@ import (
 	"github.com/tenure-go/tenure/internal/plan"
 )
 
-// Both planners have the same input and output: the partitions of each member. The times include the conversion to the
-// planner's own format. They do not include the encoding of the members' metadata for Kafka's protocol.
+// Both planners have the same input and output: the partitions of each member. The times include conversion to the
+// planner's own format, but not encoding the members' metadata for the Kafka protocol.
 
 const topic = "events"
 
-// owned has the partitions of each member.
+// owned lists the partitions of each member.
 type owned [][]int32
 
 func memberID(m int) string { return fmt.Sprintf("member-%06d", m) }
@@ -57,13 +57,13 @@ func (t *tenurePlanner) balance(now owned) owned {
 	return planned
 }
 
-// franzPlanner plans with a balancer of franz-go, as the leader of a Kafka group does.
+// franzPlanner plans with a franz-go balancer, as the leader of a Kafka group does.
 type franzPlanner struct {
 	balancer kgo.GroupBalancer
 	topics   map[string]int32
 }
 
-// prepare lets the members join, and returns the function that the leader then calls.
+// prepare simulates the members' joins and returns the function that the leader then calls.
 func (f *franzPlanner) prepare(tb testing.TB, now owned) (balance func() owned) {
 	tb.Helper()
 	members := make([]kmsg.JoinGroupResponseMember, len(now))
@@ -131,8 +131,8 @@ func measurePlan(tb testing.TB, partitions int, now owned, balance func() owned)
 	return measures{duration: took}
 }
 
-// planning compares plans for all partitions and for those of a member that has left, with both sticky balancers of
-// franz-go. The cooperative one also removes partitions that must be released first.
+// planning compares Tenure's planner with both of franz-go's sticky balancers, from scratch and after a member leaves.
+// The cooperative balancer also removes partitions that must be released first.
 func planning(partitions, members int) []comparison {
 	ours := newTenurePlanner(partitions, members)
 	nothing := make(owned, members)
@@ -141,13 +141,12 @@ func planning(partitions, members int) []comparison {
 	for _, group := range []struct {
 		name string
 		now  owned
-	}{{"from nothing", nothing}, {"one has left", left}} {
+	}{{"from scratch", nothing}, {"after one leaves", left}} {
 		c := comparison{
-			name: fmt.Sprintf("Plan %d partitions for %d members, %s", partitions, len(group.now), group.name),
-			about: "All plans are balanced and move no partition without need. The times do not include the encoding of " +
-				"Kafka's protocol.",
+			name:  fmt.Sprintf("Plan %d partitions for %d members, %s", partitions, len(group.now), group.name),
+			about: "All plans are balanced and move no partition unnecessarily. The times exclude Kafka protocol encoding.",
 		}
-		// The second group has one member less.
+		// The second group has one member fewer.
 		planner := &tenurePlanner{partitions: ours.partitions, members: ours.members[:len(group.now)]}
 		c.candidates = append(c.candidates, candidate{"Tenure", func(t *testing.T) measures {
 			return measurePlan(t, partitions, group.now, func() owned { return planner.balance(group.now) })

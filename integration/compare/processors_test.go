@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// processors are Processors of the Event Hubs SDK, each with its own store and lease, on a simulated service.
+// processors is a fleet of Event Hubs SDK Processors on the simulated hub, each with its own store and lease.
 type processors struct {
 	t        *testing.T
 	w        *environment
@@ -29,7 +29,7 @@ type processors struct {
 
 	running sync.WaitGroup
 	stop    context.CancelFunc
-	ctx     context.Context //nolint:containedctx // It ends with the processors.
+	ctx     context.Context //nolint:containedctx // It is canceled when the Processors stop.
 
 	mu     sync.Mutex
 	rounds []int             // by processor
@@ -37,7 +37,7 @@ type processors struct {
 	moves  int
 }
 
-// countingStore counts a processor's rounds and the partitions that it steals.
+// countingStore counts a Processor's rounds and the partitions that it steals.
 type countingStore struct {
 	azeventhubs.CheckpointStore
 
@@ -88,7 +88,7 @@ func (w *environment) newProcessors(
 	return p
 }
 
-// add starts n more processors.
+// add starts n more Processors.
 func (p *processors) add(n int) {
 	p.t.Helper()
 	for range n {
@@ -117,7 +117,7 @@ func (p *processors) add(n int) {
 		})
 		p.running.Go(func() {
 			for partition := range nextPartitions(p.ctx, processor) {
-				// The processor counts the partition as read until then.
+				// The Processor considers the partition active until its client is closed.
 				defer func() { _ = partition.Close(context.Background()) }()
 			}
 		})
@@ -137,7 +137,7 @@ func nextPartitions(
 	}
 }
 
-// takeCounts returns the maximum number of rounds of a processor, and the stolen partitions, and resets both.
+// takeCounts returns the highest round count of any Processor and the number of stolen partitions, and resets both.
 func (p *processors) takeCounts() (rounds, moves float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,18 +174,18 @@ func (w *environment) rebalancing(t *testing.T, partitions, members, rounds int,
 			joined, joinedMoves = append(joined, made), append(joinedMoves, moved)
 			p.end()
 		}
-		what := fmt.Sprintf("%s, %d partitions, %d processors: ", strategy, partitions, members)
+		what := fmt.Sprintf("%s, %d partitions, %d Processors: ", strategy, partitions, members)
 		all = append(all,
 			figure{name: what + "rounds until balanced after a cold start", values: cold},
-			figure{name: what + "partitions stolen during that", values: coldMoves},
-			figure{name: what + "rounds until balanced when one more joins", values: joined},
-			figure{name: what + "partitions stolen then", values: joinedMoves},
+			figure{name: what + "partitions stolen during the cold start", values: coldMoves},
+			figure{name: what + "rounds until balanced after one more joins", values: joined},
+			figure{name: what + "partitions stolen after the join", values: joinedMoves},
 		)
 	}
 	return all
 }
 
-// rebalancingByDefault measures both strategies at the same time, with the default interval.
+// rebalancingByDefault measures both strategies concurrently, with the default interval.
 func (w *environment) rebalancingByDefault(t *testing.T, partitions, members int) []figure {
 	t.Helper()
 	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
@@ -198,7 +198,7 @@ func (w *environment) rebalancingByDefault(t *testing.T, partitions, members int
 		p := w.newProcessors(t, hub, strategy, 0, partitions)
 		p.add(members)
 		running.Go(func() {
-			name := fmt.Sprintf("%s, %d partitions, %d processors, every 10 s: cold start until balanced", strategy,
+			name := fmt.Sprintf("%s, %d partitions, %d Processors, every 10 s: cold start until balanced", strategy,
 				partitions, members)
 			all[i] = figure{name: name, values: []float64{p.group.awaitBalance(members)}, unit: "s"}
 		})

@@ -28,14 +28,14 @@ type groupCost struct {
 	partitions, members int
 
 	cold    float64 // seconds from a cold start until balanced
-	ours    float64 // processor time of all members for that, in seconds
-	etcd    float64 // processor time of etcd
-	sent    float64 // bytes that etcd sent for that
+	ours    float64 // CPU seconds of all members during the cold start
+	etcd    float64 // CPU seconds of etcd during the cold start
+	sent    float64 // bytes that etcd sent during the cold start
 	heap    float64 // bytes per member
-	resting float64 // processor use of all idle members
+	resting float64 // CPU usage of all members while idle
 
 	again     float64 // seconds until balanced after a pause longer than the TTL
-	recovered float64 // seconds until balanced after the death of a member
+	recovered float64 // seconds until balanced after a member is killed
 }
 
 // measureGroup measures a group whose members start at the same time, and kills one of them. That member and etcd run
@@ -76,7 +76,7 @@ func measureGroup(t *testing.T, partitions, members int, resting time.Duration) 
 	return l
 }
 
-// pause pauses all members for longer than the TTL, and returns the time from their resumption until the group is
+// pause suspends all members for longer than the TTL, and returns the time from resuming them until the group is
 // balanced.
 func (g *group) pause(members int) float64 {
 	g.t.Helper()
@@ -107,8 +107,8 @@ func (g *group) killMember(kill func(), members int) float64 {
 	return time.Since(began).Seconds()
 }
 
-// measureShortLeases measures a cold start and the death of a member with the shortest leases. It returns the times
-// until the group was balanced.
+// measureShortLeases measures the time to balance after a cold start and after a member is killed, with the minimum
+// TTL.
 func measureShortLeases(t *testing.T, partitions, members int) (cold, recovered float64) {
 	t.Helper()
 	a := newApart(t)
@@ -186,9 +186,10 @@ func runMember(text string) error {
 // costTable returns a table of costs in Markdown.
 func costTable(all []groupCost) string {
 	var text strings.Builder
-	text.WriteString("| partitions | members | cold start, s | members' processor time, s | etcd's, s | processor " +
-		"time per partition, µs | bytes for that | heap per member, MiB | all idle members, % of a processor " +
-		"| recovered, s |\n|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
+	text.WriteString("| partitions | members | cold start, s | CPU time of members, s | CPU time of etcd, s | CPU time " +
+		"per partition, µs | bytes sent by etcd per partition | heap per member, MiB | all idle members, % of a CPU | " +
+		"recovery after a kill, s |\n" +
+		"|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, l := range all {
 		partitions := float64(l.partitions)
 		fmt.Fprintf(&text, "| %d | %d | %s | %s | %s | %s | %s | %s | %s | %s |\n", l.partitions, l.members,

@@ -25,7 +25,7 @@ import (
 	"github.com/tenure-go/tenure/internal/processorstore"
 )
 
-// session is a client of "tenure serve". It uses little processor time, which the service needs.
+// session is a client of "tenure serve". It is written to use little CPU, so that it does not starve the server.
 type session struct {
 	conn io.ReadWriteCloser
 
@@ -35,8 +35,8 @@ type session struct {
 	lines   []byte // to write
 }
 
-// serve starts "tenure serve", and returns clients. A single client uses pipes, like the packages for Python and
-// JavaScript. Several clients use a socket.
+// serve starts "tenure serve" and returns its clients. A single client uses pipes, like the Python and JavaScript
+// packages. Multiple clients use a socket.
 func (w *environment) serve(t *testing.T, sessions int) []*session {
 	t.Helper()
 	command := exec.Command(buildTenure(t), "serve", "--endpoints", strings.Join(w.endpoints, ","), "--log-level", "error")
@@ -72,7 +72,7 @@ func (w *environment) serve(t *testing.T, sessions int) []*session {
 	return all
 }
 
-// open starts a session, which ends with the test.
+// open starts a session that is closed when the test ends.
 func open(t *testing.T, conn io.ReadWriteCloser) *session {
 	t.Helper()
 	s := &session{conn: conn, waiting: make(map[int64]chan error)}
@@ -142,7 +142,8 @@ func (s *session) call(ctx context.Context, method string, params ...string) err
 	}
 }
 
-// flush writes the waiting lines. It first lets other callers add theirs, because their responses arrived together.
+// flush writes the pending lines. It yields first so that other callers, whose responses arrived together, can add
+// theirs.
 func (s *session) flush() error {
 	runtime.Gosched()
 	s.mu.Lock()
@@ -152,7 +153,7 @@ func (s *session) flush() error {
 	return err
 }
 
-// served compares checkpoints through "tenure serve" with those of the Go store.
+// served compares checkpointing through "tenure serve" with calling the Go store directly.
 func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 	t.Helper()
 	const goStore = "the Go store in the same process"
@@ -183,15 +184,15 @@ func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 		latency.target = 1 / 1.5
 	}
 	return comparison{
-		name: fmt.Sprintf("Checkpoints through tenure serve, callers: %d, client processes: %d", callers, sessions),
-		about: "The clients and the Go store are in one process, the service is in a second and etcd in a third, all on " +
-			"one machine. A single client starts the service and uses pipes; several clients use a socket. Each caller waits " +
-			"for a response before it writes again.",
+		name: fmt.Sprintf("Checkpoints through tenure serve, callers: %d, clients: %d", callers, sessions),
+		about: "The clients and the Go store run in one process, `tenure serve` in a second and etcd in a third, all on " +
+			"one machine. A single client starts the server and uses pipes; multiple clients use a socket. Each caller " +
+			"waits for a response before it writes again.",
 		candidates: []candidate{
 			{"tenure serve", func(t *testing.T) measures { return w.measureWrites(t, callers, through) }},
 			{goStore, func(t *testing.T) measures { return w.measureWrites(t, callers, direct) }},
 		},
-		rows: []row{{measure: rate, unit: "a second", scale: 1, peer: goStore}, latency},
+		rows: []row{{measure: rate, unit: "per second", scale: 1, peer: goStore}, latency},
 	}
 }
 

@@ -19,9 +19,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// "make bench-before" also builds this file in an older commit, so it uses only the command and the records in etcd.
+// "make bench-before" also builds this file in the baseline commit, so it uses only the command and the records in
+// etcd.
 
-// runners is processes of "tenure run" on one etcd. Each start of a worker appends a line to a file.
+// runners is a set of "tenure run" processes on one etcd. Each worker appends a line to a file when it starts.
 type runners struct {
 	*apart
 
@@ -43,7 +44,7 @@ func (r *runners) start(stream, owner string, partitions int) (stop func()) {
 		"--log-level", "error", "--", "sh", "-c", `echo >>"$0"; exec sleep 900`, r.starts)
 	run.Stderr, run.Cancel = os.Stderr, func() error { return run.Process.Signal(syscall.SIGTERM) }
 	require.NoError(r.t, run.Start())
-	r.t.Cleanup(func() { _ = run.Wait() }) // It has been canceled, or has ended before.
+	r.t.Cleanup(func() { _ = run.Wait() }) // It was canceled, or has already exited.
 	return func() {
 		require.NoError(r.t, run.Process.Signal(syscall.SIGTERM))
 		require.NoError(r.t, run.Wait())
@@ -68,7 +69,7 @@ func (r *runners) records(kind string) map[string]int {
 	return counts
 }
 
-// awaitMember waits until an owner id is a member of so many groups.
+// awaitMember waits until owner is a member of the given number of groups.
 func (r *runners) awaitMember(owner string, groups int) {
 	r.t.Helper()
 	for due := time.Tick(100 * time.Millisecond); r.records("member")[owner] < groups; {
@@ -83,8 +84,8 @@ func (r *runners) countStarts() int {
 	return len(lines)
 }
 
-// TestSharesOfSeveralStreams measures how many more partitions the fullest pod has than the emptiest. Four pods
-// consume three streams of two partitions. They start together, and then another fleet one by one.
+// TestSharesOfSeveralStreams measures the difference in partitions between the most and the least loaded pod. Four pods
+// consume three streams of two partitions. One fleet starts simultaneously, and a second one pod by pod.
 func TestSharesOfSeveralStreams(t *testing.T) {
 	commandToMeasure(t)
 	const pods, streams, partitions = 4, 3, 2
@@ -115,8 +116,8 @@ func TestSharesOfSeveralStreams(t *testing.T) {
 	}
 }
 
-// TestMovesOfARollout measures how often workers start while eight members with 32 partitions are replaced as by the
-// chart: one more, and then the oldest one less.
+// TestMovesOfARollout counts worker starts while eight members with 32 partitions are replaced as the Helm chart does
+// it: start a new member, then stop the oldest.
 func TestMovesOfARollout(t *testing.T) {
 	const members, partitions = 8, 32
 	r := newRunners(t)

@@ -16,17 +16,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Workers that print a line when they run. The second one first runs a Tenure process.
+// Worker scripts that print a line when they start. The second one runs a Tenure process first.
 const (
 	plainWorker        = `echo; exec sleep 1000`
 	workerAfterProcess = `"$0" --version >/dev/null; ` + plainWorker
 )
 
-const aboutWorkers = "### Workers\n\nOne `tenure run` starts shells, until all have printed a line. A loop of fork " +
-	"and exec starts the same shells. A second loop also starts a Tenure process before each one, which is the least " +
-	"that a guard per worker would cost."
+const aboutWorkers = "### Workers\n\nOne `tenure run` starts shells as workers, and time is measured until each has " +
+	"printed a line. The baseline is a fork and exec loop that starts the same shells. A second loop also starts a " +
+	"Tenure process for each shell, which is the minimum cost of one guard per worker."
 
-// workers measures the time to start workers, and Tenure's memory for them.
+// workers measures how long workers take to start, and how much memory Tenure uses for them.
 func (w *environment) workers(t *testing.T, rounds int) []figure {
 	t.Helper()
 	tenure := buildTenure(t)
@@ -39,10 +39,10 @@ func (w *environment) workers(t *testing.T, rounds int) []figure {
 		memory = append(memory, each)
 	}
 	figures := []figure{
-		{name: "start of 200 workers", values: few, unit: "s"},
+		{name: "starting 200 workers", values: few, unit: "s"},
 		{name: "relative to a loop that also starts a Tenure process for each", values: attended, unit: "×"},
-		{name: "start of 1,000 workers", values: many, unit: "s"},
-		{name: "relative to a loop of fork and exec", values: beside, unit: "×", limit: new(1.4)},
+		{name: "starting 1,000 workers", values: many, unit: "s"},
+		{name: "relative to a fork and exec loop", values: beside, unit: "×", limit: new(1.4)},
 		{name: "Tenure's memory per worker", values: memory, unit: "KiB", limit: new(400.0)},
 	}
 	if little := limitedCgroup(t); little != "" {
@@ -52,14 +52,14 @@ func (w *environment) workers(t *testing.T, rounds int) []figure {
 			slow = append(slow, took)
 		}
 		figures = append(figures, figure{
-			name: "start of 64 workers with a quarter of a processor", values: slow, unit: "s", limit: new(20.0),
+			name: "starting 64 workers with a quarter of a CPU", values: slow, unit: "s", limit: new(20.0),
 		})
 	}
 	return figures
 }
 
-// limitedCgroup returns the cgroup.procs file of a new cgroup that is limited to a quarter of a processor, or "" if
-// this user cannot create one.
+// limitedCgroup returns the cgroup.procs file of a new cgroup that is limited to a quarter of a CPU, or "" if this user
+// cannot create one.
 func limitedCgroup(t *testing.T) string {
 	t.Helper()
 	for parent, limit := range map[string][2]string{
@@ -75,11 +75,11 @@ func limitedCgroup(t *testing.T) string {
 			return filepath.Join(group, "cgroup.procs")
 		}
 	}
-	t.Log("no measurement with a limited processor: this user cannot create a cgroup")
+	t.Log("skipping the measurement with a CPU limit: this user cannot create a cgroup")
 	return ""
 }
 
-// runWorkers returns how many seconds "tenure run" needs to start n workers, and how many KiB of memory it and its
+// runWorkers returns how many seconds "tenure run" takes to start n workers, and how many KiB of memory it and its
 // guard use per worker. command is tenure, or a program that executes tenure.
 func (w *environment) runWorkers(t *testing.T, n int, command ...string) (took, memory float64) {
 	t.Helper()
@@ -125,7 +125,7 @@ func residentKiB(t *testing.T, pid string) float64 {
 	return kib
 }
 
-// forkWorkers returns how many seconds a loop needs to start n processes of a script.
+// forkWorkers returns how many seconds a fork and exec loop takes to start script n times.
 func forkWorkers(t *testing.T, tenure, script string, n int) float64 {
 	t.Helper()
 	printed, pipe, err := os.Pipe()

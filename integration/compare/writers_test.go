@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	writers            = 20 // stores, as of so many processes
+	writers            = 20 // stores, each standing for one process
 	partitionsOfWriter = 50
 )
 
-// startWriters starts stores that write a checkpoint a second for each of their partitions: all at the same time, or
-// spread over the second.
+// startWriters starts stores that write one checkpoint per second for each of their partitions, either simultaneously
+// or spread over the second.
 func startWriters(together bool) startClients {
 	return func(t *testing.T, a *apart, n int) (stop func()) {
 		t.Helper()
@@ -70,7 +70,7 @@ func startWriters(together bool) startClients {
 	}
 }
 
-// writingTogether shows what it costs etcd that checkpoints do not share transactions.
+// writingTogether measures the extra load on etcd when checkpoints do not share transactions.
 func writingTogether(length time.Duration) comparison {
 	const spread = "spread over the second"
 	measure := func(together bool) func(*testing.T) measures {
@@ -79,14 +79,15 @@ func writingTogether(length time.Duration) comparison {
 		}
 	}
 	return comparison{
-		name: fmt.Sprintf("Checkpoints of %d processes", writers),
-		about: fmt.Sprintf("Each process writes a checkpoint a second for each of its %d partitions, all at the same time "+
-			"(first column) or spread over the second. Only checkpoints of the same process can share a transaction.",
+		name: fmt.Sprintf("Checkpoints from %d processes", writers),
+		about: fmt.Sprintf("Each process writes one checkpoint per second for each of its %d partitions, either "+
+			"simultaneously (the Tenure column) or spread over the second. Only checkpoints from the same process can "+
+			"share a transaction.",
 			partitionsOfWriter),
 		candidates: []candidate{{"at the same time", measure(true)}, {spread, measure(false)}},
 		rows: []row{
-			{measure: etcdTime, unit: "% of a processor", scale: 100, lessIsBetter: true, peer: spread},
-			{measure: clientRequests, unit: "a second", scale: 1, lessIsBetter: true, peer: spread},
+			{measure: etcdTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: spread},
+			{measure: clientRequests, unit: "per second", scale: 1, lessIsBetter: true, peer: spread},
 		},
 	}
 }
