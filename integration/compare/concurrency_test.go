@@ -40,8 +40,9 @@ func (w *environment) concurrency(t *testing.T, events int) []comparison {
 			{measure: rate, unit: unit, scale: 1, subject: calls(64, 0).name, peer: one, target: 55},
 		},
 	}, {
-		name:       "Concurrent calls with a no-op handler",
-		about:      fmt.Sprintf("The handler returns immediately. Tenure processes %d events with a concurrency of 16.", events),
+		name: "Concurrent calls with a no-op handler",
+		about: fmt.Sprintf("The handler returns immediately. Tenure processes %d events with a concurrency of 16.",
+			events),
 		candidates: []candidate{calls(16, idle), calls(1, idle)},
 		rows: []row{
 			{measure: cpuTime, unit: "µs per event", scale: 1e6, lessIsBetter: true, peer: one, target: 0.95},
