@@ -183,7 +183,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 	return process, nil
 }
 
-// environment returns the program's environment, given that of this process.
+// environment derives the program's environment from the inherited one.
 func (f *gatewayFlags) environment(inherited []string) []string {
 	// Some SDKs send even requests for 127.0.0.1 to HTTP_PROXY.
 	exempt := make(map[string]string)

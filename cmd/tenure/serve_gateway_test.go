@@ -34,6 +34,9 @@ type gatewayProcess struct {
 
 func startGateway(t *testing.T, endpoint string, args ...string) *gatewayProcess {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
 	output, w, err := os.Pipe()
 	require.NoError(t, err)
 	p := &gatewayProcess{output: bufio.NewReader(output), log: &syncBuffer{}}
@@ -118,7 +121,6 @@ func TestServeRunsAProgram(t *testing.T) {
 	const group = "ns/orders/billing"
 	require.Contains(t, tenure("checkpoint", "export", group), `"offset":"-1"`)
 	require.Contains(t, tenure("partition", "show", group, "0"), "(process "+pid+")")
-	require.Contains(t, command(t, nil, "doctor", "--endpoints", endpoint).stdout, "1 owned, by 1 owner")
 
 	require.NoError(t, p.Process.Signal(syscall.SIGINT))
 	require.Equal(t, "stopping", p.line(t))
@@ -131,6 +133,34 @@ func TestServeRunsAProgram(t *testing.T) {
 	consumeThrough(t, p.line(t)) // The partition was released long before the TTL.
 	require.NoError(t, p.Process.Kill())
 	p.requireExit(t, -1) // The program and its child are killed too.
+}
+
+func TestToolsWorkForAGatewaysGroup(t *testing.T) {
+	t.Parallel()
+	const group = "ns/orders/billing"
+	f, file, monitor := newFleet(t, 0), filepath.Join(t.TempDir(), "checkpoints"), etcdtest.FreeAddress(t)
+	require.NoError(t, os.WriteFile(file,
+		[]byte(`{"group":"`+group+`","partition":"0","sequence_number":5,"offset":"500"}`+"\n"), 0o600))
+	command(t, nil, "checkpoint", "import", group, file, "--endpoints", f.endpoints).require(t, exitOK)
+	p := startGateway(t, f.endpoints, "--", "sh", "-c", `echo "$AZURE_STORAGE_CONNECTION_STRING"; exec sleep 600`)
+	store, _ := consumeThrough(t, p.line(t))
+	imported, err := store.ListCheckpoints(t.Context(), "NS", "Orders", "Billing", nil)
+	require.NoError(t, err)
+	require.Len(t, imported, 1)
+	require.Equal(t, "500", *imported[0].Offset)
+
+	require.Contains(t, command(t, nil, "doctor", "--endpoints", f.endpoints).stdout, "1 owned, by 1 owner")
+	onTerminal(t, "top", group, "--endpoints", f.endpoints).shows("1 owned", "ann")
+	f.start("monitor", "--metrics-addr", monitor)
+	require.Eventually(t, func() bool {
+		response, err := http.Get("http://" + monitor + "/metrics")
+		if err != nil {
+			return false
+		}
+		defer func() { _ = response.Body.Close() }()
+		metrics, _ := io.ReadAll(response.Body)
+		return strings.Contains(string(metrics), `tenure_monitor_group_partitions_unowned{group="`+group+`"} 0`)
+	}, time.Minute, 50*time.Millisecond)
 }
 
 func TestServeExitsWithItsProgram(t *testing.T) {

@@ -42,7 +42,7 @@ type GatewayOptions struct {
 	// Key is the account key, with which clients sign their requests. It is required.
 	Key []byte
 
-	// ProcessID is that of the client, for ownership records. Defaults to unknown.
+	// ProcessID is the client's PID, for ownership records. Defaults to unknown.
 	ProcessID int
 
 	// DrainTimeout is how long the gateway keeps serving a connected client after its context is canceled, so that the

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -355,6 +356,16 @@ func TestGatewayLimits(t *testing.T) {
 		require.Contains(f, refused.body, "256 consumer groups")
 		require.NoError(f, p.checkpoint("0", 1))
 	})
+
+	c := &blobClient{blobGroups: make(map[tenure.Group]*blobGroup)}
+	claim := func(id string) error {
+		return c.admit(&blobapi.Request{Operation: blobapi.Claim, Group: testGroup, PartitionID: id})
+	}
+	for _, id := range numbers(0, maxPartitions) {
+		require.NoError(t, claim(id))
+	}
+	require.ErrorContains(t, claim("last"), "4096 partitions")
+	require.NoError(t, claim("0"))
 }
 
 func TestGatewayListensOnlyOnLoopback(t *testing.T) {
