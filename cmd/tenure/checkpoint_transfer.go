@@ -156,7 +156,8 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 	if err := blobs.Check(wanted); err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number and an offset in each checkpoint; nothing was written", Err: err,
-			Do: "Complete them with tenure checkpoint reset --source eventhubs, or delete them with tenure checkpoint delete."}
+			Do: "Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
+				"Workers of tenure run must report both sequence_number and offset."}
 	}
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
@@ -196,8 +197,8 @@ their Postgres database. Any other import acts like a reset. See docs/exactly-on
 
 If FILE is the URL of an Azure Blob storage container, the command reads the checkpoints written by
 the Event Hubs clients for Go, .NET, Java, JavaScript and Python, and by current versions of Azure
-Functions and Logstash. It does not modify the container. First stop the fleet that uses the
-container. See docs/blob-storage.md for the steps.
+Functions. It does not modify the container. First stop the fleet that uses the container.
+See docs/blob-storage.md for the steps.
 
 With --source eventhubs, the command completes the checkpoints from the event hub. It adds missing
 offsets, which the Python and JavaScript clients require, and the event hub's creation time, which

@@ -12,7 +12,7 @@
 // preserve case. A value can be absent, empty, or None, which the Python client writes for a missing value. The clients
 // only read checkpoints that have both values, so this package only writes such checkpoints.
 //
-// EventProcessorHost, Azure Functions up to version 4 of the extension, and older versions of Logstash use a legacy
+// EventProcessorHost, Azure Functions up to version 4 of the extension, and Logstash (plugin 1.5.8) use a legacy
 // layout, in which the blob's content is the position as JSON. Its name is consumer group/partition, which Functions
 // prefixes with namespace/event hub/. This package does not read these blobs, but reports their partitions.
 package blobs
