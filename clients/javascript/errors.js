@@ -1,10 +1,10 @@
-/** Thrown when a call of the store fails. */
+/** Thrown when a call to the store fails. */
 export class TenureError extends Error {
   /**
    * @param {string} code an error name from docs/serve-protocol.md, or 'no_service'
    * @param {string} message
-   * @param {boolean} transient whether the same call can succeed later. It is not called retryable, because the client
-   * skips the rest of a batch if its handler throws an error with that property
+   * @param {boolean} transient whether a retry can succeed. It is not named retryable, because the SDK skips the rest
+   * of a batch if the handler throws an error with that property
    */
   constructor(code, message, transient) {
     super(message);
@@ -14,7 +14,7 @@ export class TenureError extends Error {
   }
 }
 
-/** Thrown when the partition has, or had in the meantime, another owner. The checkpoint was not written. */
+/** Thrown when another consumer owns the partition, or has owned it in the meantime. The checkpoint was not written. */
 export class OwnershipLostError extends TenureError {
   constructor(message) {
     super('ownership_lost', message, false);
@@ -22,7 +22,7 @@ export class OwnershipLostError extends TenureError {
   }
 }
 
-/** Converts the error of a response. */
+/** Converts the error object of a response to a TenureError. */
 export function toError({ message, data }) {
   if (data.name === 'ownership_lost') return new OwnershipLostError(message);
   return new TenureError(data.name, message, data.retry);

@@ -1,7 +1,7 @@
 import type { ConnectionOptions } from "node:tls";
 
-// The next two interfaces are copies of those in @azure/event-hubs. If npm has linked this package from a folder, an
-// import would look for @azure/event-hubs there, not in the program's node_modules, and fail.
+// The next two interfaces mirror the ones in @azure/event-hubs. An import would fail if npm has linked this package from
+// a directory, because it would be resolved there instead of in the program's node_modules.
 
 export interface PartitionOwnership {
   fullyQualifiedNamespace: string;
@@ -24,9 +24,9 @@ export interface Checkpoint {
 }
 
 export interface TenureCheckpointStoreOptions {
-  /** The client URLs of etcd, or one text with commas between them. Defaults to the environment variable TENURE_ENDPOINTS. */
+  /** etcd's client URLs, as an array or comma-separated. Defaults to the environment variable TENURE_ENDPOINTS. */
   endpoints?: string | string[];
-  /** The tenure program. Defaults to the environment variable TENURE_COMMAND, or to "tenure" in PATH. */
+  /** The tenure command. Defaults to the environment variable TENURE_COMMAND, or to "tenure" in PATH. */
   command?: string;
   /** Additional arguments for `tenure serve`, such as ["--prefix", "/orders/v1"]. Defaults to none. */
   args?: string[];
@@ -38,7 +38,7 @@ export interface TenureCheckpointStoreOptions {
   token?: string | (() => string | Promise<string>);
   /** The namespace to use in etcd. Defaults to the host that the client connects to. */
   namespace?: string;
-  /** The time limit of a call in milliseconds. Defaults to 10,000. */
+  /** The timeout of a call in milliseconds. Defaults to 10,000. */
   timeout?: number;
   /** If the event loop is blocked for this many milliseconds, the process loses its partitions. Defaults to 30,000. */
   sessionTimeout?: number;
@@ -60,17 +60,17 @@ export class TenureCheckpointStore {
     consumerGroup: string,
   ): Promise<Checkpoint[]>;
   updateCheckpoint(checkpoint: Checkpoint): Promise<void>;
-  /** Releases all partitions and ends the session. If the process exits without it, the same happens. */
+  /** Releases all partitions and ends the session. Exiting the process has the same effect. */
   close(): Promise<void>;
 }
 
-/** Thrown when a call of the store fails. */
+/** Thrown when a call to the store fails. */
 export class TenureError extends Error {
   /** An error name from docs/serve-protocol.md, or "no_service". */
   readonly code: string;
-  /** Whether the same call can succeed later. */
+  /** Whether a retry can succeed. */
   readonly transient: boolean;
 }
 
-/** Thrown when the partition has, or had in the meantime, another owner. The checkpoint was not written. */
+/** Thrown when another consumer owns the partition, or has owned it in the meantime. The checkpoint was not written. */
 export class OwnershipLostError extends TenureError {}

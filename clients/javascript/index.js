@@ -37,8 +37,8 @@ export class TenureCheckpointStore {
       const { ownerships } = await this.#session.call('list_ownership', group, { retry: true });
       this.#lists.set(key, ownerships);
     } catch (error) {
-      // The client lists ownerships when it closes, and cannot close if that fails, so return the previous list. While the
-      // client runs, its next claim reports the problem.
+      // The SDK lists ownerships when it closes, and cannot close if that fails, so return the previous list. A running
+      // client gets the error from its next claim.
       if (!error.transient || !this.#lists.has(key)) throw error;
     }
     return this.#lists.get(key).map(fromOwnership);
@@ -58,7 +58,7 @@ export class TenureCheckpointStore {
       claimed = await this.#session.call('claim_ownership', { ownerships }, isRelease ? { timeout: RELEASE_TIMEOUT } : {});
     } catch (error) {
       if (!isRelease) throw error;
-      claimed = { ownerships: [] }; // The client cannot close if this fails. The end of the session releases them too.
+      claimed = { ownerships: [] }; // The SDK cannot close if this fails. Ending the session also releases them.
     }
     for (const o of ownerships) this.#claims.set(partitionKey(o), { ...o, owner_id: '' });
     for (const o of claimed.ownerships) this.#claims.set(partitionKey(o), o);

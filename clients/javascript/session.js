@@ -10,23 +10,23 @@ import { connect as connectTLS } from 'node:tls';
 
 import { TenureError, toError } from './errors.js';
 
-const VERSION = '0.1.0'; // as in package.json, which a bundled program does not have
+const VERSION = '0.1.0'; // as in package.json, which is missing from a bundle
 const PROTOCOL = 1;
-const GRACE = 2_000; // ms to wait for a response after its deadline. The service keeps deadlines unless it hangs
+const RESPONSE_MARGIN = 2_000; // ms to wait past a deadline, which only a hung service misses
 const [MIN_DELAY, MAX_DELAY] = [100, 2_000]; // ms between attempts to connect
 const MAX_LINE = 1 << 20;
 const MAX_STDERR = 2_000; // characters of standard error to include in an error
 
 const INSTALL =
-  'Install it with "make build" in a clone of Tenure and add its bin directory to PATH, ' +
-  'or name it with the option "command" or the environment variable TENURE_COMMAND.';
+  'Run "make build" in a clone of Tenure and add its bin directory to PATH, ' +
+  'or set the "command" option or the TENURE_COMMAND environment variable.';
 
 /**
- * Returns the absolute path of the command, because the process may change its folder before it starts the next service.
- * Throws an error if there is none. Otherwise the client would repeat failing calls forever.
+ * Returns the absolute path of the command, because the working directory may change before a restart of the service.
+ * Throws if the command is not found: the SDK would otherwise retry failing calls forever.
  */
 export function findCommand(command) {
-  const paths = command.includes('/') ? [command] : (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, command));
+  const paths = command.includes('/') ? [command] : (process.env.PATH ?? '').split(delimiter).map((dir) => join(dir, command));
   const isExecutable = (path) => {
     try {
       accessSync(path, constants.X_OK);
@@ -36,7 +36,7 @@ export function findCommand(command) {
     }
   };
   const found = paths.find(isExecutable);
-  if (!found) throw new TenureError('no_service', `there is no program ${command}. ${INSTALL}`, false);
+  if (!found) throw new TenureError('no_service', `command ${command} not found. ${INSTALL}`, false);
   return resolve(found);
 }
 
@@ -63,19 +63,19 @@ class Connection {
     const id = ++this.#id;
     const line = `${JSON.stringify({ jsonrpc: '2.0', id, method, params })}\n`;
     if (Buffer.byteLength(line) > MAX_LINE) {
-      return Promise.reject(new TenureError('invalid_params', `the call of ${method} has more than ${MAX_LINE} bytes`, false));
+      return Promise.reject(new TenureError('invalid_params', `the ${method} request exceeds ${MAX_LINE} bytes`, false));
     }
     return new Promise((resolve, reject) => {
       const expire = () => {
         if (!this.#remove(id)) return;
-        reject(new TenureError('unavailable', `tenure serve has not answered ${method} within ${timeout} ms`, true));
-        this.#abort('it does not respond');
+        reject(new TenureError('unavailable', `tenure serve did not answer ${method} within ${timeout} ms`, true));
+        this.#abort('the service is not responding');
       };
       // If this process was suspended, the response may have arrived. Node reads it before it calls setImmediate.
       const onTimeout = () => setImmediate(expire);
       // Keep the process alive while it waits for a response, but not for an idle session.
       if (this.#pending.size === 0) this.#transport.ref();
-      this.#pending.set(id, { resolve, reject, timer: setTimeout(onTimeout, timeout + GRACE) });
+      this.#pending.set(id, { resolve, reject, timer: setTimeout(onTimeout, timeout + RESPONSE_MARGIN) });
       this.#transport.output.write(line);
     });
   }
@@ -95,7 +95,7 @@ class Connection {
   #receive(line) {
     const { id, result, error, params } = parseLine(line);
     if (id === undefined) {
-      this.#abort(params?.reason ?? `it has written ${line}`);
+      this.#abort(params?.reason ?? `unexpected output: ${line}`);
       return;
     }
     const request = this.#remove(id);
@@ -145,7 +145,7 @@ export class Session {
     this.#claims = claims;
   }
 
-  /** Calls a method. With retry, it repeats the call if the connection breaks. */
+  /** Calls a method. With retry, retries if the connection breaks. */
   async call(method, params, { retry, timeout = this.#options.timeout } = {}) {
     const deadline = now() + timeout;
     for (;;) {
@@ -159,13 +159,13 @@ export class Session {
     }
   }
 
-  /** Releases all partitions, and ends the service if this session started it. */
+  /** Releases all partitions, and stops the service if this session started it. */
   async close() {
     this.#closed = true;
     await this.#connecting?.catch(() => {}); // The callers that wait for the connection get the error.
     const connection = this.#connection;
     if (!connection || connection.error) return;
-    await connection.request('goodbye', {}, this.#options.timeout).catch(() => {}); // The session ends in any case.
+    await connection.request('goodbye', {}, this.#options.timeout).catch(() => {}); // The session ends either way.
     connection.close();
   }
 
@@ -228,7 +228,7 @@ function withDeadline(promise, deadline) {
 
 /** Starts a service for this process. */
 function startService({ command, args, timeout }) {
-  // Shorter than the timeout of the call, so that the service can report why etcd is unavailable.
+  // Shorter than the call timeout, so that the service can report why etcd is unavailable.
   const dialTimeout = ['--dial-timeout', `${Math.round(timeout * 0.8)}ms`];
   // A separate process group does not get Ctrl-C from the terminal. This process may still write checkpoints after it.
   const child = spawn(command, ['serve', ...dialTimeout, ...args], { stdio: 'pipe', detached: true, windowsHide: true });
@@ -237,16 +237,16 @@ function startService({ command, args, timeout }) {
     process.stderr.write(text);
     stderr = (stderr + text).slice(-MAX_STDERR);
   });
-  child.stdin.on('error', () => {}); // The exit status says more.
+  child.stdin.on('error', () => {}); // The exit status is more informative.
   const parts = [child, child.stdin, child.stdout, child.stderr];
   const closed = new Promise((resolve) => {
     child.on('error', (error) => {
-      resolve(new TenureError('no_service', `tenure serve cannot be started: ${error.message}`, false));
+      resolve(new TenureError('no_service', `cannot start tenure serve: ${error.message}`, false));
     });
     child.on('close', (status, signal) => {
       const isUsageError = status === 2; // a wrong flag, or a version of tenure without this command
       const reason = stderr.trim() || signal || `status ${status}`;
-      resolve(new TenureError(isUsageError ? 'no_service' : 'session_ended', `tenure serve has ended: ${reason}`, !isUsageError));
+      resolve(new TenureError(isUsageError ? 'no_service' : 'session_ended', `tenure serve exited: ${reason}`, !isUsageError));
     });
   });
   return {
@@ -257,7 +257,7 @@ function startService({ command, args, timeout }) {
     unref: () => parts.forEach((part) => part.unref()),
     close: () => child.stdin.end(),
     kill: () => {
-      child.stdin.destroy(); // If the command is a script, this ends the service that it has started.
+      child.stdin.destroy(); // If the command is a script, this stops the service that it started.
       child.kill('SIGKILL');
     },
   };
@@ -270,7 +270,7 @@ function connectToService({ address, tls }) {
     ? connectTLS({ ...target, servername: target.host && !isIP(target.host) ? target.host : '', ...tls })
     : connectSocket(target);
   socket.setNoDelay?.(true);
-  let reason = 'it has closed the connection';
+  let reason = 'closed by the service';
   socket.on('error', (error) => (reason = error.message));
   const closed = new Promise((resolve) => {
     socket.on('close', () =>
@@ -289,11 +289,11 @@ function connectToService({ address, tls }) {
 }
 
 function parseAddress(address) {
-  // A socket without a file has no permissions, so every user of the machine could listen there.
+  // An abstract socket has no permissions, so any local user could listen on it.
   const [, path] = /^unix:([^@\0].*)$/s.exec(address) ?? [];
   if (path) return { path };
   const match = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(address);
-  // The error does not have the address, because that may be a secret in the wrong place.
+  // The error omits the address, which may be a misplaced secret.
   if (!match) throw new TenureError('invalid_params', 'the address must be HOST:PORT, or unix:PATH with the path of a file', false);
   return { host: match[1] ?? match[2], port: Number(match[3]) };
 }

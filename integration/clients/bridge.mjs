@@ -1,4 +1,4 @@
-// Gives a test, which writes a call a line, the stores of the JavaScript package.
+// Exposes the JavaScript package's stores to a test, one JSON call per line.
 
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
@@ -44,7 +44,7 @@ function answer(value) {
   process.stdout.write(`${JSON.stringify(value, (_, v) => (typeof v === 'bigint' ? String(v) : v))}\n`);
 }
 
-// Sequence numbers come as text, since JSON.parse would round them.
+// Sequence numbers arrive as strings, because JSON.parse would round them.
 function numbered({ sequenceNumber: text, ...others }) {
   if (text === undefined) return others;
   const exact = BigInt(text);

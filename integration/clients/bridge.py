@@ -1,4 +1,4 @@
-"""Gives a test, which writes a call a line, the stores of the Python package: python3 bridge.py sync|aio."""
+"""Exposes the Python package's stores to a test, one JSON call per line: python3 bridge.py sync|aio."""
 
 import asyncio
 import json
@@ -8,16 +8,14 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "clients" / "python" / "src"))
-
-import eventhubs_checkpointstore_tenure as sync_package  # noqa: E402 - sys.path comes first
-from eventhubs_checkpointstore_tenure import aio as aio_package  # noqa: E402 - sys.path comes first
+import eventhubs_checkpointstore_tenure as sync_package
+from eventhubs_checkpointstore_tenure import aio as aio_package
 
 writing = threading.Lock()
 stores = {}
 
 
-def answer(value):
+def write_line(value):
     with writing:
         sys.stdout.write(json.dumps(value) + "\n")
         sys.stdout.flush()
@@ -34,9 +32,9 @@ def open_store(package, call):
     try:
         stores[call["store"]] = package.TenureCheckpointStore(**options)
     except package.TenureError as error:
-        tell_error(call, error)
+        respond_error(call, error)
     else:
-        tell(call, None)
+        respond(call, None)
 
 
 def prepare(call):
@@ -51,30 +49,30 @@ def prepare(call):
     return getattr(store, method), [argument]
 
 
-def tell(call, result):
+def respond(call, result):
     records = [dict(record) for record in result or []]
     for record in records:
         if "sequence_number" in record:
             record["sequence_number"] = str(record["sequence_number"])
-    answer({"id": call["id"], "result": records})
+    write_line({"id": call["id"], "result": records})
 
 
-def tell_error(call, error):
-    answer({"id": call["id"], "error": {"code": getattr(error, "code", ""), "message": repr(error)}})
+def respond_error(call, error):
+    write_line({"id": call["id"], "error": {"code": getattr(error, "code", ""), "message": repr(error)}})
 
 
 def run(call, method, arguments):
     try:
-        tell(call, method(*arguments))
+        respond(call, method(*arguments))
     except Exception as error:
-        tell_error(call, error)
+        respond_error(call, error)
 
 
 async def run_coroutine(call, method, arguments):
     try:
-        tell(call, await method(*arguments))
+        respond(call, await method(*arguments))
     except Exception as error:
-        tell_error(call, error)
+        respond_error(call, error)
 
 
 def serve_threads():

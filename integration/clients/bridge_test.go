@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
-// bridge is a program in another language that opens and calls stores of its package for the tests.
+// bridge is a program in another language that exposes that language's stores to the tests.
 type bridge struct {
 	ended chan struct{}
 
@@ -89,7 +89,7 @@ func startBridge(t *testing.T, tenure, program string, arguments ...string) *bri
 		}
 	})
 	t.Cleanup(func() {
-		_ = stdin.Close() // This ends the program, and so the services of its stores.
+		_ = stdin.Close() // This stops the program, and with it its stores' services.
 		reading.Wait()
 		require.NoError(t, cmd.Wait())
 	})
@@ -144,7 +144,7 @@ func (s *bridgeStore) call(ctx context.Context, method string, argument any) ([]
 		}
 		return nil, storeError(a.Error.Code, a.Error.Message)
 	case <-s.ended:
-		return nil, errors.New("the bridge has ended")
+		return nil, errors.New("the bridge has exited")
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
@@ -152,16 +152,16 @@ func (s *bridgeStore) call(ctx context.Context, method string, argument any) ([]
 
 // storeError returns the store's error for an error code of the protocol.
 func storeError(code, message string) error {
-	known := map[string]error{
+	sentinel := map[string]error{
 		"ownership_lost":      tenure.ErrOwnershipLost,
 		"checkpoint_conflict": tenure.ErrCheckpointConflict,
 		"invalid_params":      &tenure.ArgumentError{}, // The message names the argument.
-		"outcome_unknown":     tenure.ErrOutcomeUnknown,
+		"outcome_unsentinel":  tenure.ErrOutcomeUnsentinel,
 	}[code]
-	if known == nil {
+	if sentinel == nil {
 		return errors.New(code + ": " + message)
 	}
-	return fmt.Errorf("%w: %s", known, message)
+	return fmt.Errorf("%w: %s", sentinel, message)
 }
 
 func (s *bridgeStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
@@ -172,7 +172,7 @@ func (s *bridgeStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ow
 	}
 	won, err := s.call(ctx, "claim_ownership", claims)
 	if errors.Is(err, tenure.ErrInvalidArgument) && len(claims) == 1 {
-		err = fmt.Errorf("ownerships[0]: %w", err) // Packages do not say which part makes a call too long.
+		err = fmt.Errorf("ownerships[0]: %w", err) // The packages do not report which claim is too long.
 	}
 	return s.ownerships(won), err
 }

@@ -46,7 +46,7 @@ func TestConformance(t *testing.T) {
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
 		cluster := etcdtest.StartCluster(t, 1)
 		b := startBridge(t, tenuretest.Command(t), program, arguments...)
-		timeout := 60 // s; etcd needs long for a thousand claims on a busy machine
+		timeout := 60 // s; a thousand claims are slow on a busy machine
 		if arguments[0] == "bridge.mjs" {
 			timeout *= 1000 // ms
 		}
@@ -107,8 +107,8 @@ func TestAddresses(t *testing.T) {
 	})
 }
 
-// The stores refuse sockets without a file, where every user of the machine could listen. The error does not show a
-// secret that was given as the address.
+// The stores reject abstract sockets, on which any local user could listen. The error does not reveal a secret that was
+// passed as the address.
 func TestInvalidAddresses(t *testing.T) {
 	t.Parallel()
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {

@@ -1,133 +1,152 @@
-"""A consumer with Event Hubs' client for Python: python3 consumer.py sync|aio SETTINGS.
+"""A consumer that uses the Python SDK: python3 consumer.py sync|aio SETTINGS.
 
-It prints the events that it handles, each before its checkpoint. Its handler fails once, and goes on in partitions with
-odd numbers when a checkpoint fails. SIGTERM ends it. SIGUSR2 has the one with coroutines stop (SIGSTOP) between an event
-and its checkpoint, once.
+It prints each event before checkpointing it. Its handler fails once, and ignores checkpoint errors in odd partitions.
+SIGTERM stops it. After SIGUSR2, the asyncio consumer pauses itself (SIGSTOP) once, between an event and its checkpoint.
 """
 
 import asyncio
 import json
 import os
-import pathlib
 import signal
 import sys
 import threading
+import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "clients" / "python" / "src"))
+import azure.eventhub
+import azure.eventhub.aio
+import eventhubs_checkpointstore_tenure as tenure
+import eventhubs_checkpointstore_tenure.aio
 
-import azure.eventhub  # noqa: E402 - sys.path comes first
-import azure.eventhub.aio  # noqa: E402 - sys.path comes first
-import eventhubs_checkpointstore_tenure as tenure  # noqa: E402 - sys.path comes first
-import eventhubs_checkpointstore_tenure.aio  # noqa: E402 - sys.path comes first
-
-given = json.loads(sys.argv[2])
+settings = json.loads(sys.argv[2])
 batches = 0
 
+EXPIRATION = settings["expiration"]
 
-def tell(**line):
+
+def report(**line):
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
 
-def begin(partition):
-    """Fails once."""
+def fail_once(partition):
     global batches
     batches += 1
     if batches == 5:
-        tell(failed=partition.partition_id)
+        report(failed=partition.partition_id)
         raise RuntimeError("this handler fails once")
 
 
-def goes_on(partition):
+def ignores_errors(partition):
     return int(partition.partition_id) % 2 == 1
 
 
-def tell_error(partition, error):
-    tell(
+def report_error(partition, error):
+    report(
         error=getattr(error, "code", None) or type(error).__name__,
         message=repr(error),
         partition=partition.partition_id if partition else "",
     )
 
 
-def client_of(package, store):
+def new_client(package, store):
     return package.EventHubConsumerClient.from_connection_string(
-        given["connectionString"],
+        settings["connectionString"],
         "$Default",
-        eventhub_name=given["hub"],
+        eventhub_name=settings["hub"],
         checkpoint_store=store,
-        connection_verify=given["cert"],
-        load_balancing_interval=given["interval"],
+        connection_verify=settings["cert"],
+        load_balancing_interval=settings["interval"],
+        partition_ownership_expiration_interval=EXPIRATION,
     )
 
 
-RECEIVING = {"starting_position": given["start"], "max_batch_size": 20, "max_wait_time": 1}
+RECEIVING = {"starting_position": settings["start"], "max_batch_size": 20, "max_wait_time": 1}
 
 
 def main():
     def on_event_batch(partition, events):
         if events:
-            begin(partition)
+            fail_once(partition)
         for event in events:
-            tell(partition=partition.partition_id, n=event.sequence_number)
+            report(partition=partition.partition_id, n=event.sequence_number)
             try:
                 partition.update_checkpoint(event)
             except tenure.TenureError:
-                if not goes_on(partition):
+                if not ignores_errors(partition):
                     raise
 
-    with tenure.TenureCheckpointStore(**given["store"]) as store:
-        with client_of(azure.eventhub, store) as client:
+    with tenure.TenureCheckpointStore(**settings["store"]) as store:
+        with new_client(azure.eventhub, store) as client:
             signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=client.close).start())
-            client.receive_batch(on_event_batch, on_error=tell_error, **RECEIVING)
-    tell(closed=True)
+            client.receive_batch(on_event_batch, on_error=report_error, **RECEIVING)
+    report(closed=True)
+
+
+class ReportingStore(tenure.aio.TenureCheckpointStore):
+    """Reports each owner that has an ownership listed as expired, once."""
+
+    reported = set()
+
+    async def list_ownership(self, *names):
+        listed = await super().list_ownership(*names)
+        expired = {o["owner_id"] for o in listed if o["last_modified_time"] < time.time() - EXPIRATION}
+        for owner in expired - self.reported:
+            report(expired=owner)
+        self.reported |= expired
+        return listed
 
 
 async def main_aio():
     loop = asyncio.get_running_loop()
-    hang, stop = asyncio.Event(), asyncio.Event()
-    loop.add_signal_handler(signal.SIGUSR2, hang.set)
+    pause, stop = asyncio.Event(), asyncio.Event()
+    loop.add_signal_handler(signal.SIGUSR2, pause.set)
     loop.add_signal_handler(signal.SIGTERM, stop.set)
 
     async def on_event_batch(partition, events):
         if events:
-            begin(partition)
+            fail_once(partition)
         for event in events:
-            tell(partition=partition.partition_id, n=event.sequence_number)
-            if hang.is_set():
-                hang.clear()
+            report(partition=partition.partition_id, n=event.sequence_number)
+            if pause.is_set():
+                pause.clear()
                 os.kill(os.getpid(), signal.SIGSTOP)
-                # The client may have given the partition up before the answer comes, and cancels this then.
+                # The SDK cancels this task if it notices the lost partition before the response arrives.
                 late = asyncio.ensure_future(partition.update_checkpoint(event))
-                late.add_done_callback(lambda done: tell(late=getattr(done.exception(), "code", "written")))
+                late.add_done_callback(lambda done: report(late=getattr(done.exception(), "code", "written")))
                 await asyncio.shield(late)
                 continue
             try:
                 await partition.update_checkpoint(event)
             except tenure.TenureError:
-                if not goes_on(partition):
+                if not ignores_errors(partition):
                     raise
 
     async def on_error(partition, error):
-        tell_error(partition, error)
+        report_error(partition, error)
 
-    async def on_partition_close(partition, reason):
-        tell(given_up=partition.partition_id)
+    async def on_partition_initialize(partition):
+        # The SDK skips on_partition_close if closing the link fails, so report the end of the partition's task instead.
+        report(opened=partition.partition_id)
+        asyncio.current_task().add_done_callback(lambda _: report(stopped=partition.partition_id))
 
-    store = tenure.aio.TenureCheckpointStore(**given["store"], session_timeout=3)
-    client = client_of(azure.eventhub.aio, store)
+    store = ReportingStore(**settings["store"])
+    client = new_client(azure.eventhub.aio, store)
     async with store, client:
         receiving = asyncio.ensure_future(
             client.receive_batch(
-                on_event_batch, on_error=on_error, on_partition_close=on_partition_close, **RECEIVING
+                on_event_batch, on_error=on_error, on_partition_initialize=on_partition_initialize, **RECEIVING
             )
         )
         await stop.wait()
         await client.close()
         await receiving
-    tell(closed=True)
+    report(closed=True)
 
 
+if settings["gated"]:
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+    report(ready=True)
+    signal.sigwait({signal.SIGUSR1})
 if sys.argv[1] == "aio":
     asyncio.run(main_aio())
 else:

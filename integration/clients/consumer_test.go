@@ -31,7 +31,10 @@ import (
 // awaitTimeout limits each wait of a test.
 const awaitTimeout = 90 * time.Second
 
-// hubTest has a hub, an etcd, and consumers in several languages, and records the events that they handle.
+// ttl is long enough that leases do not expire on a busy machine.
+const ttl = "10s"
+
+// hubTest runs consumers in several languages against a hub and an etcd, and records the events that they handle.
 type hubTest struct {
 	t       *testing.T
 	hub     *hubsim.Server
@@ -39,11 +42,13 @@ type hubTest struct {
 	etcd    string
 	tenure  string
 	store   *groupstest.Store // without a lease
-	address string            // of a service that consumers share; with "" each starts its own
+	address string            // of a shared service; if empty, each consumer starts its own
 
-	interval   time.Duration // between two rounds of a client's load balancing
-	expiration time.Duration // when a JavaScript client considers an ownership expired; 0 is 6 intervals
-	from       string        // the offset at which partitions without a checkpoint start
+	interval       time.Duration // between a client's load balancing rounds
+	expiration     time.Duration // the age at which a client considers an ownership expired; 0 means 6 intervals
+	sessionTimeout time.Duration // of Python's stores; 0 means their default
+	gated          bool          // Python consumers report that they are ready, and then wait for SIGUSR1
+	from           string        // the offset at which partitions without a checkpoint start
 
 	mu       sync.Mutex
 	changed  *sync.Cond
@@ -51,7 +56,7 @@ type hubTest struct {
 	messages map[*consumer][]message  // other output
 }
 
-// message is a line that a consumer prints: an event, or something that happened.
+// message is a line that a consumer prints: a handled event, or a status report.
 type message struct {
 	Partition string `json:"partition"`
 	N         *int64 `json:"n"`
@@ -61,7 +66,10 @@ type message struct {
 	LateCheckpoint string `json:"late"` // outcome of a checkpoint after a long pause
 	Error          string `json:"error"`
 	Message        string `json:"message"`
-	Released       string `json:"given_up"` // a partition that the client has closed
+	Ready          bool   `json:"ready"`
+	Opened         string `json:"opened"`  // a partition whose reader has started
+	Stopped        string `json:"stopped"` // a partition whose reader has stopped
+	Expired        string `json:"expired"` // an owner that had an ownership listed as expired
 	Closed         bool   `json:"closed"`
 }
 
@@ -94,17 +102,14 @@ type consumer struct {
 	cmd   *exec.Cmd
 	ended chan struct{}
 
-	services string // file with the ids of the service processes that it has started, one per line
+	services string // file with the PIDs of the services that it has started, one per line
 
-	reads map[string]bool // partitions that it currently reads
+	readers int // number of running partition readers; only the asyncio consumer reports them
 }
 
 func (s *hubTest) start(name, program string, arguments ...string) *consumer {
 	s.t.Helper()
-	c := &consumer{
-		test: s, name: name, cmd: exec.Command(program, arguments...), ended: make(chan struct{}),
-		reads: make(map[string]bool),
-	}
+	c := &consumer{test: s, name: name, cmd: exec.Command(program, arguments...), ended: make(chan struct{})}
 	folder := s.t.TempDir()
 	c.services = filepath.Join(folder, "services")
 	launcher := filepath.Join(folder, "tenure")
@@ -122,7 +127,7 @@ func (s *hubTest) start(name, program string, arguments ...string) *consumer {
 		_ = c.cmd.Wait() // close checks the exit code.
 	}()
 	s.t.Cleanup(func() {
-		_ = c.cmd.Process.Kill() // fails if it has ended
+		_ = c.cmd.Process.Kill() // fails if it has exited
 		_ = c.cmd.Process.Signal(syscall.SIGCONT)
 		<-c.ended
 	})
@@ -142,7 +147,12 @@ func (s *hubTest) read(c *consumer, stdout io.Reader) {
 			l.N = l.Sequence
 		}
 		s.mu.Lock()
-		delete(c.reads, l.Released)
+		if l.Opened != "" {
+			c.readers++
+		}
+		if l.Stopped != "" {
+			c.readers--
+		}
 		if l.N == nil {
 			s.messages[c] = append(s.messages[c], l)
 			s.t.Logf("%s: %s", c.name, lines.Text())
@@ -151,7 +161,6 @@ func (s *hubTest) read(c *consumer, stdout io.Reader) {
 				s.handled[l.Partition] = make(map[int64]int)
 			}
 			s.handled[l.Partition][*l.N]++
-			c.reads[l.Partition] = true
 		}
 		s.changed.Broadcast()
 		s.mu.Unlock()
@@ -163,7 +172,7 @@ func (s *hubTest) storeOptions() map[string]any {
 	if s.address != "" {
 		return map[string]any{"address": s.address}
 	}
-	return map[string]any{"args": []string{"--ttl", "2s"}}
+	return map[string]any{"args": []string{"--ttl", ttl}}
 }
 
 func (s *hubTest) javascript(name string) *consumer {
@@ -185,17 +194,19 @@ func (s *hubTest) startPython(name, kind string) *consumer {
 	s.t.Helper()
 	store := s.storeOptions()
 	store["timeout"] = 5
+	store["session_timeout"] = s.sessionTimeout.Seconds()
 	store["namespace"] = "localhost" // This client connects to another address.
 	return s.start(name, python(s.t), "consumer.py", kind, encode(s.t, map[string]any{
 		"connectionString": "Endpoint=sb://" + s.hub.TLSHost() + ";SharedAccessKeyName=n;SharedAccessKey=k",
 		"hub":              s.hub.Hub(), "store": store, "cert": s.cert,
-		"interval": s.interval.Seconds(), "start": s.from,
+		"interval": s.interval.Seconds(), "start": s.from, "gated": s.gated,
+		"expiration": cmp.Or(s.expiration, 6*s.interval).Seconds(),
 	}))
 }
 
 func (s *hubTest) tenureConsume(name string) *consumer {
 	s.t.Helper()
-	return s.start(name, s.tenure, "consume", "--owner-id", name, "--ttl", "2s", "--from", "earliest",
+	return s.start(name, s.tenure, "consume", "--owner-id", name, "--ttl", ttl, "--from", "earliest",
 		"--group", s.hub.Hub()+"/$Default", "--share-group")
 }
 
@@ -211,10 +222,13 @@ func (c *consumer) signal(signal syscall.Signal) {
 	require.NoError(c.test.t, c.cmd.Process.Signal(signal))
 }
 
-// killService kills the service that a client has started.
+// killService kills the service that a client has started, and waits until the client has started another.
 func (c *consumer) killService() {
-	c.test.t.Helper()
-	require.NoError(c.test.t, syscall.Kill(lastProcessID(c.test.t, c.services), syscall.SIGKILL))
+	t := c.test.t
+	t.Helper()
+	killed := lastProcessID(t, c.services)
+	require.NoError(t, syscall.Kill(killed, syscall.SIGKILL))
+	require.Eventually(t, func() bool { return lastProcessID(t, c.services) != killed }, awaitTimeout, 10*time.Millisecond)
 }
 
 // close stops the consumer with SIGTERM, and checks that it exits successfully.
@@ -232,13 +246,18 @@ func (c *consumer) close() {
 // await waits until condition is true. It holds the mutex during the check.
 func (s *hubTest) await(what string, condition func() bool) {
 	s.t.Helper()
-	late := time.AfterFunc(awaitTimeout, s.changed.Broadcast)
-	defer late.Stop()
-	deadline := time.Now().Add(awaitTimeout)
+	timedOut := false
+	timer := time.AfterFunc(awaitTimeout, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		timedOut = true
+		s.changed.Broadcast()
+	})
+	defer timer.Stop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for !condition() {
-		require.True(s.t, time.Now().Before(deadline), "timeout: %s", what)
+		require.False(s.t, timedOut, "timeout: %s", what)
 		s.changed.Wait()
 	}
 }
@@ -263,7 +282,7 @@ func (s *hubTest) awaitAll() {
 	}
 }
 
-// repeats returns the number of handled events, and of repetitions.
+// repeats returns the number of distinct events handled, and the number of duplicates.
 func (s *hubTest) repeats() (events, repeats int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

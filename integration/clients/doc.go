@@ -1,3 +1,3 @@
-// Package clients tests the checkpoint stores in clients/ with Event Hubs' own clients for Python and JavaScript, each
-// with its own "tenure serve". They need -tags integration, and fail if a runtime or a client is missing.
+// Package clients tests the checkpoint stores in clients/ with the Event Hubs SDKs for Python and JavaScript, which it
+// installs with pip and npm. The tests need the build tag integration, and the slowest ones also sdks.
 package clients

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
-// How the reasons of ownerships begin, by the language of the owner. Those of Tenure's members name no language.
+// Prefixes of an ownership's reason, by the owner's language. Members do not name a language.
 const (
 	claimedByJavaScript = "claimed by JavaScript on "
 	claimedByPython     = "claimed by Python (asyncio) on "
@@ -56,9 +56,10 @@ func TestLanguagesShareAGroup(t *testing.T) {
 	require.NoError(t, err)
 	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 12, AppendRate: 120})
 
-	gopher, node, snake := s.tenureConsume("go"), s.javascript("node"), s.pythonAsyncio("snake")
+	s.sessionTimeout = 3 * time.Second // for the pause
+	member, node, py := s.tenureConsume("go"), s.javascript("node"), s.pythonAsyncio("py")
 	s.awaitShares(map[string]int{"go": 4, "javascript": 4, "python": 4})
-	for _, c := range []*consumer{node, snake} { // Each must then read its partition again.
+	for _, c := range []*consumer{node, py} { // Each must then read its partition again.
 		s.awaitMessage(c, "that its handler failed", func(m message) bool { return m.Failed != "" })
 	}
 
@@ -67,24 +68,24 @@ func TestLanguagesShareAGroup(t *testing.T) {
 
 	node = s.javascript("node again")
 	s.awaitShares(map[string]int{"go": 4, "javascript": 4, "python": 4})
-	snake.signal(syscall.SIGUSR2) // This pauses it between an event and its checkpoint.
+	py.signal(syscall.SIGUSR2) // This pauses it between an event and its checkpoint.
 	s.awaitShares(map[string]int{"go": 6, "javascript": 6})
-	snake.signal(syscall.SIGCONT)
-	s.awaitMessage(snake, "that its late checkpoint was rejected", func(m message) bool {
+	py.signal(syscall.SIGCONT)
+	s.awaitMessage(py, "that its late checkpoint was rejected", func(m message) bool {
 		return m.LateCheckpoint == "ownership_lost"
 	})
 
 	s.awaitShares(map[string]int{"go": 4, "javascript": 4, "python": 4})
-	gopher.close()
+	member.close()
 	s.awaitShares(map[string]int{"javascript": 6, "python": 6})
 	s.awaitAll()
 	node.close()
-	snake.close()
+	py.close()
 	events, repeats := s.repeats()
 	t.Logf("%d events handled, %d of them again", events, repeats)
 }
 
-// Clients recover without help after their service was killed, and after etcd was unavailable for longer than their
+// Clients recover on their own after their service was killed, and after etcd was unavailable for longer than their
 // TTL.
 func TestOutages(t *testing.T) {
 	t.Parallel()
@@ -92,30 +93,23 @@ func TestOutages(t *testing.T) {
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
 	require.NoError(t, err)
 	s := newHubTest(t, strings.Join(cluster.Endpoints(), ","), records, hubsim.Options{Partitions: 4, AppendRate: 40})
-	node, snake := s.javascript("node"), s.pythonAsyncio("snake")
+	node, py := s.javascript("node"), s.pythonAsyncio("py")
 	even := map[string]int{"javascript": 2, "python": 2}
 	s.awaitShares(even)
 
-	for _, c := range []*consumer{node, snake} {
+	for _, c := range []*consumer{node, py} {
 		c.killService()
 	}
 	s.awaitAll()
 	s.awaitShares(even)
 
-	t.Cleanup(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		t.Logf("partitions that snake has not closed: %v", snake.reads)
-	})
-	// Only the partitions that it reads now count. The Python client does not report a closed partition if closing its
-	// receiver fails, and partitions have moved before.
+	s.await("py reads a partition", func() bool { return py.readers > 0 })
 	s.mu.Lock()
-	clear(snake.reads)
+	clear(s.messages) // Only errors from the outage count.
 	s.mu.Unlock()
-	s.await("snake reads its partitions", func() bool { return len(snake.reads) >= even["python"] })
 	cluster.Member(0).Stop()
-	// The Python client closes its partitions when the store says that it owns none.
-	s.await("snake has closed all partitions", func() bool { return len(snake.reads) == 0 })
+	// The Python client stops its readers when the store lists no ownerships.
+	s.await("py has stopped all readers", func() bool { return py.readers == 0 })
 	// The JavaScript client stops reading a partition after an error, so there may be only one error.
 	s.awaitMessage(node, "that its lease is lost or an outcome is unknown", func(m message) bool {
 		return m.Error == "lease_lost" || m.Error == "outcome_unknown"
@@ -124,7 +118,7 @@ func TestOutages(t *testing.T) {
 	s.awaitAll()
 	s.awaitShares(even)
 	node.close()
-	snake.close()
+	py.close()
 	events, repeats := s.repeats()
 	t.Logf("%d events handled, %d of them again", events, repeats)
 }

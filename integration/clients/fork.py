@@ -1,18 +1,14 @@
-"""Forks while a thread writes to a service that takes nothing, and looks at what the children can do with the stores."""
+"""Forks while a thread is blocked writing to a paused service, and checks how the stores behave in the children."""
 
 import asyncio
 import multiprocessing
 import os
-import pathlib
 import signal
 import subprocess
-import sys
 import threading
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "clients" / "python" / "src"))
-
-import eventhubs_checkpointstore_tenure as tenure  # noqa: E402 - sys.path comes first
-import eventhubs_checkpointstore_tenure.aio  # noqa: E402 - sys.path comes first
+import eventhubs_checkpointstore_tenure as tenure
+import eventhubs_checkpointstore_tenure.aio
 
 GROUP = ("example.servicebus.windows.net", "orders", "$Default")
 
@@ -26,7 +22,7 @@ def write(offset):
     store.update_checkpoint({**names, "partition_id": "0", "offset": offset})
 
 
-def use_those_of_the_parent():
+def use_inherited_stores():
     for call in (lambda: write("1"), lambda: asyncio.run(store_aio.list_checkpoints(*GROUP))):
         try:
             call()
@@ -38,7 +34,7 @@ def use_those_of_the_parent():
     asyncio.run(store_aio.close())
 
 
-def use_an_unused_one():
+def use_fresh_store():
     unused.list_checkpoints(*GROUP)
     unused.close()
 
@@ -52,7 +48,8 @@ def fork(target):
     assert not hangs and child.exitcode == 0, f"hangs: {hangs}, exit code: {child.exitcode}"
 
 
-store, store_aio, unused = tenure.TenureCheckpointStore(), tenure.aio.TenureCheckpointStore(), tenure.TenureCheckpointStore()
+store, store_aio = tenure.TenureCheckpointStore(), tenure.aio.TenureCheckpointStore()
+unused = tenure.TenureCheckpointStore()
 store.list_checkpoints(*GROUP)
 asyncio.run(store_aio.list_checkpoints(*GROUP))
 started = services()
@@ -61,11 +58,11 @@ for service in started:
 writing = threading.Thread(target=write, args=("9" * 200_000,))  # more than a pipe holds
 writing.start()
 for _ in range(5):
-    fork(use_those_of_the_parent)
+    fork(use_inherited_stores)
 for service in started:
     os.kill(service, signal.SIGCONT)
 writing.join()
-fork(use_an_unused_one)
+fork(use_fresh_store)
 store.list_checkpoints(*GROUP)
 assert services() == started, "a child has ended its parent's session"
 store.close()

@@ -23,15 +23,14 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// If the tenure command is missing, opening a store fails immediately. Event Hubs' clients would otherwise retry
-// forever.
+// If the tenure command is missing, opening a store fails immediately. The SDKs would otherwise retry forever.
 func TestAMissingCommandIsReported(t *testing.T) {
 	t.Parallel()
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
 		for _, missing := range []string{"/nowhere/tenure", "tenure-nowhere"} {
 			s := &bridgeStore{startBridge(t, "", program, arguments...), 1}
 			_, err := s.call(t.Context(), "open", map[string]any{"command": missing})
-			require.ErrorContains(t, err, "there is no program "+missing+". Install it with")
+			require.ErrorContains(t, err, "command "+missing+" not found. Run")
 		}
 	})
 }
@@ -66,7 +65,7 @@ func TestASharedServiceRestarts(t *testing.T) {
 	})
 }
 
-// TypeScript finds the package's types if npm has linked it from a folder, and they match those of Event Hubs' client.
+// TypeScript finds the package's types if npm has linked it from a directory, and they match the SDK's.
 func TestThePackageHasTypes(t *testing.T) {
 	t.Parallel()
 	javascript(t)
@@ -98,7 +97,7 @@ func TestTheStoreWorksInABundle(t *testing.T) {
 	}
 }
 
-// The packages tell the service their versions.
+// The version that each package reports to the service matches its manifest.
 func TestPackagesKnowTheirVersions(t *testing.T) {
 	t.Parallel()
 	for _, files := range [][2]string{
@@ -120,11 +119,11 @@ func TestPackagesKnowTheirVersions(t *testing.T) {
 // version matches the version in the files of a package.
 var version = regexp.MustCompile(`(?mi)^(?:const )?\s*"?version"?\s*[:=]\s*["']([^"']+)["']`)
 
-// programs matches the programs on a page with their languages.
+// programs matches the code blocks of a page, and captures their language and text.
 var programs = regexp.MustCompile("(?s)```(js|python)\n(.*?)```")
 
-// The programs of docs/first-consumer.md and of the packages' READMEs handle all events, also those from before their
-// start, and end when they are asked to. Each has its own etcd.
+// The programs of docs/first-consumer.md and of the packages' READMEs handle all events, including those from before
+// they started, and exit on a signal. Each uses its own etcd.
 func TestTheFirstConsumersWork(t *testing.T) {
 	t.Parallel()
 	for _, page := range []struct {
@@ -147,7 +146,19 @@ func TestTheFirstConsumersWork(t *testing.T) {
 	}
 }
 
-// testProgram runs a program from a page, requires that it prints these lines, and stops it.
+// writeModule writes a JavaScript program that can import the installed packages, and returns its path.
+func writeModule(t *testing.T, program string) string {
+	t.Helper()
+	modules, err := filepath.Abs("node_modules")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
+	path := filepath.Join(dir, "consumer.mjs")
+	require.NoError(t, os.WriteFile(path, []byte(program), 0o600))
+	return path
+}
+
+// testProgram runs a program from a page, checks that it prints the lines in want, and stops it.
 func testProgram(t *testing.T, page, language, program string, stop syscall.Signal, want []string) {
 	t.Helper()
 	t.Run(page+" "+language, func(t *testing.T) {
@@ -159,21 +170,14 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 		folder, connect := t.TempDir(), s.hub.HubConnectionString()
 		var run *exec.Cmd
 		if language == "js" {
-			modules, err := filepath.Abs("node_modules")
-			require.NoError(t, err)
-			run = exec.Command(javascript(t), "consumer.mjs")
-			require.NoError(t, os.Symlink(modules, filepath.Join(folder, "node_modules")))
-			require.NoError(t, os.WriteFile(filepath.Join(folder, "consumer.mjs"), []byte(program), 0o600))
+			run = exec.Command(javascript(t), writeModule(t, program))
 		} else {
-			packages, err := filepath.Abs("../../clients/python/src")
-			require.NoError(t, err)
 			run = exec.Command(python(t), "-c", program)
-			run.Env = append(run.Env, "PYTHONPATH="+packages)
 			connect = fmt.Sprintf("Endpoint=sb://%s;SharedAccessKeyName=n;SharedAccessKey=k;EntityPath=%s",
 				s.hub.TLSHost(), language)
 		}
 		run.Dir, run.Stderr = folder, t.Output()
-		run.Env = append(append(os.Environ(), run.Env...), "EVENTHUB_CONNECTION_STRING="+connect,
+		run.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+connect,
 			"TENURE_COMMAND="+s.tenure, "TENURE_DEV_DIR="+filepath.Join(folder, "dev"))
 		stdout, err := run.StdoutPipe()
 		require.NoError(t, err)
@@ -191,7 +195,7 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 		case err := <-ended:
 			require.NoError(t, err)
 		case <-time.After(30 * time.Second): // azure-eventhub 5.11.0 did that in one of about 160 runs.
-			t.Log("the program goes on polling its connection to the event hub after an interrupt")
+			t.Log("the program keeps polling its connection to the event hub after an interrupt")
 		}
 	})
 }

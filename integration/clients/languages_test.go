@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"sync"
@@ -13,11 +14,12 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/node"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/integration/internal/venv"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }
 
-// javascript returns the path of Node, and installs Event Hubs' client.
+// javascript returns the path of Node, and installs the SDK.
 func javascript(t *testing.T) string {
 	t.Helper()
 	path, err := node.Find()
@@ -28,24 +30,25 @@ func javascript(t *testing.T) string {
 	return path
 }
 
-// python returns the path of a Python that has Event Hubs' client. Debian has it in python3-azure, for its own Python,
-// which may not be the first one in PATH.
+// python returns the path of a Python in whose virtual environment pip has installed the SDK and our package.
 func python(t *testing.T) string {
 	t.Helper()
-	path := findPython()
-	if path == "" {
-		t.Fatal("no python3 can import azure.eventhub (on Debian, install python3-azure)")
-	}
+	path, err := installPython()
+	require.NoError(t, err)
 	return path
 }
 
-var findPython = sync.OnceValue(func() string {
-	for _, path := range []string{"python3", "/usr/bin/python3"} {
-		if exec.Command(path, "-c", "import azure.eventhub").Run() == nil {
-			return path
-		}
+var installPython = sync.OnceValues(func() (string, error) {
+	path, err := venv.Install("clients", "requirements.txt")
+	if err != nil {
+		return "", err
 	}
-	return ""
+	// The environment is cached, but the package may have changed. pip always reinstalls from a directory.
+	pip := exec.Command(path, "-m", "pip", "install", "--no-index", "--no-build-isolation", "../../clients/python")
+	if out, err := pip.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("install clients/python: %w\n%s", err, out)
+	}
+	return path, nil
 })
 
 // serve starts a service on a socket, and returns its address.

@@ -1,13 +1,10 @@
-"""Uses a store in two event loops: python3 loops.py SETTINGS. It prints a line when the second one waits."""
+"""Uses a store in two event loops: python3 loops.py SETTINGS. Prints a line once the second loop is idle."""
 
 import asyncio
 import json
-import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "clients" / "python" / "src"))
-
-from eventhubs_checkpointstore_tenure.aio import TenureCheckpointStore  # noqa: E402 - sys.path comes first
+from eventhubs_checkpointstore_tenure.aio import TenureCheckpointStore
 
 GROUP = ("example.servicebus.windows.net", "orders", "$Default")
 store = TenureCheckpointStore(**json.loads(sys.argv[1]))

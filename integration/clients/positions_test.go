@@ -74,8 +74,8 @@ func TestClientsStartAtTheNewPosition(t *testing.T) {
 	}
 }
 
-// A JavaScript client stops reading a partition when its handler fails, and when another reader disconnects its own. It
-// still owns the partition, and reads it again long before its ownership would expire.
+// A JavaScript client stops reading a partition when its handler fails, and when another reader steals its link. It
+// still owns the partition, and resumes it long before its ownership would expire.
 func TestAnOwnedPartitionIsReadAgain(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)

@@ -22,7 +22,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A forked process can use its parent's store, which then starts its own service.
+// A forked process cannot use a store that its parent has used, and closing it there leaves the parent's session
+// intact. An unused store works, and starts its own service.
 func TestForksOfAPythonProcess(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command(python(t), "fork.py")
@@ -53,8 +54,8 @@ func TestAStoreOutlivesAnEventLoop(t *testing.T) {
 		defer p.mu.Unlock()
 		return p.calls["ping"]
 	}
-	const byTheFirst = 1
-	require.Eventually(t, func() bool { return pings() > byTheFirst+1 }, awaitTimeout, time.Millisecond)
+	const fromFirstLoop = 1
+	require.Eventually(t, func() bool { return pings() > fromFirstLoop+1 }, awaitTimeout, time.Millisecond)
 	require.NoError(t, stdin.Close())
 	require.NoError(t, cmd.Wait())
 }
@@ -88,18 +89,18 @@ exit $?
 		require.Eventually(t, works, awaitTimeout, time.Millisecond)
 		service := lastProcessID(t, services)
 		require.NoError(t, syscall.Kill(service, syscall.SIGSTOP))
-		defer func() { _ = syscall.Kill(service, syscall.SIGCONT) }() // It then notices the end of its input.
+		defer func() { _ = syscall.Kill(service, syscall.SIGCONT) }() // It then reads EOF and exits.
 		claims := make([]tenure.Ownership, 1000)                      // more than a pipe can buffer
 		for i := range claims {
 			claims[i] = tenure.Ownership{Group: group, PartitionID: strconv.Itoa(i), OwnerID: "a"}
 		}
 		_, err := s.ClaimOwnership(ctx, claims)
-		require.ErrorContains(t, err, "has not answered claim_ownership")
+		require.ErrorContains(t, err, "did not answer claim_ownership")
 		require.Eventually(t, works, awaitTimeout, time.Millisecond)
 	})
 }
 
-// lastProcessID returns the last process id in a file.
+// lastProcessID returns the last process ID in a file.
 func lastProcessID(t *testing.T, file string) int {
 	t.Helper()
 	text, err := os.ReadFile(file)

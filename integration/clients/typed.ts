@@ -1,11 +1,11 @@
-// The package's types fit Event Hubs' client, also where npm has linked the package from a folder. Only its types are checked.
+// Only type-checked, never run: the package's types match the SDK's, even if npm has linked it from a directory.
 
 import { type CheckpointStore, EventHubConsumerClient } from '@azure/event-hubs';
 import { OwnershipLostError, TenureCheckpointStore } from 'eventhubs-checkpointstore-tenure';
 
 const store = new TenureCheckpointStore({ endpoints: ['localhost:2379'] });
-const fits: CheckpointStore = store;
-const client = new EventHubConsumerClient('$Default', 'Endpoint=sb://localhost', fits);
+const sdkStore: CheckpointStore = store;
+const client = new EventHubConsumerClient('$Default', 'Endpoint=sb://localhost', sdkStore);
 
 client.subscribe({
   async processEvents(events, context) {
@@ -17,5 +17,5 @@ client.subscribe({
   },
 });
 
-// @ts-expect-error: a misspelt option is found
+// @ts-expect-error: a misspelled option is rejected
 new TenureCheckpointStore({ endpoint: 'localhost:2379' });

@@ -1,4 +1,4 @@
-"""The errors of the store."""
+"""The store's exceptions."""
 
 from typing import Any, Dict
 
@@ -6,25 +6,28 @@ from azure.eventhub import exceptions
 
 
 class TenureError(Exception):
-    """Raised when a call of the store fails."""
+    """Raised when a call to the store fails."""
 
     def __init__(self, code: str, message: str, transient: bool) -> None:
         super().__init__(message)
         #: An error name from docs/serve-protocol.md, "no_service" or "forked".
         self.code = code
-        #: Whether the same call can succeed later.
+        #: Whether a retry can succeed.
         self.transient = transient
 
 
 class OwnershipLostError(TenureError, exceptions.OwnershipLostError):
-    """Raised when the partition has, or had in the meantime, another owner. The checkpoint was not written."""
+    """Raised when another consumer owns the partition, or has owned it in the meantime.
+
+    The checkpoint was not written.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__("ownership_lost", message, False)
 
 
 def to_error(error: Dict[str, Any]) -> TenureError:
-    """Converts the error of a response."""
+    """Converts the error object of a response to an exception."""
     data = error["data"]
     if data["name"] == "ownership_lost":
         return OwnershipLostError(error["message"])

@@ -25,15 +25,15 @@ from ._version import VERSION
 _LOGGER = logging.getLogger("eventhubs_checkpointstore_tenure")
 
 PROTOCOL = 1
-GRACE = 2.0  # seconds to wait for a response after its deadline. The service keeps deadlines unless it hangs
-RESUME_GRACE = 0.5  # seconds to read responses that arrived while this process was suspended
+RESPONSE_MARGIN = 2.0  # seconds to wait past a deadline, which only a hung service misses
+RESUME_MARGIN = 0.5  # seconds to read responses that arrived while this process was suspended
 _MIN_DELAY, _MAX_DELAY = 0.1, 2.0  # seconds between attempts to connect
 _MAX_LINE = 1 << 20
 _USAGE_ERROR = 2  # exit status for a wrong flag, or a version of tenure without this command
 
 _INSTALL = (
-    'Install it with "make build" in a clone of Tenure and add its bin directory to PATH, '
-    "or name it with the argument command or the environment variable TENURE_COMMAND."
+    'Run "make build" in a clone of Tenure and add its bin directory to PATH, '
+    'or set the "command" argument or the TENURE_COMMAND environment variable.'
 )
 
 Record = Dict[str, Any]
@@ -53,20 +53,20 @@ class Options(NamedTuple):
 
 
 def find_command(command: str) -> str:
-    """Returns the absolute path of the command: the process may change its folder before it starts the next service.
+    """Returns the absolute path of the command: the working directory may change before a restart of the service.
 
-    Raises an error if there is none. Otherwise the client would repeat failing calls forever.
+    Raises if the command is not found: the SDK would otherwise retry failing calls forever.
     """
     path = shutil.which(command)
     if not path:
-        raise TenureError("no_service", f"there is no program {command}. {_INSTALL}", False)
+        raise TenureError("no_service", f"command {command} not found. {_INSTALL}", False)
     return os.path.abspath(path)
 
 
 def _invalid_address() -> TenureError:
-    """Returns an error that does not have the address, because that may be a secret in the wrong place.
+    """Returns an error that omits the address, which may be a misplaced secret.
 
-    A socket without a file is no valid address: it has no permissions, so every user of the machine could listen there.
+    Abstract sockets are invalid: they have no permissions, so any local user could listen on them.
     """
     return TenureError("invalid_params", "the address must be HOST:PORT, or unix:PATH with the path of a file", False)
 
@@ -100,7 +100,7 @@ class Connection:
             self._start_service(options)
 
     def _start_service(self, options: Options) -> None:
-        # Shorter than the timeout of the call, so that the service can report why etcd is unavailable.
+        # Shorter than the call timeout, so that the service can report why etcd is unavailable.
         dial_timeout = ["--dial-timeout", f"{int(options.timeout * 800)}ms"]
         try:
             # A separate process group does not get Ctrl-C from the terminal. This process may still write checkpoints.
@@ -112,7 +112,7 @@ class Connection:
                 start_new_session=True,
             )
         except OSError as error:
-            raise TenureError("no_service", f"tenure serve cannot be started: {error}", False) from error
+            raise TenureError("no_service", f"cannot start tenure serve: {error}", False) from error
         process = self._process
         assert process.stdin and process.stdout and process.stderr
         self._start_thread(self._log, process.stderr)
@@ -140,7 +140,7 @@ class Connection:
                     tls = TLS(self._socket, options.ssl_context, host)
             self._socket.settimeout(None)
         except OSError as error:
-            raise TenureError("session_ended", f"tenure serve at {address} cannot be reached: {error}", True) from error
+            raise TenureError("session_ended", f"cannot connect to tenure serve at {address}: {error}", True) from error
         self._start_thread(self._read, io.BufferedReader(tls) if tls else self._socket.makefile("rb"))
         self._start_thread(self._write, tls or self._socket.makefile("wb"))
 
@@ -157,14 +157,14 @@ class Connection:
                 _LOGGER.warning("%s", text)
 
     def _read(self, stream: IO[bytes]) -> None:
-        reason = "it has closed the connection"
+        reason = "closed by the service"
         try:
             with stream:
                 for line in stream:
                     reason = self._receive(json.loads(line)) or reason
         except Exception as error:  # the connection failed, or the line is not a message
             reason = repr(error)
-        self._fail(self._end_error(reason))
+        self._fail(self._disconnect_error(reason))
 
     def _write(self, stream: IO[bytes]) -> None:
         try:
@@ -188,18 +188,18 @@ class Connection:
                 future.set_result(message["result"])
         return None
 
-    def _end_error(self, reason: str) -> TenureError:
+    def _disconnect_error(self, reason: str) -> TenureError:
         if not self._process:
             return TenureError("session_ended", f"the connection to tenure serve has ended: {reason}", True)
         try:
-            status = self._process.wait(GRACE)
+            status = self._process.wait(RESPONSE_MARGIN)
         except subprocess.TimeoutExpired:
             self._process.kill()
             status = self._process.wait()
-        self._threads[0].join(GRACE)
+        self._threads[0].join(RESPONSE_MARGIN)
         reason = "\n".join(self._stderr) or f"{reason}, status {status}"
         code = "no_service" if status == _USAGE_ERROR else "session_ended"
-        return TenureError(code, f"tenure serve has ended: {reason}", status != _USAGE_ERROR)
+        return TenureError(code, f"tenure serve exited: {reason}", status != _USAGE_ERROR)
 
     def _fail(self, error: TenureError) -> None:
         with self._lock:
@@ -220,29 +220,29 @@ class Connection:
             request = {"jsonrpc": "2.0", "id": self._id, "method": method, "params": params}
             line = json.dumps(request, separators=(",", ":")).encode() + b"\n"  # The service reads this form fastest.
             if len(line) > _MAX_LINE:
-                raise TenureError("invalid_params", f"the call of {method} has more than {_MAX_LINE} bytes", False)
+                raise TenureError("invalid_params", f"the {method} request exceeds {_MAX_LINE} bytes", False)
             self._pending[self._id] = future
             self._outgoing.put(line)
         return future
 
     def close(self) -> None:
-        """Closes the connection, which also ends the service if this connection started it."""
+        """Closes the connection, which also stops the service if this connection started it."""
         self._outgoing.put(None)
         if self._socket:
             try:
                 self._socket.shutdown(socket.SHUT_RDWR)
             except OSError:
-                pass  # It is closed already.
+                pass  # Already closed.
 
     def kill(self) -> None:
-        """Closes the connection to a service that hangs, and kills the service if this connection started it."""
-        self._fail(TenureError("session_ended", "tenure serve does not respond", True))
+        """Closes the connection to a hung service, and kills the service if this connection started it."""
+        self._fail(TenureError("session_ended", "tenure serve is not responding", True))
         self.close()
         if self._process:
-            self._process.kill()  # If the command is a script, the service ends when its standard input is closed.
+            self._process.kill()  # If the command is a script, the service exits when its standard input is closed.
 
     def detach(self) -> None:
-        """Closes a forked process's copy of the connection. It would stay open after the parent process has ended."""
+        """Closes a forked process's copy of the connection. It would otherwise outlive the parent process."""
         stream = self._socket or (self._process.stdin if self._process else None)
         try:
             if stream:
@@ -250,7 +250,7 @@ class Connection:
                 with open(os.devnull, "r+b", buffering=0) as null:
                     os.dup2(null.fileno(), stream.fileno(), inheritable=False)
         except (OSError, ValueError):
-            pass  # It is closed already.
+            pass  # Already closed.
 
 
 _CONNECTIONS: "weakref.WeakSet[Connection]" = weakref.WeakSet()
@@ -293,7 +293,7 @@ class Session:
         return connection if connection and not connection.error else None
 
     def connect(self, deadline: float) -> Connection:
-        """Returns a connection, and opens it if necessary. The deadline is a time of the monotonic clock."""
+        """Returns a connection, and opens it if necessary. The deadline is a time.monotonic() value."""
         if not self._connect_lock.acquire(timeout=max(deadline - time.monotonic(), 0)):
             raise TenureError("unavailable", "tenure serve is not ready yet", True)
         try:
@@ -359,7 +359,7 @@ class Session:
                 self._claims[partition_key(record)] = record
 
     def close(self) -> None:
-        """Releases all partitions, and ends the service if this session started it."""
+        """Releases all partitions, and stops the service if this session started it."""
         self._closed = True
         connection = self._connection
         if not connection or connection.error or self._process_id != os.getpid():
@@ -367,21 +367,21 @@ class Session:
         try:
             wait(connection, "goodbye", {}, self.options.timeout)
         except TenureError:
-            pass  # The session ends in any case.
+            pass  # The session ends either way.
         connection.close()
 
 
-def time_out(connection: Connection, method: str, timeout: float) -> TenureError:
+def abort_call(connection: Connection, method: str, timeout: float) -> TenureError:
     """Closes the connection to a service that has not responded, and returns the error for the call."""
     connection.kill()
-    return TenureError("unavailable", f"tenure serve has not answered {method} within {timeout:.1f} s", True)
+    return TenureError("unavailable", f"tenure serve did not answer {method} within {timeout:.1f} s", True)
 
 
 def wait(connection: Connection, method: str, params: Record, timeout: float) -> Any:
     """Calls a method and waits for its result."""
     future = connection.request(method, params)
-    for limit in (timeout + GRACE, RESUME_GRACE):
+    for limit in (timeout + RESPONSE_MARGIN, RESUME_MARGIN):
         done, _ = futures.wait([future], limit)
         if done:
             return future.result()
-    raise time_out(connection, method, timeout)
+    raise abort_call(connection, method, timeout)

@@ -1,15 +1,16 @@
 """The store for azure.eventhub, and the base class that it shares with the store for azure.eventhub.aio."""
 
-import functools
 import os
 import ssl
 import time
-from typing import Any, Callable, Coroutine, Dict, Iterable, List, Optional, Sequence, Union
+from typing import Any, Callable, Coroutine, Dict, Iterable, List, Optional, Sequence, TypeVar, Union
 
 from azure.eventhub import CheckpointStore
 
 from ._errors import TenureError
 from ._session import Connection, Options, Record, Session, find_command, wait
+
+_T = TypeVar("_T")
 
 _RELEASE_TIMEOUT = 3.0
 _CLAIM_FIELDS = ("fully_qualified_namespace", "eventhub_name", "consumer_group", "partition_id", "owner_id", "etag")
@@ -22,9 +23,9 @@ def _to_claims(ownerships: Iterable[Record]) -> List[Record]:
 
 
 def _from_ownerships(result: Record) -> List[Record]:
-    """Converts ownerships for the client.
+    """Converts ownerships for the SDK.
 
-    The client compares last_modified_time with time.time(), although its documentation describes another format.
+    The SDK compares last_modified_time with time.time(), although its documentation describes another format.
     """
     now = time.time()
     listed = []
@@ -35,7 +36,7 @@ def _from_ownerships(result: Record) -> List[Record]:
 
 
 class Store:
-    """The base class of both stores. They implement _connect and _request, which are the only methods that wait."""
+    """The base class of both stores. Subclasses implement _connect and _request, the only methods that wait."""
 
     _language: str
     _session_timeout: float
@@ -78,7 +79,7 @@ class Store:
         raise NotImplementedError
 
     async def _call(self, method: str, params: Record, *, retry: bool = True, timeout: Optional[float] = None) -> Any:
-        """Calls a method. With retry, repeats the call if the connection breaks."""
+        """Calls a method. With retry, retries if the connection breaks."""
         deadline = time.monotonic() + (timeout or self._session.options.timeout)
         while True:
             connection = await self._connect(deadline)
@@ -100,7 +101,7 @@ class Store:
             listed = await self._list("list_ownership", (fully_qualified_namespace, eventhub_name, consumer_group))
         except TenureError as error:
             if error.code == "lease_lost":
-                return []  # The partitions may have other owners. The client closes them if it owns none.
+                return []  # The partitions may have other owners. An empty list makes the SDK close them.
             raise
         return _from_ownerships(listed)
 
@@ -110,7 +111,7 @@ class Store:
         claims = _to_claims(ownership_list)
         if not claims:
             return []
-        # The client releases partitions when it closes. It must not fail or hang then.
+        # The SDK releases partitions while it closes, which must not fail or hang.
         is_release = all(not claim["owner_id"] for claim in claims)
         timeout = _RELEASE_TIMEOUT if is_release else None
         try:
@@ -137,24 +138,22 @@ class Store:
         await self._call("update_checkpoint", {"checkpoint": fields})
 
 
-def _blocking(method: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
-    """Makes a normal method of a coroutine method that never suspends, because its calls block."""
-
-    @functools.wraps(method)
-    def call(*args: Any, **kwargs: Any) -> Any:
-        try:
-            method(*args, **kwargs).send(None)
-        except StopIteration as end:
-            return end.value
-
-    return call
+def _run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+    """Runs a coroutine that blocks instead of suspending, and so needs no event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result: _T = stop.value
+        return result
+    raise AssertionError("a coroutine of the synchronous store was suspended")
 
 
 class TenureCheckpointStore(Store, CheckpointStore):
     """Stores ownerships and checkpoints in etcd, through `tenure serve`.
 
-    :keyword endpoints: The client URLs of etcd. Defaults to the environment variable TENURE_ENDPOINTS.
-    :keyword command: The tenure program. Defaults to the environment variable TENURE_COMMAND, or to "tenure" in PATH.
+    :keyword endpoints: etcd's client URLs, as a list or comma-separated. Defaults to the environment variable
+        TENURE_ENDPOINTS.
+    :keyword command: The tenure command. Defaults to the environment variable TENURE_COMMAND, or to "tenure" in PATH.
     :keyword args: Additional arguments for `tenure serve`, such as ["--prefix", "/orders/v1"]. Defaults to none.
     :keyword address: The address of a running service, as HOST:PORT or unix:PATH. By default, the store starts a
         service.
@@ -163,9 +162,9 @@ class TenureCheckpointStore(Store, CheckpointStore):
     :keyword token: The token, if the service requires one. A function is called for each connection, so the token can
         change.
     :keyword namespace: The namespace to use in etcd. Defaults to the host that the client connects to.
-    :keyword timeout: The time limit of a call in seconds. Defaults to 10.
+    :keyword timeout: The timeout of a call in seconds. Defaults to 10.
     :keyword session_timeout: If the process does not call the store for this many seconds, it loses its partitions.
-        The client calls it at least once in each load_balancing_interval. Defaults to 60.
+        The client calls it at least once per load_balancing_interval. Defaults to 60.
     """
 
     _language = "Python"
@@ -187,7 +186,18 @@ class TenureCheckpointStore(Store, CheckpointStore):
     async def _request(self, connection: Connection, method: str, params: Record, timeout: float) -> Any:
         return wait(connection, method, params, timeout)
 
-    list_ownership = _blocking(Store._list_ownership)
-    claim_ownership = _blocking(Store._claim_ownership)
-    list_checkpoints = _blocking(Store._list_checkpoints)
-    update_checkpoint = _blocking(Store._update_checkpoint)
+    def list_ownership(
+        self, fully_qualified_namespace: str, eventhub_name: str, consumer_group: str, **kwargs: Any
+    ) -> Iterable[Dict[str, Any]]:
+        return _run(self._list_ownership(fully_qualified_namespace, eventhub_name, consumer_group))
+
+    def claim_ownership(self, ownership_list: Iterable[Dict[str, Any]], **kwargs: Any) -> Iterable[Dict[str, Any]]:
+        return _run(self._claim_ownership(ownership_list))
+
+    def list_checkpoints(
+        self, fully_qualified_namespace: str, eventhub_name: str, consumer_group: str, **kwargs: Any
+    ) -> Iterable[Dict[str, Any]]:
+        return _run(self._list_checkpoints(fully_qualified_namespace, eventhub_name, consumer_group))
+
+    def update_checkpoint(self, checkpoint: Dict[str, Optional[Union[str, int]]], **kwargs: Any) -> None:
+        _run(self._update_checkpoint(checkpoint))

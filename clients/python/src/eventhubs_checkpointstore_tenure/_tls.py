@@ -4,15 +4,16 @@ import io
 import socket
 import ssl
 import threading
+from typing import Any
 
 _CHUNK = 1 << 16
 
 
 class TLS(io.RawIOBase):
-    """A TLS stream over a connected socket.
+    """A TLS connection over a connected socket.
 
-    An SSLSocket must not be read and written at the same time, but a thread that waits for responses reads all the
-    time. This class holds its lock only to encrypt and decrypt data, never while it waits for the network.
+    An SSLSocket must not be read and written concurrently, but the thread that waits for responses is always
+    reading. This class holds its lock only to encrypt and decrypt data, never while it waits for the network.
     """
 
     def __init__(self, connected: socket.socket, context: ssl.SSLContext, host: str) -> None:
@@ -44,18 +45,20 @@ class TLS(io.RawIOBase):
     def writable(self) -> bool:
         return True
 
-    def write(self, data) -> int:  # type: ignore[no-untyped-def]
+    def write(self, data: Any) -> int:
         with self._lock:
             written = self._tls.write(data)
             encrypted = self._encrypted.read()
         self._socket.sendall(encrypted)
         return written
 
-    def readinto(self, buffer) -> int:  # type: ignore[no-untyped-def]
+    def readinto(self, buffer: Any) -> int:
         while True:
             with self._lock:
                 try:
-                    return self._tls.read(len(buffer), buffer)
+                    data = self._tls.read(len(buffer))
+                    buffer[: len(data)] = data
+                    return len(data)
                 except ssl.SSLWantReadError:
                     pass
                 except (ssl.SSLZeroReturnError, ssl.SSLEOFError):

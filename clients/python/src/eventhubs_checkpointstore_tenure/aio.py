@@ -6,7 +6,7 @@ from typing import Any, Optional, Tuple
 from azure.eventhub.aio import CheckpointStore
 
 from ._errors import OwnershipLostError, TenureError
-from ._session import GRACE, RESUME_GRACE, Connection, Record, time_out
+from ._session import RESPONSE_MARGIN, RESUME_MARGIN, Connection, Record, abort_call
 from ._store import Store
 
 __all__ = ["OwnershipLostError", "TenureCheckpointStore", "TenureError"]
@@ -17,7 +17,7 @@ _MAX_MISSED_PINGS = 3  # after which the connection is closed
 class TenureCheckpointStore(Store, CheckpointStore):
     """Stores ownerships and checkpoints in etcd, through `tenure serve`.
 
-    The keywords are those of eventhubs_checkpointstore_tenure.TenureCheckpointStore, except for this one:
+    Takes the same keywords as eventhubs_checkpointstore_tenure.TenureCheckpointStore, with one difference:
 
     :keyword session_timeout: If the event loop is blocked for this many seconds, the process loses its partitions.
         Defaults to 30.
@@ -68,13 +68,13 @@ class TenureCheckpointStore(Store, CheckpointStore):
     async def _request(self, connection: Connection, method: str, params: Record, timeout: float) -> Any:
         response = asyncio.wrap_future(connection.request(method, params))
         try:
-            for limit in (timeout + GRACE, RESUME_GRACE):
+            for limit in (timeout + RESPONSE_MARGIN, RESUME_MARGIN):
                 done, _ = await asyncio.wait([response], timeout=limit)
                 if done:
                     return response.result()
         finally:
-            response.cancel()  # If the caller was cancelled, the event loop may end before the response arrives.
-        raise time_out(connection, method, timeout)
+            response.cancel()  # If the caller was cancelled, the event loop may close before the response arrives.
+        raise abort_call(connection, method, timeout)
 
     list_ownership = Store._list_ownership
     claim_ownership = Store._claim_ownership

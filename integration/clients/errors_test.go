@@ -20,8 +20,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// serviceErrors are the errors of the service's calls from docs/serve-protocol.md, and whether the same call may
-// succeed later.
+// serviceErrors lists the errors in docs/serve-protocol.md, and whether a retry can succeed.
 var serviceErrors = []struct {
 	name  string
 	retry bool
@@ -38,8 +37,8 @@ var serviceErrors = []struct {
 	{"internal_error", true},
 }
 
-// errorProxy forwards calls to a service, but responds to some with errors: to calls of each method until all errors
-// have occurred, and to the second checkpoint of each partition.
+// errorProxy forwards calls to a service, but injects errors: each of serviceErrors once per method, and one into the
+// second checkpoint of each partition.
 type errorProxy struct {
 	service string // address
 
@@ -149,9 +148,9 @@ func (r *errorProxy) errorFor(line []byte) []byte {
 	return fmt.Appendf(nil, text, call.ID, e.name, e.retry)
 }
 
-// Event Hubs' clients lose no event if calls of their store fail. Each error occurs for the checkpoints of two
-// partitions: one handler raises it, and the other continues. The synchronous Python client reads its partitions slowly
-// in turns, so it has only four.
+// The SDKs lose no event if calls to their store fail. Each error is injected into the checkpoints of two partitions:
+// one handler raises it, and the other ignores it. The synchronous Python client polls its partitions one at a time,
+// which is slow, so it gets only four.
 func TestFailedCallsLoseNoEvent(t *testing.T) {
 	t.Parallel()
 	endpoints := strings.Join(etcdtest.Start(t).Endpoints(), ",")
