@@ -41,6 +41,10 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "the member stopped:", runMember(spec))
 		os.Exit(1)
 	}
+	if group := os.Getenv(blobGroupEnv); group != "" {
+		fmt.Fprintln(os.Stderr, "the Processor has stopped:", runBlobProcessor(group))
+		os.Exit(1)
+	}
 	os.Exit(etcdtest.Run(m,
 		// azeventhubs/v2 v2.0.2 does not stop its token renewals.
 		goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/internal."+
@@ -216,6 +220,12 @@ func TestBenchmarks(t *testing.T) {
 		w := newEnvironment(t, 1, turn)
 		page.WriteString(figures(aboutWorkers, w.workers(t, rounds-2)...))
 		page.WriteString(figures(aboutCrashes, w.crashes(t, rounds-2)...))
+	})
+	t.Run("gateway", func(t *testing.T) {
+		if mode != full {
+			t.Skip("a single round waits two minutes for the SDK's default timers")
+		}
+		page.WriteString(gatewaySection(t, rounds))
 	})
 	t.Run("exactly once", func(t *testing.T) {
 		for _, c := range comparisonsOfExactlyOnce(t, turn) {
