@@ -62,7 +62,7 @@ type gatewayBench struct {
 	etcd       *apart
 	azurite    string // connection string
 	blobs      *checkpoints.BlobStore
-	idle, busy *hubsim.Server // busy gets one event per partition and second
+	idle, busy *hubsim.Server // busy gets an event per partition every 2 s
 	groups     atomic.Int64
 }
 
@@ -109,7 +109,7 @@ func newGatewayBench(t *testing.T) *gatewayBench {
 	b := &gatewayBench{
 		tenure: buildTenure(t), etcd: newApart(t), azurite: azurite.Start(t).ConnectionString(),
 		idle: hubsim.Start(t, hubsim.Options{Hub: "idle", Partitions: coldPartitions}),
-		busy: hubsim.Start(t, hubsim.Options{Hub: "busy", Partitions: busyPartitions, AppendRate: busyPartitions}),
+		busy: hubsim.Start(t, hubsim.Options{Hub: "busy", Partitions: busyPartitions, AppendRate: busyPartitions / 2}),
 	}
 	client, err := container.NewClientFromConnectionString(b.azurite, blobContainer, nil)
 	require.NoError(t, err)
