@@ -156,7 +156,7 @@ func storeError(code, message string) error {
 		"ownership_lost":      tenure.ErrOwnershipLost,
 		"checkpoint_conflict": tenure.ErrCheckpointConflict,
 		"invalid_params":      &tenure.ArgumentError{}, // The message names the argument.
-		"outcome_unsentinel":  tenure.ErrOutcomeUnsentinel,
+		"outcome_unknown":     tenure.ErrOutcomeUnknown,
 	}[code]
 	if sentinel == nil {
 		return errors.New(code + ": " + message)

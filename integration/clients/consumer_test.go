@@ -76,7 +76,12 @@ type message struct {
 func newHubTest(t *testing.T, etcd string, records *groupstest.Store, options hubsim.Options) *hubTest {
 	t.Helper()
 	folder := t.TempDir()
-	_, err := transport.SelfCert(zap.NewNop(), folder, []string{"127.0.0.1:0"}, 1)
+	// The hub serves TLS on the first free loopback address, and the Python SDK checks it against the certificate.
+	hosts := make([]string, 254)
+	for i := range hosts {
+		hosts[i] = fmt.Sprintf("127.0.0.%d:0", i+1)
+	}
+	_, err := transport.SelfCert(zap.NewNop(), folder, hosts, 1)
 	require.NoError(t, err)
 	options.Cert, options.Key = filepath.Join(folder, "cert.pem"), filepath.Join(folder, "key.pem")
 	s := &hubTest{
