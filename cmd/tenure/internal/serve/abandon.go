@@ -49,7 +49,10 @@ func (c *client) beginWait() (end func()) {
 
 // notePause records the time between two claims of a partition. The caller must hold the mutex.
 func (c *client) notePause(previous *claimState) {
-	c.longestPause = max(c.longestPause, min(c.silence(previous), maxPause))
+	pause := min(c.silence(previous), maxPause)
+	if pause >= c.longestPause || time.Since(c.longestPauseAt) > c.silenceLimit() { // One hang must not count forever.
+		c.longestPause, c.longestPauseAt = pause, time.Now()
+	}
 }
 
 // silence returns how long the client has failed to renew a claim. The caller must hold the mutex.

@@ -20,6 +20,9 @@ const (
 	maxGroups     = 256
 	maxPartitions = 4096
 
+	// errorBackoff is how long a partition stays hidden after its claim returned an error.
+	errorBackoff = 5 * time.Second
+
 	// minBlobRound keeps the bursts of listings of a greedy Java or .NET Processor from counting as several rounds.
 	minBlobRound = 500 * time.Millisecond
 )
@@ -40,6 +43,7 @@ type blobGroup struct {
 
 	// claims holds the outcome of the latest claim of each partition.
 	claims    map[string]claimOutcome
+	errorAt   time.Time // when a claim last returned an error
 	lastOwner string
 
 	term         *lease.Term        // of the latest listing
@@ -52,6 +56,7 @@ type claimOutcome int
 const (
 	settled     claimOutcome = iota // won, or lost to another owner
 	failed                          // for a reason that the next listing determines
+	errored                         // the store returned an error
 	unclaimable                     // the client cannot start at the partition's checkpoint
 )
 
@@ -102,11 +107,12 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *connec
 	if len(won) > 0 {
 		return won[0], nil
 	}
-	if err != nil {
-		return o, err
-	}
 	c.blobMu.Lock()
 	defer c.blobMu.Unlock()
+	if err != nil {
+		g.claims[o.PartitionID], g.errorAt = errored, time.Now()
+		return o, err
+	}
 	g.claims[o.PartitionID] = failed
 	return o, blobapi.Rejected("partition %q was not claimed", o.PartitionID)
 }
@@ -199,18 +205,24 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 }
 
 // checkFailedClaims finds the unowned partitions that the client failed to claim because of their checkpoints, and
-// hides them until these are repaired.
+// hides them until these are repaired. After an error, it hides them briefly.
 func (c *blobClient) checkFailedClaims(ctx context.Context, group tenure.Group, l *listing) {
 	c.blobMu.Lock()
 	g := c.blobGroups[group]
-	outcomes, owner := maps.Clone(g.claims), g.lastOwner
+	outcomes, owner, backsOff := maps.Clone(g.claims), g.lastOwner, time.Since(g.errorAt) < errorBackoff
 	c.blobMu.Unlock()
 	maps.DeleteFunc(outcomes, func(_ string, outcome claimOutcome) bool { return outcome == settled })
 	var hidden []string
 	for _, id := range slices.Sorted(maps.Keys(outcomes)) {
-		outcomes[id] = settled
-		if e := l.entries[id]; (e == nil || e.OwnerID == "") && c.processorStore.IsUnclaimable(ctx, group, id) {
+		switch e := l.entries[id]; {
+		case e != nil && e.OwnerID != "":
+			outcomes[id] = settled
+		case outcomes[id] == errored && backsOff:
+			hidden = append(hidden, id)
+		case c.processorStore.IsUnclaimable(ctx, group, id):
 			outcomes[id], hidden = unclaimable, append(hidden, id)
+		default:
+			outcomes[id] = settled
 		}
 	}
 	l.hideUnclaimable(hidden, owner)

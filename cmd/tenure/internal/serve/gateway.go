@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,6 +57,9 @@ type gateway struct {
 	server  *Server
 	options GatewayOptions
 
+	// Separate limits keep a local user without the key from evicting the client's connections.
+	unauthenticated, authenticated *connlimit.Limit
+
 	connections sync.Map     // of *connection, by net.Conn
 	requests    sync.RWMutex // held for reading by each request
 	closed      bool         // guarded by requests
@@ -66,7 +70,12 @@ type gateway struct {
 }
 
 // connection is the state of a client's connection.
-type connection struct{ authenticated, closed atomic.Bool }
+type connection struct {
+	authenticated, closed atomic.Bool
+
+	evict   func() // closes the connection
+	uncount func() // removes it from the limit that counts it
+}
 
 // connectionKey is the context key of a request's *connection.
 type connectionKey struct{}
@@ -89,6 +98,7 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 // ServeBlobs runs the Blob gateway until ctx is canceled. It then releases the client's partitions and returns nil.
 func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options GatewayOptions) error {
 	g := &gateway{server: s, options: options, opening: semaphore.NewWeighted(1), clients: make(map[sdk]*blobClient)}
+	g.unauthenticated, g.authenticated = connlimit.New(maxGatewayConnections), connlimit.New(maxGatewayConnections)
 	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelRequests()
 	server := g.newHTTPServer(serving)
@@ -123,17 +133,17 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 		Handler: g, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: transferTimeout, ErrorLog: errorLog,
 		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
 	}
-	connlimit.New(maxGatewayConnections).Attach(server)
-	count, uncount := server.ConnContext, server.ConnState
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		state := &connection{}
+		state := &connection{evict: func() { _ = conn.Close() }}
+		state.uncount = g.unauthenticated.Add(netip.Prefix{}, state.evict)
 		g.connections.Store(conn, state)
-		return context.WithValue(count(ctx, conn), connectionKey{}, state)
+		return context.WithValue(ctx, connectionKey{}, state)
 	}
 	server.ConnState = func(conn net.Conn, next http.ConnState) {
-		uncount(conn, next)
-		if state, found := g.connections.Load(conn); found && next == http.StateClosed {
-			state.(*connection).closed.Store(true) //nolint:forcetypeassert // It holds only connections.
+		if value, found := g.connections.Load(conn); found && next == http.StateClosed {
+			state, _ := value.(*connection)
+			state.closed.Store(true)
+			state.uncount()
 			g.connections.Delete(conn)
 		}
 	}
@@ -253,7 +263,10 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, error) {
 	ctx := r.Context()
 	from, _ := ctx.Value(connectionKey{}).(*connection)
-	from.authenticated.Store(true)
+	if !from.authenticated.Swap(true) {
+		from.uncount()
+		from.uncount = g.authenticated.Add(netip.Prefix{}, from.evict)
+	}
 	if q.Operation == blobapi.ListNothing {
 		return nil, nil
 	}

@@ -1,7 +1,10 @@
 package serve
 
 import (
+	"cmp"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -162,6 +165,12 @@ func TestGatewayAdaptsToLongRounds(t *testing.T) {
 			pass(time.Minute)
 			require.Contains(f, f.owners(), "ann")
 		}
+		for range 30 {
+			p.take("0")
+			pass(roundTime)
+		}
+		pass(time.Minute)
+		require.Empty(f, f.owners(), "the limit falls again when the rounds get shorter")
 	})
 }
 
@@ -366,6 +375,25 @@ func TestGatewayLimits(t *testing.T) {
 	}
 	require.ErrorContains(t, claim("last"), "4096 partitions")
 	require.NoError(t, claim("0"))
+}
+
+func TestStrangersCannotEvictTheProgram(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		p := f.start("ann", "js")
+		p.take("0")
+		var oldest net.Conn
+		for range maxGatewayConnections + 1 {
+			conn, err := p.listener.dial(f.ctx, "", "")
+			require.NoError(f, err)
+			oldest = cmp.Or(oldest, conn)
+		}
+		synctest.Wait()
+		_, err := oldest.Write([]byte("G"))
+		require.ErrorIs(f, err, io.ErrClosedPipe)
+		p.another("bob", accountKey).take("1")
+		require.Contains(f, f.owners(), "ann", "a closed connection would look like a restart")
+	})
 }
 
 func TestGatewayListensOnlyOnLoopback(t *testing.T) {

@@ -43,11 +43,11 @@ type entry struct {
 
 // listOwnership lists a group's ownerships, which starts a round.
 func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listing, error) {
-	defer c.beginWait()()
 	if err := record.Validate(group).Err(); err != nil {
 		return nil, err
 	}
-	c.readPartitions(ctx, group)
+	c.readPartitions(ctx, group) // A slow hub must not excuse the silence of the client's other Processors.
+	defer c.beginWait()()
 	records, term, err := c.listInOneTerm(ctx, group)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 			// The JavaScript and Java SDKs renew only partitions that they read, and do not reopen one until its ownership
 			// expires. With several Processors in one client, rounds cannot be attributed.
 			e.age = time.Since(claim.at)
-			e.expired = len(l.own) == 1 && g.round-claim.round >= 2 && e.age >= openingRounds*c.minRound
+			e.expired = len(l.own) == 1 && c.isUnread(g, claim)
 		}
 		l.entries[o.PartitionID] = e
 		g.seen[o.PartitionID] = g.seen[o.PartitionID] || o.OwnerID != "" && !l.own[o.OwnerID]
@@ -83,6 +83,11 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 		l.ids = slices.Compact(l.ids)
 	}
 	return l, nil
+}
+
+// isUnread reports whether a whole round has passed without a renewal of a claim. The caller must hold the mutex.
+func (c *client) isUnread(g *groupState, claim *claimState) bool {
+	return g.round-claim.round >= 2 && time.Since(claim.at) >= openingRounds*c.minRound
 }
 
 // listInOneTerm returns records that were read while the lease was trusted. Others could lack the client's own, which

@@ -140,6 +140,14 @@ func TestOffersAreLimited(t *testing.T) {
 				require.Len(f, p.renew(), 1)
 			}
 		},
+		"a newcomer gets no more than its share": func(f *fleet) {
+			f.start("rich", "js").take(numbers(0, 8)...)
+			f.start("a", "js").take("1")
+			f.start("b", "js").take("2")
+			p := f.start("ann", "go")
+			p.take("0")
+			require.Len(f, p.renew(), 2)
+		},
 		"a member's partitions are not offered": func(f *fleet) {
 			f.startMember(numbers(1, 8)...)
 			p := f.start("ann", "go")
@@ -206,5 +214,8 @@ func TestAMoveBeforeTheFirstCheckpoint(t *testing.T) {
 		hubErr = errors.New("the hub is unreachable")
 		require.Nil(f, ann.tryClaim("2", "ann", nil))
 		require.NotContains(f, f.owners(), "ann")
+		require.Contains(f, ann.list(), "2", "a greedy Processor would retry in a tight loop")
+		pass(errorBackoff)
+		require.NotContains(f, ann.list(), "2")
 	})
 }

@@ -11,8 +11,8 @@ import (
 // that is listed as theirs, so they claim all of these in one round instead of one per round. Nothing is written until
 // they do, and each claim still compares the record's etag.
 //
-// It offers unowned partitions up to the client's share, and then those of SDK clients that own at least two more. The
-// choice is random, because other gateways choose at the same time.
+// Up to the client's share, it offers unowned partitions, and then some from SDK clients that own at least two more.
+// The choice is random, because other gateways choose at the same time.
 func (l *listing) offer() {
 	if l.owner == "" {
 		return
@@ -39,7 +39,7 @@ func (l *listing) offer() {
 			}
 		}
 		entries := owned[richest]
-		if len(entries) < count+2 {
+		if count >= share || len(entries) < count+2 {
 			return
 		}
 		if i := rand.IntN(len(entries)); isOfProcessor(entries[i]) {

@@ -133,13 +133,15 @@ func (c *rpcClient) update(ctx context.Context, cp tenure.Checkpoint) error {
 // withLease waits for a trusted lease and then makes a call. If the lease cannot be trusted in time, it returns a
 // leaseLost failure, because the client's partitions may have other owners by then.
 func withLease[T any](ctx context.Context, c *rpcClient, call func() (T, error)) (result T, err error) {
-	defer c.beginWait()()
 	lost := func(reason error) error {
 		return leaseLost.failf("the lease was lost, and the partitions may have other owners: %v", reason)
 	}
 	waiting, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
-	if _, err = c.keeper.Term(waiting); err != nil && ctx.Err() == nil {
+	endWait := c.beginWait()
+	_, err = c.keeper.Term(waiting)
+	endWait()
+	if err != nil && ctx.Err() == nil {
 		return result, lost(err)
 	}
 	result, err = call()
