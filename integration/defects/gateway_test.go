@@ -28,6 +28,9 @@ func gateway() []Defect {
 		{"The first gateway back after an outage takes the partitions of the others", []build.Edit{
 			edit(serve, "blob_client.go", `time.Now().Add(c.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGatewayOutlastsAnOutage"}},
+		{"The claim that reopens a partition is confirmed from memory", []build.Edit{
+			edit(serve, "client.go", `skipped = skipped || claim.reopening`, ``),
+		}, Finder{serve, "TestGatewayLetsJavaOpenAPartitionOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && e.Processor && `, `excess > 0 && `),
 		}, Finder{serve, "TestOnlyTheExcessOfOtherSDKClientsExpires"}},

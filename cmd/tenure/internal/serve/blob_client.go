@@ -25,6 +25,9 @@ const (
 
 	// minBlobRound keeps the bursts of listings of a greedy Java or .NET Processor from counting as several rounds.
 	minBlobRound = 500 * time.Millisecond
+
+	// minOpeningTime is the openingTime of SDKs that have none of their own.
+	minOpeningTime = 2 * time.Second
 )
 
 // blobClient implements the operations of the Blob gateway.

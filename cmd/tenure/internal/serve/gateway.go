@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -208,7 +209,8 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 	opened, err := g.server.openClient(ctx, profile{
 		info:        clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID},
 		needsOffset: !of.startsWithoutOffset, unknownReaders: true,
-		abandonLimit: of.abandonLimit, minRound: minBlobRound, renewsInMemory: true,
+		abandonLimit: of.abandonLimit, minRound: minBlobRound, openingTime: cmp.Or(of.openingTime, minOpeningTime),
+		renewsInMemory: true,
 	})
 	if err != nil {
 		return nil, err

@@ -192,6 +192,28 @@ func TestGatewayListsUnreadPartitionsAsExpired(t *testing.T) {
 	})
 }
 
+// Java starts a reader for each claim that it wins while the partition is not open yet.
+func TestGatewayLetsJavaOpenAPartitionOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		p := f.start("ann", "java")
+		p.take("0")
+		for range 9 {
+			pass(2 * time.Second)
+			require.Empty(f, p.expired(), "the partition may still be opening")
+		}
+		pass(roundTime)
+		require.Equal(f, []string{"0"}, p.expired())
+		etag := p.list()["0"].ETag
+		require.NotNil(f, p.tryClaim("0", "ann", etag))
+		require.Nil(f, p.tryClaim("0", "ann", etag), "a greedy Processor repeats a claim before it has the response")
+
+		before := f.revision()
+		require.Equal(f, []string{"0"}, p.renew())
+		require.Equal(f, before, f.revision())
+	})
+}
+
 func TestGatewayNoticesARestartedProgram(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {

@@ -15,9 +15,6 @@ const (
 	// expiredAge is the age of an ownership that is listed as expired. It exceeds any SDK's expiration interval.
 	expiredAge = 24 * time.Hour
 
-	// openingRounds is how many of the shortest rounds a client may take to open a partition that it has claimed.
-	openingRounds = 4
-
 	// partitionsInterval is how often a client calls [Options].Partitions for a group.
 	partitionsInterval = time.Minute
 )
@@ -87,7 +84,7 @@ func (c *client) listOwnership(ctx context.Context, group tenure.Group) (*listin
 
 // isUnread reports whether a whole round has passed without a renewal of a claim. The caller must hold the mutex.
 func (c *client) isUnread(g *groupState, claim *claimState) bool {
-	return g.round-claim.round >= 2 && time.Since(claim.at) >= openingRounds*c.minRound
+	return g.round-claim.round >= 2 && time.Since(claim.at) >= c.openingTime
 }
 
 // listInOneTerm returns records that were read while the lease was trusted. Others could lack the client's own, which

@@ -13,6 +13,10 @@ type sdk struct {
 	// abandonLimit is at least three of the SDK's default rounds. .NET may renew only in every other round.
 	abandonLimit time.Duration
 
+	// openingTime is set for an SDK that keeps balancing while it opens a partition, and starts a second reader if it
+	// wins the partition again meanwhile. It is shorter than the SDK's default round, so it delays nothing by default.
+	openingTime time.Duration
+
 	// takesOffers means that the SDK claims whatever is listed as its own, and reads it only if the claim succeeds.
 	// JavaScript and Java would ignore an offer, and .NET would read the partition even if it lost the claim.
 	takesOffers bool
@@ -36,7 +40,10 @@ func sdkOf(userAgent string) sdk {
 	case is("js"):
 		return sdk{language: "JavaScript", abandonLimit: short}
 	case is("java"):
-		return sdk{language: "Java", abandonLimit: long, startsWithoutOffset: true, probesCheckpoints: true}
+		return sdk{
+			language: "Java", abandonLimit: long, openingTime: 20 * time.Second,
+			startsWithoutOffset: true, probesCheckpoints: true,
+		}
 	case is("net"):
 		return sdk{language: ".NET", abandonLimit: long, startsWithoutOffset: true}
 	}
