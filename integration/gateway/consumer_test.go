@@ -1,0 +1,180 @@
+//go:build sdks
+
+package gateway
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit/child"
+)
+
+// consumer is a process of the fleet: a gateway with its child, a sidecar, a sidecar's client, or a member.
+type consumer struct {
+	fleet   *fleet
+	name    string
+	process *child.Process
+	hold    string // its variable HOLD
+
+	reports []report // guarded by the fleet's mutex
+}
+
+// report is a line that a consumer prints. See the package's documentation.
+type report struct {
+	event
+
+	Kind   string `json:"kind"`
+	PID    int    `json:"pid"`
+	Status int    `json:"status"`
+
+	SequenceNumber int64 `json:"sequence_number"` // of "tenure consume", whose lines have no kind
+
+	log string // a line of standard error, instead of the other fields
+}
+
+func (c *consumer) String() string { return c.name }
+
+// serve starts a client as the child of a gateway.
+func (f *fleet) serve(name string, of client) *consumer {
+	f.t.Helper()
+	return f.launch(name, append([]string{tenuretest.Command(f.t), "serve", "--"}, of.command(f.t)...))
+}
+
+// member starts "tenure consume".
+func (f *fleet) member(name string) *consumer {
+	f.t.Helper()
+	return f.launch(name, []string{
+		tenuretest.Command(f.t), "consume", "--owner-id", name, "--from", "earliest",
+		"--group", f.hub.Hub() + "/$Default", "--share-group",
+	})
+}
+
+func (f *fleet) launch(name string, command []string, env ...string) *consumer {
+	f.t.Helper()
+	c := &consumer{fleet: f, name: name, hold: filepath.Join(f.t.TempDir(), "hold")}
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Env = slices.Concat(os.Environ(), env, []string{
+		"TENURE_ENDPOINTS=" + strings.Join(f.etcd.Endpoints(), ","), "TENURE_TTL=10s",
+		"EVENTHUB_CONNECTION_STRING=" + f.hub.HubConnectionString(), "START=" + f.start, "HOLD=" + c.hold,
+	})
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(f.t, err)
+	stderr, err := cmd.StderrPipe()
+	require.NoError(f.t, err)
+	c.process, err = child.Start(name, cmd,
+		child.Stream{From: stdout, Line: c.record}, child.Stream{From: stderr, Line: c.recordLog})
+	require.NoError(f.t, err)
+	f.t.Cleanup(c.process.Kill) // A gateway's child does not outlive it.
+	return c
+}
+
+func (c *consumer) log(line []byte) {
+	c.fleet.t.Logf("%s %s: %s", time.Now().Format("15:04:05.000"), c.name, line)
+}
+
+func (c *consumer) recordLog(line []byte) {
+	c.log(line)
+	c.fleet.update(func() { c.reports = append(c.reports, report{log: string(line)}) })
+}
+
+func (c *consumer) record(line []byte) {
+	var r report
+	if err := json.Unmarshal(line, &r); err != nil {
+		c.log(line)
+		return
+	}
+	f := c.fleet
+	f.update(func() {
+		switch r.Kind {
+		case "":
+			f.handled[event{r.Partition, r.SequenceNumber}]++
+			f.readers[r.Partition] = c
+		case "handled":
+			f.handled[r.event]++
+		case "checkpointed":
+			f.readers[r.Partition] = c
+		default:
+			c.log(line)
+		}
+		c.reports = append(c.reports, r)
+	})
+}
+
+// reported returns the number of reports so far, to pass to awaitReport.
+func (c *consumer) reported() (n int) {
+	c.fleet.update(func() { n = len(c.reports) })
+	return n
+}
+
+// awaitReport returns the first matching report after the first skip ones.
+func (c *consumer) awaitReport(what string, skip int, matches func(report) bool) (found report) {
+	c.fleet.t.Helper()
+	c.fleet.await(c.name+" reports "+what, func() bool {
+		i := slices.IndexFunc(c.reports[skip:], matches)
+		if i >= 0 {
+			found = c.reports[skip+i]
+		}
+		return i >= 0
+	})
+	return found
+}
+
+// awaitCheckpointAfter waits until the consumer has written the checkpoint of a later event in the same partition.
+func (c *consumer) awaitCheckpointAfter(e event) {
+	c.fleet.t.Helper()
+	c.awaitReport("a later checkpoint", 0, func(r report) bool {
+		return r.Kind == "checkpointed" && r.Partition == e.Partition && r.N > e.N
+	})
+}
+
+// signalClient sends a signal to the client, and not to its gateway.
+func (c *consumer) signalClient(signal syscall.Signal) {
+	c.fleet.t.Helper()
+	started := c.awaitReport("its process ID", 0, func(r report) bool { return r.Kind == "started" })
+	require.NoError(c.fleet.t, syscall.Kill(started.PID, signal))
+}
+
+// holdEvent makes the handlers wait before their checkpoints, and returns the event at which the first one waits.
+func (c *consumer) holdEvent() event {
+	c.fleet.t.Helper()
+	skip := c.reported()
+	require.NoError(c.fleet.t, os.WriteFile(c.hold, nil, 0o600))
+	return c.awaitReport("that it holds an event", skip, func(r report) bool { return r.Kind == "holding" }).event
+}
+
+// checkpointHeld lets the handlers continue, and returns the outcome of a held event's checkpoint.
+func (c *consumer) checkpointHeld(held event) report {
+	c.fleet.t.Helper()
+	skip := c.reported()
+	require.NoError(c.fleet.t, os.Remove(c.hold))
+	return c.awaitReport("the outcome of its late checkpoint", skip, func(r report) bool {
+		return r.event == held && (r.Kind == "checkpointed" || r.Kind == "rejected")
+	})
+}
+
+// stop sends SIGTERM, and checks that it exits successfully.
+func (c *consumer) stop() {
+	c.fleet.t.Helper()
+	require.NoError(c.fleet.t, c.process.Signal(syscall.SIGTERM))
+	require.Zero(c.fleet.t, c.awaitExit(), "exit status of %s", c.name)
+}
+
+// awaitExit returns the exit status.
+func (c *consumer) awaitExit() int {
+	c.fleet.t.Helper()
+	select {
+	case <-c.process.Exited():
+	case <-time.After(awaitTimeout):
+		require.FailNow(c.fleet.t, c.name+" does not exit")
+	}
+	return c.process.Wait()
+}
