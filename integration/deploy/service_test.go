@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	apps "k8s.io/api/apps/v1"
@@ -147,4 +148,39 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 	require.NoError(t, service.Wait())
 	values, _ = owned()
 	require.Empty(t, values, "the service has released its partitions")
+}
+
+// With the chart's arguments, environment and probes, a program runs behind the Blob gateway. The pod becomes ready
+// once the program has used the store.
+func TestTheChartRunsTheBlobGateway(t *testing.T) {
+	c := fleetOf(t, "--set=etcd.tlsSecret=,etcd.endpoints={"+etcdtest.Start(t).Endpoints()[0]+"}",
+		"--set=fleet.connectionStringSecret=,fleet.args={serve}",
+		`--set-json=fleet.program=["sh", "-c", "echo $AZURE_STORAGE_CONNECTION_STRING; exec sleep 600"]`)
+	address := "127.0.0.1:" + freePort(t)
+	variables := variablesOf(c)
+	variables["TENURE_METRICS_ADDR"], variables["PATH"] = address, os.Getenv("PATH")
+	pod := exec.CommandContext(t.Context(), build(t), c.Args...)
+	for name, value := range variables {
+		pod.Env = append(pod.Env, name+"="+strings.ReplaceAll(value, "$(POD_NAME)", "billing-0"))
+	}
+	pod.Stderr = t.Output()
+	stdout, err := pod.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, pod.Start())
+	t.Cleanup(func() { _ = pod.Wait() }) // The test has waited already, unless it has failed.
+	storage, err := bufio.NewReader(stdout).ReadString('\n')
+	require.NoError(t, err)
+	passes := func(probe *core.Probe) bool { return answers(http.DefaultClient, "http://"+address+probe.HTTPGet.Path) }
+	require.True(t, passes(c.LivenessProbe))
+	require.False(t, passes(c.ReadinessProbe))
+
+	blobs, err := container.NewClientFromConnectionString(strings.TrimSpace(storage), "checkpoints", nil)
+	require.NoError(t, err)
+	_, err = blobs.NewListBlobsFlatPager(&container.ListBlobsFlatOptions{Prefix: new("ns/orders/billing/ownership/")}).
+		NextPage(t.Context())
+	require.NoError(t, err)
+	require.Eventually(t, func() bool { return passes(c.ReadinessProbe) }, time.Minute, 50*time.Millisecond)
+
+	require.NoError(t, pod.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, pod.Wait())
 }
