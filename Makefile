@@ -184,7 +184,7 @@ at-rest: ## Keep MEMBERS (2000) idle members for DURATION (10m), and check that 
 
 .PHONY: bench-parts
 bench-parts: ## Run the benchmarks of single parts
-	go test -run '^$$' -bench . -benchmem -timeout 60m ./...
+	go test -tags integration -run '^$$' -bench . -benchmem -timeout 60m ./...
 
 .PHONY: lease-trials
 lease-trials: ## Check that terms end before etcd expires their leases, on a faulty network, TRIALS (200) times

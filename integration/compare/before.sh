@@ -115,8 +115,7 @@ cat <<END
 
 ### Targets for these paths
 
-Times depend on the machine, so a missed target does not fail this comparison. The target for 64 callers on one
-partition is relative: 1.5 times the rate of commit 4d065a4.
+Times depend on the machine, so a missed target does not fail this comparison.
 
 | | at most | now | |
 |---|--:|--:|---|
