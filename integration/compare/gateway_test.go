@@ -139,7 +139,7 @@ func (b *gatewayBench) run(t *testing.T, rounds int) []map[string]measures {
 		{"kill", viaGateway, gatewayAsParent, b.kill},
 	}
 	// Only starting a process takes much CPU time, so fleets start one after the other.
-	starts := time.NewTicker(2 * time.Second)
+	starts := time.NewTicker(3 * time.Second)
 	defer starts.Stop()
 	all := make([]map[string]measures, rounds)
 	var mu sync.Mutex
