@@ -194,8 +194,8 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 		select {
 		case err := <-ended:
 			require.NoError(t, err)
-		case <-time.After(30 * time.Second): // azure-eventhub 5.11.0 did that in one of about 160 runs.
-			t.Log("the program keeps polling its connection to the event hub after an interrupt")
+		case <-time.After(awaitTimeout):
+			t.Fatal("the program does not exit")
 		}
 	})
 }
