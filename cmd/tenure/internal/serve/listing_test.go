@@ -130,6 +130,24 @@ func TestOffersBalanceAGroupInOneRound(t *testing.T) {
 	})
 }
 
+// Gateways that list before any of their clients has claimed offer different partitions.
+func TestConcurrentOffersDoNotOverlap(t *testing.T) {
+	t.Parallel()
+	owners := map[string]string{"5": "a", "17": "b", "2": "c", "30": "d"}
+	var offered []string
+	for _, owner := range owners {
+		l := &listing{owner: owner, ids: numbers(0, 32), entries: make(map[string]*entry)}
+		for id, owner := range owners {
+			l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id, OwnerID: owner, Processor: true}}
+		}
+		l.offer()
+		for _, e := range l.byOwner()[owner] {
+			offered = append(offered, e.PartitionID)
+		}
+	}
+	require.ElementsMatch(t, numbers(0, 32), offered)
+}
+
 func TestOffersAreLimited(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(*fleet){

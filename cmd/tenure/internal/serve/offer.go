@@ -12,7 +12,8 @@ import (
 // they do, and each claim still compares the record's etag.
 //
 // Up to the client's share, it offers unowned partitions, and then some from SDK clients that own at least two more.
-// The choice is random, because other gateways choose at the same time.
+// Other gateways choose at the same time, and a lost claim costs a round. So the unowned partitions are divided among
+// the owners in the order of their IDs, and the others are chosen at random.
 func (l *listing) offer() {
 	if l.owner == "" {
 		return
@@ -21,15 +22,22 @@ func (l *listing) offer() {
 	count := len(owned[l.owner])
 	delete(owned, l.owner)
 	share := l.maxShare(len(owned) + 1)
-	for _, i := range rand.Perm(len(l.ids)) {
-		id := l.ids[i]
-		if l.entries[id] == nil && count < share {
+	unowned := slices.DeleteFunc(slices.Clone(l.ids), func(id string) bool {
+		return l.entries[id] != nil && l.entries[id].OwnerID != ""
+	})
+	first := 0
+	for owner, entries := range owned {
+		if owner < l.owner {
+			first += max(share-len(entries), 0)
+		}
+	}
+	for i := 0; i < len(unowned) && count < share; i++ {
+		id := unowned[(first+i)%len(unowned)]
+		if l.entries[id] == nil {
 			l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id}}
 		}
-		if e := l.entries[id]; e != nil && e.OwnerID == "" && count < share {
-			e.OwnerID = l.owner
-			count++
-		}
+		l.entries[id].OwnerID = l.owner
+		count++
 	}
 	for {
 		var richest string
