@@ -133,6 +133,8 @@ func (h *reservedHub) awaitAll(s *hubTest) {
 // The Event Hubs scenarios that need none of the simulated hub's controls, such as detaching links or expiring events.
 // They run against the hub in TENURE_TEST_EVENTHUB, or else against a simulated one. A hub cannot be emptied, so they
 // run in order, each with a new etcd, and read the events of the earlier ones again.
+//
+//nolint:tparallel // The scenarios share the hub.
 func TestAReservedHub(t *testing.T) {
 	t.Parallel()
 	connectionString := os.Getenv(reservedHubEnv)

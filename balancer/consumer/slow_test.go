@@ -46,7 +46,7 @@ func (h hooks) skipper() handler {
 		OnSkip(func(context.Context, event, error) error { return h.call("OnSkip") })
 }
 
-// Whichever call hangs, it is logged and published, and a shutdown waits only for the drain timeout and the stop timeout.
+// Whichever call hangs, it is logged and published, and a shutdown waits only for the drain and stop timeouts.
 func TestEveryCallThatHangsIsVisible(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

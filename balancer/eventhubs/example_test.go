@@ -15,6 +15,8 @@ import (
 )
 
 // A program reads its share of a hub until it is stopped. examples/printing in the repository is such a command.
+//
+//nolint:testableexamples // It needs Node for the simulated hub, so Example_output runs it with the tag "integration".
 func Example() {
 	connectionString, stop := startHub()
 	defer stop()

@@ -15,7 +15,7 @@ chart use:
 	TENURE_CACERT            file with the CA certificates that verify etcd (PEM). Defaults to the system's
 	TENURE_CERT, TENURE_KEY  files with the client certificate and its key (PEM)
 	TENURE_USER              user name
-	TENURE_PASSWORD_FILE     file with the user's password. It takes precedence over TENURE_PASSWORD
+	TENURE_PASSWORD_FILE     file with the user's password. It overrides the next variable
 	TENURE_PASSWORD          the user's password
 	TENURE_DIAL_TIMEOUT      how long Connect waits for etcd, such as 30s. Defaults to no limit
 

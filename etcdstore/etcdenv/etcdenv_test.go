@@ -177,7 +177,7 @@ func TestInvalidVariables(t *testing.T) {
 		"TENURE_ENDPOINTS contain a user":        {"TENURE_ENDPOINTS": "https://me:" + "open-sesame@etcd:2379"},
 		"there is no password for TENURE_USER":   {"TENURE_USER": "me"},
 		"TENURE_CERT and TENURE_KEY go together": {"TENURE_CERT": "doc.go"},
-		"TENURE_CACERT doc.go contains no":          {"TENURE_CACERT": "doc.go"},
+		"TENURE_CACERT doc.go contains no":       {"TENURE_CACERT": "doc.go"},
 	} {
 		_, err := e.connect(t)
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)

@@ -28,7 +28,9 @@ with TenureCheckpointStore() as store:
 	javaScriptProgram = `
 import { TenureCheckpointStore } from 'eventhubs-checkpointstore-tenure';
 
-const partition = { fullyQualifiedNamespace: 'local', eventHubName: 'orders', consumerGroup: 'billing', partitionId: '0' };
+const partition = {
+  fullyQualifiedNamespace: 'local', eventHubName: 'orders', consumerGroup: 'billing', partitionId: '0',
+};
 const store = new TenureCheckpointStore();
 await store.claimOwnership([{ ...partition, ownerId: 'a' }]);
 await store.updateCheckpoint({ ...partition, sequenceNumber: 7, offset: '4096' });

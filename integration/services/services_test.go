@@ -98,10 +98,10 @@ func finish(t *testing.T, process *child.Process) {
 
 // The documentation's examples behave as described while their processes start, stop and crash.
 func TestExamples(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	t.Parallel()
 	s := &services{}
 	err := s.start()
 	t.Cleanup(func() { require.NoError(t, s.stop()) })

@@ -246,8 +246,8 @@ func (r *simulation) finish() result {
 		}
 	}
 	recovery := r.now() - healed
-	check(checker.Handled, r.isRecovered(), "%v after the last fault, not all partitions are handled by a running owner: %v",
-		recovered, r.owner)
+	check(checker.Handled, r.isRecovered(),
+		"%v after the last fault, not all partitions are handled by a running owner: %v", recovered, r.owner)
 	for _, a := range r.running("") {
 		a.orders <- member.StopEvents
 		r.sleep(time.Millisecond)

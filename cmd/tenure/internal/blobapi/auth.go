@@ -67,7 +67,7 @@ func stringToSign(r *http.Request, query map[string]string) string {
 	if header("X-Ms-Date") == "" {
 		date = header("Date")
 	}
-	lines := []string{
+	lines := []string{ //nolint:prealloc // A literal shows the order that the specification requires.
 		r.Method, header("Content-Encoding"), header("Content-Language"), length, header("Content-Md5"),
 		header("Content-Type"), date, header("If-Modified-Since"), header("If-Match"), header("If-None-Match"),
 		header("If-Unmodified-Since"), header("Range"),
