@@ -35,7 +35,10 @@ const (
 	// abandonInterval is how often the gateway looks for abandoned partitions.
 	abandonInterval = time.Second
 
-	// drainInterval is how often a stopping gateway checks whether its client has disconnected.
+	// unusedAfter is how long the gateway waits for its first client before it warns.
+	unusedAfter = 2 * time.Minute
+
+	// drainInterval is how often a stopping gateway checks whether its client has stopped.
 	drainInterval = 50 * time.Millisecond
 )
 
@@ -47,7 +50,7 @@ type GatewayOptions struct {
 	// ProcessID is the client's PID, for ownership records. Defaults to unknown.
 	ProcessID int
 
-	// DrainTimeout is how long the gateway keeps serving a connected client after its context is canceled, so that the
+	// DrainTimeout is how long the gateway keeps serving an active client after its context is canceled, so that the
 	// client can write its last checkpoints. Defaults to 0.
 	DrainTimeout time.Duration
 }
@@ -104,6 +107,7 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	defer cancelRequests()
 	server := g.newHTTPServer(serving)
 	stopReleasing := background.Start(serving, g.releaseAbandoned)
+	defer background.Start(serving, g.warnIfUnused)()
 	stopDraining := background.Start(serving, func(serving context.Context) {
 		select {
 		case <-ctx.Done():
@@ -151,15 +155,17 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 	return server
 }
 
-// drain waits until the client has closed its connections, for at most the drain timeout.
+// drain waits until the client has released its partitions and closed its connections, for at most the drain timeout.
+// A client that is between two connections may still have checkpoints to write.
 func (g *gateway) drain(ctx context.Context) {
-	if g.options.DrainTimeout == 0 || !g.isConnected() {
+	isInUse := func() bool { return g.isConnected() || slices.ContainsFunc(g.allClients(), (*blobClient).holdsAny) }
+	if g.options.DrainTimeout == 0 || !isInUse() {
 		return
 	}
-	g.server.log.Info("waiting for the client to disconnect", zap.Duration("timeout", g.options.DrainTimeout))
+	g.server.log.Info("waiting for the client to stop", zap.Duration("timeout", g.options.DrainTimeout))
 	ctx, cancel := context.WithTimeout(ctx, g.options.DrainTimeout)
 	defer cancel()
-	for g.isConnected() {
+	for isInUse() {
 		if !background.Pause(ctx, drainInterval) {
 			return
 		}
@@ -173,6 +179,14 @@ func (g *gateway) isConnected() bool {
 		}
 	}
 	return false
+}
+
+// warnIfUnused reports a program that does not use the gateway, and so probably still uses Blob storage.
+func (g *gateway) warnIfUnused(ctx context.Context) {
+	if background.Pause(ctx, unusedAfter) && len(g.allClients()) == 0 && !g.isConnected() {
+		g.server.log.Warn("no checkpoint store has connected to the gateway", zap.Duration("timeout", unusedAfter),
+			zap.String("remedy", "check that the program uses the gateway's connection string, and nothing overrides it"))
+	}
 }
 
 func (g *gateway) releaseAbandoned(ctx context.Context) {

@@ -292,6 +292,7 @@ func TestGatewayDrains(t *testing.T) {
 		simulate(t, func(f *fleet) {
 			p := f.startWith("ann", "go", GatewayOptions{DrainTimeout: 20 * time.Second})
 			p.take("0")
+			p.transport.CloseIdleConnections() // The client still owns a partition.
 			began, stopped := time.Now(), make(chan struct{})
 			go func() {
 				defer close(stopped)
@@ -300,6 +301,7 @@ func TestGatewayDrains(t *testing.T) {
 			pass(5 * time.Second)
 			require.NoError(f, p.checkpoint("0", 1))
 			if disconnects {
+				p.tryClaim("0", "", p.list()["0"].ETag)
 				p.transport.CloseIdleConnections()
 			}
 			<-stopped
@@ -307,6 +309,17 @@ func TestGatewayDrains(t *testing.T) {
 			require.Empty(f, f.owners())
 		})
 	}
+}
+
+// A program that ignores the gateway's connection string would silently stay on Blob storage.
+func TestGatewayWarnsIfItIsUnused(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.start("ann", "go").take("0")
+		f.start("bob", "go")
+		pass(2 * unusedAfter)
+		require.Equal(f, 1, f.logs.FilterMessageSnippet("no checkpoint store has connected").Len())
+	})
 }
 
 // These are the other requests of the SDKs and of the products that use them, and invalid ones. None changes anything.
