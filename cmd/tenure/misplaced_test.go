@@ -36,6 +36,7 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 		"tls-cert": {"--tls-key", key}, "tls-key": {"--tls-cert", cert}, "client-ca": {"--tls-cert", cert, "--tls-key", key},
 		"consume": {"--group", "orders/billing"}, "run": {"--group", "orders/billing", "--partitions", "1", "--", "true"},
 		"monitor": {"--metrics-addr", "127.0.0.1:0"}, "serve": {"--listen", "127.0.0.1:0"},
+		"account-key-file": {"--blob-listen", "127.0.0.1:0"},
 	}
 	names := map[string]string{"GROUP": "orders/billing", "PARTITION": "0", "MEMBER": "a", "FILE": cert}
 	reported := make(map[string]bool)
@@ -45,7 +46,10 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 			all = append(all, names[strings.Trim(name, "[].")])
 		}
 		all = append(all, "--endpoints=127.0.0.1:1", "--dial-timeout=1ms", "--log-level=debug")
-		r := command(t, environment, append(append(all, args...), requires[of.Name()]...)...)
+		if all = append(all, args...); !slices.Contains(args, "--blob-listen") { // It excludes --listen.
+			all = append(all, requires[of.Name()]...)
+		}
+		r := command(t, environment, all...)
 		require.NotContains(t, r.stdout+r.stderr, part, "%s of %s", setting, of.CommandPath())
 		if strings.Contains(r.stderr, setting+" must be the path of a file. Its value is not shown") {
 			reported[setting] = true

@@ -133,6 +133,7 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 		served = server.ServeBlobs(ctx, f.listener, serve.GatewayOptions{Key: f.key, ProcessID: process.Pid()})
 		stopProgram()
 	})
+	wasKilled := false
 	select {
 	case <-process.Done():
 	case <-ctx.Done():
@@ -143,11 +144,16 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 		case <-time.After(f.drainTimeout):
 			a.log.Warn("program did not exit in time, killing it", zap.Duration("timeout", f.drainTimeout))
 			process.Kill()
+			wasKilled = true
 			<-process.Done()
 		}
 	}
 	wasStopped := ctx.Err() != nil
 	stopGateway()
+	if wasKilled { // A wrapper script may have exited cleanly before its children were killed.
+		return errors.Join(&problem.Error{Kind: problem.Kind(exitBySignal + int(syscall.SIGKILL)),
+			What: "the program did not exit within --drain-timeout, and was killed"}, served)
+	}
 	if process.Err() == nil || wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM) {
 		return served
 	}

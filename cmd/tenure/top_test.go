@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -52,18 +51,21 @@ func onTerminal(t *testing.T, args ...string) *terminal {
 	}
 	var copying sync.WaitGroup
 	copying.Go(func() { _, _ = io.Copy(x.screen, file) }) // Reading fails when the command has ended.
-	var closed atomic.Bool
-	copying.Go(func() { // the terminal's responses to queries
-		for answer := make([]byte, 256); !closed.Load(); {
-			n, _ := x.screen.Read(answer)
-			_, _ = file.Write(answer[:n])
+	copying.Go(func() {                                   // the terminal's responses to queries
+		for answer := make([]byte, 256); ; {
+			n, err := x.screen.Read(answer)
+			if err != nil {
+				return
+			}
+			_, _ = file.Write(answer[:n]) // The command may have exited.
 		}
 	})
+	responses, ok := x.screen.InputPipe().(io.Closer)
+	require.True(t, ok)
 	go func() { x.ended <- command.Wait() }()
 	t.Cleanup(func() {
 		_ = command.Process.Kill() // It may have ended.
-		closed.Store(true)
-		_, _ = x.screen.Write([]byte("\x1b[c")) // Unblocks Read. Closing the emulator would be a data race.
+		_ = responses.Close()      // Unblocks Read. Closing the emulator would be a data race.
 		_ = file.Close()
 		copying.Wait()
 	})
