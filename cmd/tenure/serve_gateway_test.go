@@ -169,10 +169,13 @@ func TestServeExitsWithItsProgram(t *testing.T) {
 	for script, status := range map[string]int{"exit 0": 0, "sleep 600 & exit 42": 42, "kill -9 $$": 137} {
 		startGateway(t, endpoint, "--", "sh", "-c", script).requireExit(t, status)
 	}
-	p := startGateway(t, endpoint, "--drain-timeout", "10ms", "--", "sh", "-c", `trap "" TERM; echo ready; sleep 600`)
-	p.line(t)
-	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
-	p.requireExit(t, 137)
+	const ignoresSignal = `trap "" TERM; echo ready; sleep 600`
+	for _, script := range []string{ignoresSignal, "(" + ignoresSignal + ") & wait"} { // The latter is a wrapper.
+		p := startGateway(t, endpoint, "--drain-timeout", "1s", "--", "sh", "-c", script)
+		p.line(t)
+		require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+		p.requireExit(t, 137)
+	}
 }
 
 func TestServeAsASidecar(t *testing.T) {

@@ -112,7 +112,7 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	switch {
 	case present == 0 && clients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",
-			Do: "With balanced load balancing, each client claims one partition every 10 s by default."}
+			Do: "With balanced load balancing, each client claims one partition every 10 to 30 s by default."}
 	case present == 0 && isJob(s):
 		return Finding{Severity: Warning, What: "the job has no members",
 			Do: "Run the job again. It continues with the parts that are left."}
