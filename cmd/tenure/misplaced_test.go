@@ -43,7 +43,9 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 	try := func(of *cobra.Command, setting string, environment map[string]string, args ...string) {
 		all := strings.Fields(of.CommandPath())[1:]
 		for _, name := range argumentsOf(of) {
-			all = append(all, names[strings.Trim(name, "[].")])
+			if name = strings.Trim(name, "[]."); of.Name() != "serve" { // Its program is optional.
+				all = append(all, names[name])
+			}
 		}
 		all = append(all, "--endpoints=127.0.0.1:1", "--dial-timeout=1ms", "--log-level=debug")
 		if all = append(all, args...); !slices.Contains(args, "--blob-listen") { // It excludes --listen.
