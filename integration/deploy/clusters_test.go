@@ -247,7 +247,7 @@ func TestTheReleasedChartInstalls(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, charts, 1)
 	c := startControlPlane(t)
-	c.namespace("shop")
+	c.namespace("shop", "pod-security.kubernetes.io/enforce=restricted")
 	helm(t, "install", "shop", charts[0], "--namespace=shop", "--kubeconfig="+c.kubeconfig)
 	require.Eventually(t, func() bool {
 		pods := c.do("", "-n", "shop", "get", "pods", "-o", "name")
