@@ -87,8 +87,11 @@ test-sdks: ## Test the Blob gateway and our stores with the SDKs for Java, Go, P
 	go test -tags sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
 	go test -tags integration,sdks -vet=off -count 1 -timeout 20m -parallel 4 ./integration/clients
 
+.PHONY: check
+check: lint vulnerabilities build-others ## Run the static checks
+
 .PHONY: ci
-ci: lint vulnerabilities build-others test-race test-integration ## Run what CI runs after `go test ./...` (about 25 min on two cores)
+ci: check test-race test-integration ## Run what CI runs after `go test ./...` (about 35 min on two slow cores)
 
 .PHONY: cluster
 cluster: ## Test deploy/ in a real Kubernetes (10 min); needs root on Debian. IPV6=1 uses only IPv6. With NEWEST=1 or without micromamba, Kubernetes is built from source (an hour)
