@@ -193,7 +193,9 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 	}
 	_, violations := checker.Check(c.run())
 	require.NotEmpty(t, violations.Of(checker.Trusted))
-	for _, check := range []string{checker.OneOwner, checker.Fenced, checker.Covered, checker.Forward, checker.Acknowledged} {
+	for _, check := range []string{
+		checker.OneOwner, checker.Fenced, checker.Covered, checker.Forward, checker.Acknowledged,
+	} {
 		require.Empty(t, violations.Of(check), "%v", violations)
 	}
 }

@@ -74,7 +74,9 @@ func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	c.awaitHandled()
 	c.leave("a", "b", "d")
 	stats, violations := checker.Check(c.run())
-	for _, check := range []string{checker.NoOverlap, checker.Trusted, checker.InOrder, checker.NothingLost, checker.Handled} {
+	for _, check := range []string{
+		checker.NoOverlap, checker.Trusted, checker.InOrder, checker.NothingLost, checker.Handled,
+	} {
 		require.Empty(t, violations.Of(check), "%v", violations)
 	}
 	require.Positive(t, stats.Repeated, "events after the snapshot are handled again")

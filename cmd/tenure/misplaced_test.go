@@ -18,6 +18,18 @@ import (
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
+// commandLine returns a command's name, and a value for each of its arguments.
+func commandLine(of *cobra.Command, values map[string]string) []string {
+	words := strings.Fields(of.CommandPath())[1:]
+	if of.Name() == "serve" { // Its program is optional.
+		return words
+	}
+	for _, name := range argumentsOf(of) {
+		words = append(words, values[strings.Trim(name, "[].")])
+	}
+	return words
+}
+
 // No command reveals a secret that was passed instead of a file or an address, in any flag or variable. The error names
 // the setting that must be a file.
 func TestMisplacedSecretsAreNotShown(t *testing.T) {
@@ -41,13 +53,7 @@ func TestMisplacedSecretsAreNotShown(t *testing.T) {
 	names := map[string]string{"GROUP": "orders/billing", "PARTITION": "0", "MEMBER": "a", "FILE": cert}
 	reported := make(map[string]bool)
 	try := func(of *cobra.Command, setting string, environment map[string]string, args ...string) {
-		all := strings.Fields(of.CommandPath())[1:]
-		for _, name := range argumentsOf(of) {
-			if name = strings.Trim(name, "[]."); of.Name() != "serve" { // Its program is optional.
-				all = append(all, names[name])
-			}
-		}
-		all = append(all, "--endpoints=127.0.0.1:1", "--dial-timeout=1ms", "--log-level=debug")
+		all := append(commandLine(of, names), "--endpoints=127.0.0.1:1", "--dial-timeout=1ms", "--log-level=debug")
 		if all = append(all, args...); !slices.Contains(args, "--blob-listen") { // It excludes --listen.
 			all = append(all, requires[of.Name()]...)
 		}
