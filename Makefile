@@ -236,5 +236,5 @@ simulate-fleets: ## Run simulated fleets with several streams and rollouts for D
 		go test -tags integration -count 1 -timeout 12h -v -run '^TestSimulatedFleets$$' ./integration/simulation
 
 .PHONY: defects
-defects: ## Insert each seeded defect, and check that a test finds it (5 min); needs Postgres and PgBouncer
+defects: ## Insert each seeded defect, and check that a test finds it (20 min on two cores); needs Postgres and PgBouncer
 	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
