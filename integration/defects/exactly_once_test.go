@@ -97,9 +97,11 @@ func exactlyOnce() []Defect {
 		{"A step that was rolled back advances the cursor", in("steps.go",
 			`if outcome == committed {`, `if encoded != "" {`,
 		), Finder{recorder, "TestOnlyCommittedPositionsCount"}},
-		{"A step is repeated if the response to its COMMIT is lost", in("steps.go",
-			`if outcome != committed && outcome != rolledBack {`, `if outcome == replaced {`,
-		), Finder{recorder, "TestALostCommitRepeatsNoStep"}},
+		// Either protection is enough: a new run rereads the cursor, and each step compares the row's count.
+		{"A step is repeated if the response to its COMMIT is lost", []build.Edit{
+			edit(recorder, "steps.go", `if outcome != committed && outcome != rolledBack {`, `if outcome == replaced {`),
+			edit(recorder, "steps.go", ` and steps = $3 and`, ` and steps >= $3 and`),
+		}, Finder{recorder, "TestALostCommitRepeatsNoStep"}},
 		{"A part is done because the database has a row for it", in("steps.go",
 			`select done from :part`, `select true from :part`,
 		), Finder{recorder, "TestDoneReadsTheDatabase"}},
