@@ -58,7 +58,7 @@ func TestDefectsAreFound(t *testing.T) {
 func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (found string, took time.Duration) {
 	t.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(t.Context(), budget+30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), budget+90*time.Second) // Some tests fail by a timeout of 2 min.
 	defer cancel()
 	run := exec.CommandContext(ctx, binary, "-test.run", "^"+by.Test+"$", "-test.v")
 	if by.Package == "balancer" {
@@ -69,6 +69,9 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 	out, err := run.CombinedOutput()
 	took = time.Since(began)
 	if failed, ok := errors.AsType[*exec.ExitError](err); !ok || !failed.Exited() && ctx.Err() != nil {
+		if strings.Contains(string(out), "Error Trace:") { // A defect can also block the cleanup of a failed test.
+			return "an assertion, after which the test hung", took
+		}
 		return "", took
 	}
 	return findingOf(string(out)), took
