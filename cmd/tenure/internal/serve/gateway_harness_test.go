@@ -327,7 +327,7 @@ func (p *program) tryClaim(id, owner string, etag *azcore.ETag) *azcore.ETag {
 	return won[0].ETag
 }
 
-// take lists the ownerships, and claims partitions whoever owns them.
+// take lists the ownerships, and claims partitions regardless of their owners.
 func (p *program) take(ids ...string) {
 	p.Helper()
 	listed := p.list()

@@ -66,7 +66,7 @@ func handle(ctx context.Context, p *azeventhubs.ProcessorPartitionClient, event 
 	if isHeld() {
 		step("holding", 0)
 		for isHeld() {
-			time.Sleep(20 * time.Millisecond)
+			time.Sleep(20 * time.Millisecond) // The test releases the handler by deleting a file, which sends no signal.
 		}
 	}
 	if err := p.UpdateCheckpoint(ctx, event, nil); err != nil {
