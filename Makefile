@@ -237,4 +237,4 @@ simulate-fleets: ## Run simulated fleets with several streams and rollouts for D
 
 .PHONY: defects
 defects: ## Insert each seeded defect, and check that a test finds it (20 min on two cores); needs Postgres and PgBouncer
-	TENURE_DEFECTS=$(BUDGET) go test -v -count 1 -timeout 2h -parallel 2 ./integration/defects
+	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 2h -parallel 2 ./integration/defects

@@ -12,17 +12,23 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
+	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Every edit matches the code. If you change a quoted line, update its defect too.
+//
+// Only "make defects" and "make ci" check this, so that a correct change in progress does not fail "go test ./...".
 func TestDefectsFitTheCode(t *testing.T) {
 	t.Parallel()
+	testenv.SkipUnlessIntegration(t)
+
 	for _, defect := range All() {
-		require.NoError(t, build.CheckEdits(defect.Edits...), defect.Name)
+		assert.NoError(t, build.CheckEdits(defect.Edits...), defect.Name)
 	}
 }
 
