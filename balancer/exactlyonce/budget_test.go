@@ -108,49 +108,40 @@ func TestDatabasesOfOnePoolLeaveAConnectionFree(t *testing.T) {
 // transaction has no effect when it wakes up.
 func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
-		for name, hasBegun := range map[string]bool{"in its transaction": true, "before its first statement": false} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				w := newWorld(t, c)
-				pool := w.sharedPool(2)
-				db, err := pool.open(t.Context())
-				require.NoError(t, err)
-				insert := func(ctx context.Context, do execute, _ []event) error {
-					return do(ctx, `insert into effects (event) values (0)`)
-				}
-				canceled, cancel := context.WithCancel(t.Context())
-				hangs, returned := make(chan struct{}), make(chan error, 1)
-				wake := sync.OnceFunc(func() { close(hangs) })
-				defer wake()
-				go func() {
-					returned <- db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-						if hasBegun {
-							if err := insert(ctx, do, nil); err != nil {
-								t.Error(err)
-							}
-						}
-						cancel()
-						<-hangs
-						assert.Error(t, insert(context.WithoutCancel(ctx), do, nil))
-						return nil
-					}, ignoreDuplicates).Apply(canceled, span(0, 0))
-				}()
-				<-canceled.Done()
-
-				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-				defer stop()
-				next := db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-					return errors.Join(insert(ctx, do, nil), pool.query(ctx))
-				}, ignoreDuplicates)
-				require.NoError(t, next.Apply(ctx, span(0, 0)))
-				if hasBegun {
-					pool.close()
-				}
-				wake()
-				require.Error(t, <-returned)
-				w.requireEffects(1)
-			})
+		w := newWorld(t, c)
+		pool := w.sharedPool(2)
+		db, err := pool.open(t.Context())
+		require.NoError(t, err)
+		insert := func(ctx context.Context, do execute, _ []event) error {
+			return do(ctx, `insert into effects (event) values (0)`)
 		}
+
+		canceled, cancel := context.WithCancel(t.Context())
+		hangs, returned := make(chan struct{}), make(chan error, 1)
+		wake := sync.OnceFunc(func() { close(hangs) })
+		defer wake()
+		go func() {
+			returned <- db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
+				assert.NoError(t, insert(ctx, do, nil))
+				cancel()
+				<-hangs
+				assert.Error(t, insert(context.WithoutCancel(ctx), do, nil))
+				return nil
+			}, ignoreDuplicates).Apply(canceled, span(0, 0))
+		}()
+		<-canceled.Done()
+
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		next := db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
+			return errors.Join(insert(ctx, do, nil), pool.query(ctx))
+		}, ignoreDuplicates)
+		require.NoError(t, next.Apply(ctx, span(0, 0)))
+		pool.close()
+
+		wake()
+		require.Error(t, <-returned)
+		w.requireEffects(1)
 	})
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/tenure-go/tenure"
 )
 
 // Schema is the SQL statement that creates the record's tables if they do not exist. [Pgx] and [SQL] execute it. If the
@@ -31,10 +33,8 @@ type Database[Tx any] struct {
 
 // driver abstracts a Postgres driver.
 type driver[Tx any] interface {
-	// begin starts a transaction at READ COMMITTED. Its first statement is guard, which must change or return a row.
-	// Otherwise another run has replaced this one, and begin or the first use of the transaction returns errReplaced.
-	// The caller must end a non-nil transaction even after an error.
-	begin(ctx context.Context, guard statement) (transaction[Tx], error)
+	// connect waits for a connection of the pool.
+	connect(ctx context.Context) (connection[Tx], error)
 
 	// row and exec execute a statement in its own transaction. row scans the only row, and returns errNoRows if there
 	// is none.
@@ -55,30 +55,28 @@ type driver[Tx any] interface {
 	checkPooler(ctx context.Context) error
 }
 
-// transaction is a transaction for one call of a function.
-type transaction[Tx any] interface {
-	// tx returns the value that is passed to the function.
-	tx() Tx
+// connection is a connection of the pool, for one transaction.
+type connection[Tx any] interface {
+	// begin starts the transaction at READ COMMITTED, and returns the value to pass to the function. The first statement
+	// is guard, which must change or return a row. Otherwise another run has replaced this one, and begin returns
+	// errReplaced. After any error, the caller must roll back.
+	begin(ctx context.Context, guard statement) (Tx, error)
 
+	// row executes a statement in the transaction, like the driver's row.
 	row(ctx context.Context, s statement, into ...any) error
 
-	// start executes BEGIN and the guard, if they are still waiting for a first statement.
-	start(ctx context.Context) error
-
 	// commit returns errAborted or errCommitRefused if the transaction could only be rolled back.
+	//
+	// Both commit and rollback return errEnded if there is no transaction, and errUnread if the connection is busy.
 	commit(ctx context.Context) error
+	rollback(ctx context.Context) error
 
-	// rollback rolls the transaction back, unless it has already ended. It returns an error if the connection is lost.
-	// If isStale is set, the pool must not reuse the connection.
-	rollback(ctx context.Context, isStale bool) error
+	// release returns the connection to the pool. If isStale is set, the pool must not reuse it.
+	release(isStale bool)
 
 	// disconnect closes the connection and frees its slot in the pool. It is the only method that may be called while
 	// the function is running. The function's later statements fail.
 	disconnect()
-
-	// failures returns the error from BEGIN or the guard, and the error from the first failed statement, if the driver
-	// knows it.
-	failures() (guard, first error)
 }
 
 // statement is an SQL statement with its arguments.
@@ -96,6 +94,12 @@ var (
 	// errCommitRefused is errAborted from a driver whose error does not prove the rollback.
 	errCommitRefused = errors.New("the driver refused to commit (if a statement fails, return its error, or execute " +
 		"it in a savepoint)")
+
+	errUnread = errors.New("the function has left rows or the results of a batch open: close them before returning")
+
+	// errEnded is transient, because the program is at fault, and no event must be skipped for that.
+	errEnded = tenure.Transient(errors.New("the function must not commit or roll back: its transaction is committed " +
+		"if it returns nil"))
 )
 
 // open checks the pool, the server and the tables up front, because problems would otherwise surface late or never.

@@ -18,12 +18,15 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
+	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
 // These tests run the handlers in real consumers and jobs.
@@ -45,6 +48,32 @@ func (w *world) stream(partitions map[string][]event) consumer.Stream[int64] {
 		})
 }
 
+// run runs a consumer until stop is called, or the test ends.
+func (w *world) run(
+	etcd *clientv3.Client, stream consumer.Stream[int64], handler consumer.Handler[int64], options consumer.Options,
+) (c *consumer.Consumer, stop func()) {
+	w.t.Helper()
+	c, err := consumer.New(etcd, stream, handler, &options)
+	require.NoError(w.t, err)
+
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { assert.NoError(w.t, c.Run(ctx)) })
+	w.t.Cleanup(running.Wait)
+
+	return c, func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// awaitEffects waits until there are at least that many effects.
+func (w *world) awaitEffects(effects int) {
+	w.t.Helper()
+	require.Eventually(w.t, func() bool { return w.number(`select count(*) from effects`) >= effects }, time.Minute,
+		10*time.Millisecond)
+}
+
 // consume runs a consumer until there are that many effects.
 func (w *world) consume(
 	etcd *clientv3.Client, stream consumer.Stream[int64], handler consumer.Handler[int64], options consumer.Options,
@@ -52,15 +81,10 @@ func (w *world) consume(
 ) *consumer.Consumer {
 	w.t.Helper()
 	options.Logger, options.RetryDelay = zap.NewNop(), time.Millisecond
-	c, err := consumer.New(etcd, stream, handler, &options)
-	require.NoError(w.t, err)
-	ctx, stop := context.WithCancel(w.t.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
+	c, stop := w.run(etcd, stream, handler, options)
 	defer stop()
-	running.Go(func() { assert.NoError(w.t, c.Run(ctx)) })
-	require.Eventually(w.t, func() bool { return w.number(`select count(*) from effects`) >= effects }, time.Minute,
-		10*time.Millisecond)
+
+	w.awaitEffects(effects)
 	return c
 }
 
@@ -201,6 +225,129 @@ func TestDoneWhileDraining(t *testing.T) {
 		func(context.Context, execute, job.Part, *int) (bool, error) {
 			return false, errors.New("the part is done")
 		}), "eu"))
+}
+
+// A job with a mistake in its SQL ends, and says why.
+func TestSteps_MissingColumnFailsThePart(t *testing.T) {
+	t.Parallel()
+	w := newJob(t, clients()[0])
+	var calls atomic.Int64
+	handler := w.open().steps("rows", func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
+		calls.Add(1)
+		return true, do(ctx, `select note from rows`)
+	})
+
+	var failed *job.Error
+	require.ErrorAs(t, w.runJob(t.Context(), w.startEtcd(), handler, "eu"), &failed)
+	require.ErrorContains(t, failed, `column "note" does not exist`)
+	require.Equal(t, int64(2), calls.Load())
+}
+
+// While Postgres is unreachable, the function is not called, so nothing that it might do without a connection counts.
+func TestEvents_OutageSkipsNoEvent(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, clients()[0])
+	proxy := faultproxy.New(t, w.server.Addr())
+	var length, calls atomic.Int64
+	stream := consumer.Poll(w.group, balancer.Fixed("0"), 10*time.Millisecond,
+		func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int64], error) {
+			return consumer.Page[int64]{Events: span(after.SequenceNumber()+1, length.Load()-1)}, nil
+		})
+	handler := Events(w.pgx(pgtest.URL(proxy.Addr(), w.name)), "effects", 1, 0,
+		func(ctx context.Context, tx pgx.Tx, events []event) error {
+			calls.Add(1)
+			return copyText(ctx, tx, events)
+		})
+	core, logs := observer.New(zap.WarnLevel)
+	w.run(w.startEtcd(), stream, handler, consumer.Options{
+		Options: balancer.Options{Logger: zap.New(core)}, SkipAfter: 3, RetryDelay: time.Millisecond,
+	})
+	length.Store(1)
+	w.awaitEffects(1)
+
+	proxy.Cut()
+	length.Store(6)
+	require.Eventually(t, func() bool { return logs.FilterMessageSnippet("event failed").Len() > 3 }, time.Minute,
+		10*time.Millisecond)
+	require.Equal(t, int64(1), calls.Load())
+
+	proxy.Heal(faultproxy.DropHeld)
+	w.awaitEffects(6)
+	w.requireEffects(6)
+	require.Zero(t, logs.FilterMessageSnippet("skipped").Len())
+}
+
+// One call has the pool's only usable connection when the process shuts down, and three others are waiting for it. They
+// neither start nor fail, and the next process does their work.
+func TestDrain_WaitingCallsAreHandedBack(t *testing.T) {
+	ids := []string{"0", "1", "2", "3"}
+	type member interface{ Run(ctx context.Context) error }
+
+	// work is what a function does. It gets the partition or part.
+	type work func(ctx context.Context, do execute, id string) error
+	members := map[string]func(w *world, etcd *clientv3.Client, db database, o balancer.Options, f work) (member, error){
+		"consumer": func(w *world, etcd *clientv3.Client, db database, o balancer.Options, f work) (member, error) {
+			stream := w.stream(map[string][]event{"0": span(0, 0), "1": span(0, 0), "2": span(0, 0), "3": span(0, 0)})
+			return consumer.New(etcd, stream, db.events("effects", 1, func(ctx context.Context, do execute, e []event) error {
+				return f(ctx, do, e[0].Partition.ID)
+			}), &consumer.Options{Options: o, SkipAfter: 1})
+		},
+		"job": func(w *world, etcd *clientv3.Client, db database, o balancer.Options, f work) (member, error) {
+			steps := db.steps("effects", func(ctx context.Context, do execute, part job.Part, _ *int) (bool, error) {
+				return true, f(ctx, do, part.ID)
+			})
+			return job.New(etcd, w.group, balancer.Fixed(ids...), steps,
+				&job.Options{Options: o, MaxAttempts: 1, Parallelism: len(ids)})
+		},
+	}
+
+	forEachClient(t, func(t *testing.T, c client) {
+		for name, newMember := range members {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t, c)
+				etcd, pool := w.startEtcd(), w.sharedPool(2)
+				db, err := pool.open(t.Context())
+				require.NoError(t, err)
+				core, logs := observer.New(zap.WarnLevel)
+				proceed := make(chan struct{})
+				start := func() (shutDown func(), running *sync.WaitGroup) {
+					m, err := newMember(w, etcd, db, balancer.Options{Logger: zap.New(core), DrainTimeout: time.Hour},
+						func(ctx context.Context, do execute, id string) error {
+							<-proceed
+							return do(ctx, `insert into effects (event) values (cast($1 as text)::int)`, id)
+						})
+					require.NoError(t, err)
+
+					ctx, cancel := context.WithCancel(t.Context())
+					running = new(sync.WaitGroup)
+					running.Go(func() { _ = m.Run(ctx) }) // An unfinished job returns an error.
+					return cancel, running
+				}
+				hasCalls := func(want int) func() bool {
+					return func() bool {
+						calls, _ := pool.users()
+						return calls == want && w.number(`select count(*) from pg_locks where locktype = 'advisory'
+							and database = (select oid from pg_database where datname = current_database())`) == 1
+					}
+				}
+
+				shutDown, running := start()
+				assert.Eventually(t, hasCalls(len(ids)), time.Minute, 10*time.Millisecond)
+				shutDown()
+				assert.Eventually(t, hasCalls(1), time.Minute, 10*time.Millisecond)
+				close(proceed)
+				running.Wait()
+				require.Equal(t, 1, w.number(`select count(*) from effects`))
+				require.Empty(t, logs.FilterMessageSnippet("failed").All())
+
+				shutDown, running = start()
+				defer running.Wait()
+				defer shutDown()
+				w.awaitEffects(len(ids))
+				w.requireEffects(len(ids))
+			})
+		}
+	})
 }
 
 // The database decides whether a part is done, and where it continues.

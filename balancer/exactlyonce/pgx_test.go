@@ -5,16 +5,20 @@ package exactlyonce
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/balancer/job"
 )
 
-// The function's transaction supports everything that a pgx transaction does, in its first statement and later. BEGIN
-// and the record's statement are pipelined with the first one.
+// The function's transaction supports everything that a pgx transaction does, except ending it.
 func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have nothing in common.
 	t.Parallel()
 	w := newWorld(t, clients()[0])
@@ -143,44 +147,91 @@ func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have no
 	}
 }
 
-// If another run has started, nothing that the function does is committed, whatever its first statement is and however
-// it handles errors.
-func TestReplacedTransactionsOfPgx(t *testing.T) {
+// insertBatch inserts the effects in one round trip.
+func insertBatch(ctx context.Context, tx pgx.Tx, events []event) error {
+	batch := &pgx.Batch{}
+	for _, e := range events {
+		batch.Queue(`insert into effects (event) values ($1)`, e.Value)
+	}
+	return tx.SendBatch(ctx, batch).Close()
+}
+
+// copyText inserts the effects with COPY in text format, which pgx offers only on the transaction's connection.
+func copyText(ctx context.Context, tx pgx.Tx, events []event) error {
+	var lines strings.Builder
+	for _, e := range events {
+		fmt.Fprintln(&lines, e.Value)
+	}
+	_, err := tx.Conn().PgConn().CopyFrom(ctx, strings.NewReader(lines.String()), `copy effects (event) from stdin`)
+	return err
+}
+
+// If the record's statement cannot be prepared, pgx does not send BEGIN either. Postgres would commit whatever the
+// function then sent on the connection, with each retry.
+func TestApply_ConnIsNeverOutsideTheTransaction(t *testing.T) {
+	t.Parallel()
+
+	t.Run("the record is locked", func(t *testing.T) {
+		t.Parallel()
+		w := newWorld(t, clients()[0], "lock_timeout = '200ms'")
+		l := w.pgxLedger(w.pgx(w.url()), "effects", copyText)
+		require.NoError(t, l.Apply(t.Context(), span(0, 0)))
+
+		vacuum := w.inTransaction(`lock table tenure_events`) // as VACUUM FULL does
+		ctx, cancel := context.WithCancel(t.Context())
+		var call sync.WaitGroup
+		call.Go(func() { assert.True(t, isTransient(l.Apply(ctx, span(1, 1)))) })
+		w.awaitTakeover()
+		cancel()
+		call.Wait()
+		require.NoError(t, vacuum.Rollback())
+
+		require.NoError(t, l.Apply(t.Context(), span(1, 1)))
+		w.requireEffects(2)
+	})
+
+	t.Run("the record is missing", func(t *testing.T) {
+		t.Parallel()
+		w := newWorld(t, clients()[0])
+		l := w.pgxLedger(w.pgx(w.url()), "effects", copyText)
+		require.NoError(t, l.Apply(t.Context(), span(0, 0)))
+
+		w.exec(`drop table tenure_events, tenure_stream, tenure_part, tenure_identity`)
+		for range 3 {
+			require.True(t, isTransient(l.Apply(t.Context(), span(1, 1))))
+		}
+		w.requireEffects(1)
+	})
+}
+
+// A function that has not read all results cannot commit. Retrying that forever would hide the mistake.
+func TestApply_UnreadResultsCount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
-	db := w.pgx(w.url())
-	for name, insert := range map[string]func(ctx context.Context, tx pgx.Tx){
-		"Exec": func(ctx context.Context, tx pgx.Tx) { _, _ = tx.Exec(ctx, `insert into effects (event) values (1)`) },
-		"QueryRow": func(ctx context.Context, tx pgx.Tx) {
-			_ = tx.QueryRow(ctx, `insert into effects (event) values (1)`).Scan()
-		},
-		"SendBatch": func(ctx context.Context, tx pgx.Tx) {
-			b := &pgx.Batch{}
-			b.Queue(`insert into effects (event) values (1)`).Exec(func(pgconn.CommandTag) error {
-				t.Error("the function got a result that is rolled back")
-				return nil
-			})
-			_ = tx.SendBatch(ctx, b).Close()
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			calls := 0
-			handle := w.pgxLedger(db, name,
-				func(ctx context.Context, tx pgx.Tx, _ []event) error {
-					if calls++; calls == 2 {
-						insert(ctx, tx)
-					}
-					return nil
-				})
-			require.NoError(t, handle.Apply(t.Context(), span(0, 0)))
-			w.exec(`update tenure_events set run = run + 1 where stream_id = (select id from tenure_stream where handler = $1)`,
-				name)
-			require.NoError(t, handle.Apply(t.Context(), span(1, 1)))
-			require.Equal(t, 3, calls, "the second call is repeated in another run")
-			require.Zero(t, w.number(`select count(*) from effects`))
-		})
+	forgetClose := func(ctx context.Context, tx pgx.Tx) {
+		batch := &pgx.Batch{}
+		batch.Queue(`insert into effects (event) values (0)`)
+		tx.SendBatch(ctx, batch)
 	}
+	db := w.pgx(w.url())
+
+	err := w.pgxLedger(db, "effects", func(ctx context.Context, tx pgx.Tx, _ []event) error {
+		forgetClose(ctx, tx)
+		return nil
+	}).Apply(t.Context(), span(0, 0))
+	require.ErrorIs(t, err, errUnread)
+	require.False(t, isTransient(err))
+
+	part := &partLedger[pgx.Tx, int]{db: db, name: "rows", part: w.part()}
+	part.step = func(ctx context.Context, tx pgx.Tx, _ job.Part, _ *int) (bool, error) {
+		forgetClose(ctx, tx)
+		return true, nil
+	}
+	_, _, err = part.Step(t.Context())
+	require.ErrorIs(t, err, errUnread)
+	require.False(t, isTransient(err))
+
+	w.requireEffects(0)
 }
 
 // The function's error counts even if it has left rows open, or pgx cannot encode its values.
@@ -216,7 +267,7 @@ func TestErrorsOfPgxCount(t *testing.T) {
 			_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"one"}}))
 			return err
 		},
-		"an ignored error before BEGIN": func(ctx context.Context, tx pgx.Tx) error {
+		"an ignored error": func(ctx context.Context, tx pgx.Tx) error {
 			_, _ = tx.Exec(ctx, `select date '2026-02-30'`)
 			_, err := tx.Exec(ctx, `select 1`)
 			return err

@@ -3,7 +3,6 @@ package exactlyonce
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -17,20 +16,17 @@ type recordKey struct{ handler, group, partition, generation string }
 
 func (k recordKey) args() []any { return []any{k.handler, k.group, k.partition, k.generation} }
 
-// isRecord is the condition that row s of :stream matches the key in the arguments.
-const isRecord = `s.handler = $1 and s.consumer_group = $2 and s.partition = $3 and s.generation = $4`
-
 // run is the right to write a record. It ends when another run begins, in any process.
 type run struct {
 	key      recordKey
 	identity string // of the tables
 	id       int64  // of the row in :stream
 	number   int64
+	lock     int64 // the key of the record's advisory lock
 
-	rows      []*row // the first one holds everything that earlier runs recorded
-	free      []*row // not used by any transaction
-	full      []*row // also unused, but with too many ranges
-	abandoned int    // rows lost with their connections
+	rows []*row // the first one holds everything that earlier runs recorded
+	free []*row // not used by any transaction
+	full []*row // also unused, but with too many ranges
 
 	update, fill string // the statements that record events, see [run.write]
 }
@@ -54,17 +50,20 @@ const (
 var errNoIdentity = errors.New("table tenure_identity is empty: finish the restore, or execute exactlyonce.Schema")
 
 // findRecord returns the identity of the tables, and reports whether a run has ever begun.
-func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (identity string, has bool, _ cause, _ error) {
+func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (identity string, has bool, _ error) {
 	err := db.driver.row(ctx, statement{db.sql(`select cast(i.id as text), found.has
-		from (select exists (select from :stream s where ` + isRecord + `)) found (has), :identity i`), key.args()},
+		from (select exists (select from :stream s
+			where s.handler = $1 and s.consumer_group = $2 and s.partition = $3 and s.generation = $4)) found (has),
+			:identity i`), key.args()},
 		&identity, &has)
 	if errors.Is(err, errNoRows) {
 		err = errNoIdentity
 	}
 	if err != nil {
-		return "", false, max(byDatabase, causeOf(err)), fmt.Errorf("find the partition's record: %w", err)
+		return "", false, recordFailed("find the partition's record", err)
 	}
-	return identity, has, byFunction, nil
+
+	return identity, has, nil
 }
 
 // storage is an SQL expression that builds the condition that a row of :events is still in the same file on the same
@@ -78,15 +77,21 @@ const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(
 	concat(pg_relation_filepath(tableoid)))`
 
 // beginRun replaces the previous run, in any process, waits for its transactions, and reads what they have recorded.
-func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, cause, error) {
+func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, error) {
 	first := &row{}
-	begun := &run{key: key, number: rand.Int64(), rows: []*row{first}, free: []*row{first}}
+	begun := &run{
+		key:    key,
+		number: rand.Int64(),
+		lock:   lockOf(db.stream, key.handler, key.group, key.partition, key.generation),
+		rows:   []*row{first},
+		free:   []*row{first},
+	}
+
 	var isDurable bool
 	var sameStorage, applied string
-	locks := db.sql(`select e.xmax from :events e join :stream s on s.id = e.stream_id where ` + isRecord)
-	by, err := db.takeOver(ctx, locks, key.args(), func(tx transaction[Tx]) error {
+	err := db.takeOver(ctx, begun.lock, func(conn connection[Tx]) error {
 		// pg_restore locks :events before :stream. In another order, a deadlock could abort it.
-		err := tx.row(ctx, statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
+		err := conn.row(ctx, statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
 			from (select count(*) from :events where false) locked, :identity i`)}, &begun.identity, &isDurable)
 		if errors.Is(err, errNoRows) {
 			return errNoIdentity
@@ -94,33 +99,38 @@ func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, caus
 		if err != nil {
 			return err
 		}
-		err = tx.row(ctx, statement{db.sql(`insert into :stream (handler, consumer_group, partition, generation, run)
+
+		// From here on, the previous run can add no rows.
+		err = conn.row(ctx, statement{db.sql(`insert into :stream (handler, consumer_group, partition, generation, run)
 				values ($1, $2, $3, $4, $5)
 			on conflict (handler, consumer_group, partition, generation) do update set run = excluded.run
 			returning id`), append(key.args(), begun.number)}, &begun.id)
 		if err != nil {
 			return err
 		}
+
 		// The previous run's transactions lock its rows. This waits for them, and reads what they committed.
-		return tx.row(ctx, statement{db.sql(`with old as (delete from :events where stream_id = $1 returning events)
+		return conn.row(ctx, statement{db.sql(`with old as (delete from :events where stream_id = $1 returning events)
 			insert into :events (stream_id, run, events)
 				select $1, $2, coalesce(range_agg(e), '{}') from old, unnest(old.events) e
 			returning id, cast(events as text), `) + storage, []any{begun.id, begun.number}},
 			&first.id, &applied, &sameStorage)
 	})
+	if err == nil {
+		first.covers, err = parseMultirange(applied)
+	}
 	if err != nil {
-		return nil, by, fmt.Errorf("take over the partition's record: %w", err)
+		return nil, recordFailed("take over the partition's record", err)
 	}
-	if first.covers, err = parseMultirange(applied); err != nil {
-		return nil, byDatabase, err
-	}
+
 	begun.update = db.sql(`update :events set events = cast($4 as text)::int8multirange, version = version + 1
-		where run = $1 and id = $2 and version = $3 and `) + sameStorage
+		where run = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
 	if !isDurable { // A checkpoint in etcd will cover the events, so a crash of Postgres must not lose the COMMIT.
 		begun.update += durable
 	}
-	begun.fill = begun.update + ` and ` + db.hasVersions("$5", "$6")
-	return begun, byFunction, nil
+	begun.fill = begun.update + ` and ` + db.hasVersions("$6", "$7")
+
+	return begun, nil
 }
 
 // durable is a condition that makes the COMMIT of its transaction durable.
@@ -148,13 +158,14 @@ func (r *run) versions(from int64) (ids, versions string) {
 }
 
 // isIntact reports whether the record still contains everything that the run has read and written.
-func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ cause, _ error) {
+func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ error) {
 	ids, versions := of.versions(0)
 	query := statement{`select ` + db.hasVersions("$2", "$3"), []any{of.number, ids, versions}}
 	if err := db.driver.row(ctx, query, &is); err != nil {
-		return false, max(byDatabase, causeOf(err)), fmt.Errorf("read the partition's record: %w", err)
+		return false, recordFailed("read the partition's record", err)
 	}
-	return is, byFunction, nil
+
+	return is, nil
 }
 
 // write returns the statement that adds spans to a row if the row is unchanged, and the row's resulting ranges.
@@ -166,40 +177,47 @@ func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.R
 	if len(covers) > minSaving {
 		if filled := seqset.Fill(covers, applied); len(covers)-len(filled) >= minSaving {
 			ids, versions := r.versions(filled[0].From)
-			return statement{r.fill, []any{r.number, to.id, to.version, multirange(filled), ids, versions}}, filled
+			return statement{r.fill, []any{r.number, to.id, to.version, multirange(filled), r.lock, ids, versions}}, filled
 		}
 	}
-	return statement{r.update, []any{r.number, to.id, to.version, multirange(covers)}}, covers
+
+	return statement{r.update, []any{r.number, to.id, to.version, multirange(covers), r.lock}}, covers
 }
 
 // takeRow returns an unused row with room for a batch of the given size, or errReplaced.
-func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Run, events int) (*row, cause, error) {
+func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Run, events int) (*row, error) {
 	hasRoom := func(r *row) bool {
 		return len(r.covers) <= maxRanges+events || len(seqset.Fill(r.covers, applied)) <= maxRanges+events
 	}
+
 	for n := len(of.free); n > 0; n-- {
 		taken := of.free[n-1]
-		if of.free = of.free[:n-1]; hasRoom(taken) {
-			return taken, byFunction, nil
+		of.free = of.free[:n-1]
+		if hasRoom(taken) {
+			return taken, nil
 		}
 		of.full = append(of.full, taken)
 	}
+
 	if i := slices.IndexFunc(of.full, hasRoom); i >= 0 {
 		taken := of.full[i]
 		of.full = slices.Delete(of.full, i, i+1)
-		return taken, byFunction, nil
+		return taken, nil
 	}
-	// This is rare: there are more concurrent calls or more holes than ever before.
+
+	// This is rare: there are more concurrent calls or more holes than ever before. The statement needs no advisory
+	// lock, because Postgres commits it without waiting for this process.
 	taken := &row{}
 	err := db.driver.row(ctx, statement{db.sql(`insert into :events (stream_id, run, events)
 		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`),
 		[]any{of.id, of.number}}, &taken.id)
 	if errors.Is(err, errNoRows) {
-		return nil, byDatabase, errReplaced
+		err = errReplaced
 	}
 	if err != nil {
-		return nil, max(byDatabase, causeOf(err)), fmt.Errorf("add a row to the partition's record: %w", err)
+		return nil, recordFailed("add a row to the partition's record", err)
 	}
+
 	of.rows = append(of.rows, taken)
-	return taken, byFunction, nil
+	return taken, nil
 }

@@ -268,9 +268,18 @@ func TestAJobReportsWhereItsDatabaseDiffers(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	var lose sync.Once
+	var restoring sync.WaitGroup
+	defer restoring.Wait()
 	logs := w.loggedJob(w.startEtcd(), func(ctx context.Context, do execute, part job.Part, at *int) (bool, error) {
-		if *at == 30 { // pgx has not begun the transaction yet.
-			lose.Do(func() { w.exec(`delete from rows where row >= 10; update tenure_part set steps = 1, position = '10'`) })
+		if *at == 20 {
+			lose.Do(func() { // The restore waits for this step, and the next step waits for the restore.
+				restoring.Go(func() {
+					_, err := w.db.ExecContext(ctx, `do $$ begin lock table tenure_part;
+						delete from rows where row >= 10; update tenure_part set steps = 1, position = '10'; end $$`)
+					assert.NoError(t, err)
+				})
+				w.awaitLock()
+			})
 		}
 		return insertTen(ctx, do, part, at)
 	}, "eu")

@@ -17,7 +17,8 @@ import (
 // or most transactions open a new connection. As with [Pgx], transactions leave one connection free, even if SQL is
 // called several times with the same pool.
 //
-// SQL returns the same errors as [Pgx]. Pgx is faster, because it pipelines the first statements of a transaction.
+// SQL returns the same errors as [Pgx]. Pgx is faster: it begins a transaction in one round trip instead of two, and
+// the function can send its statements in one [pgx.Batch].
 func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
 	return open(ctx, sqlDriver{pool})
 }
@@ -46,73 +47,94 @@ func scannedSQL(err error) error {
 	return err
 }
 
-func (d sqlDriver) begin(ctx context.Context, guard statement) (transaction[*sql.Tx], error) {
+func (d sqlDriver) connect(ctx context.Context) (connection[*sql.Tx], error) {
 	conn, err := d.pool.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t := &sqlTx{conn: conn}
-	if t.Tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
-		_ = conn.Close() // returns it to the pool
+
+	return &sqlConnection{conn: conn}, nil
+}
+
+type sqlConnection struct {
+	conn *sql.Conn
+	tx   *sql.Tx // nil if BEGIN has failed
+}
+
+func (c *sqlConnection) begin(ctx context.Context, guard statement) (*sql.Tx, error) {
+	var err error
+	if c.tx, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
 		return nil, err
 	}
-	guarded, err := t.ExecContext(ctx, guard.sql, guard.args...)
-	if err == nil {
-		var rows int64
-		if rows, err = guarded.RowsAffected(); err == nil && rows == 0 {
-			err = errReplaced
-		}
+
+	result, err := c.tx.ExecContext(ctx, guard.sql, guard.args...)
+	if err != nil {
+		return nil, err
 	}
-	t.guardFailed = err
-	return t, err
+	matched, err := result.RowsAffected()
+	if err != nil {
+		return nil, err
+	}
+	if matched == 0 {
+		return nil, errReplaced
+	}
+
+	return c.tx, nil
 }
 
-type sqlTx struct {
-	*sql.Tx
-
-	conn        *sql.Conn
-	guardFailed error
+func (c *sqlConnection) row(ctx context.Context, s statement, into ...any) error {
+	return scannedSQL(c.tx.QueryRowContext(ctx, s.sql, s.args...).Scan(into...))
 }
 
-func (t *sqlTx) tx() *sql.Tx                    { return t.Tx }
-func (t *sqlTx) start(context.Context) error    { return nil }
-func (t *sqlTx) failures() (guard, first error) { return t.guardFailed, nil }
-
-func (t *sqlTx) row(ctx context.Context, s statement, into ...any) error {
-	return scannedSQL(t.QueryRowContext(ctx, s.sql, s.args...).Scan(into...))
-}
-
-func (t *sqlTx) commit(ctx context.Context) error {
-	defer func() { _ = t.conn.Close() }()
-	err := t.Commit()
+func (c *sqlConnection) commit(ctx context.Context) error {
+	err := c.tx.Commit()
 	switch {
+	case err == nil, codeOf(err) != "":
+		return err
 	case errors.Is(err, pgx.ErrTxCommitRollback):
 		return errAborted
-	case err == nil, codeOf(err) != "", errors.Is(err, sql.ErrTxDone):
-		return err
+	case isEndedByFunction(ctx, err):
+		return errEnded
 	}
+
 	// Other drivers, such as lib/pq, report an aborted transaction with their own error. If the connection still works,
 	// this was not a lost response.
-	if _, lost := t.conn.ExecContext(ctx, `select 1`); lost == nil {
+	if _, lost := c.conn.ExecContext(ctx, `select 1`); lost == nil {
 		return fmt.Errorf("%w: %w", errCommitRefused, err)
 	}
 	return err
 }
 
-func (t *sqlTx) rollback(_ context.Context, isStale bool) error {
-	err := t.Rollback()
-	if errors.Is(err, sql.ErrTxDone) {
-		err = nil
+func (c *sqlConnection) rollback(ctx context.Context) error {
+	if c.tx == nil {
+		return sqldriver.ErrBadConn
 	}
-	if isStale {
-		_ = t.conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // closes it
+
+	err := c.tx.Rollback()
+	if isEndedByFunction(ctx, err) {
+		return errEnded
 	}
-	_ = t.conn.Close()
 	return err
 }
 
+// isEndedByFunction reports whether err means that the function has called Commit or Rollback. database/sql itself ends
+// a transaction only when its context is canceled.
+func isEndedByFunction(ctx context.Context, err error) bool {
+	return errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil
+}
+
+func (c *sqlConnection) release(isStale bool) {
+	if isStale {
+		_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // This closes it.
+	}
+	_ = c.conn.Close() // This returns it to the pool, unless it is closed.
+}
+
 // disconnect waits for a statement that runs with another context, which database/sql cannot interrupt.
-func (t *sqlTx) disconnect() { _ = t.rollback(context.Background(), true) }
+func (c *sqlConnection) disconnect() {
+	_ = c.tx.Rollback()
+	c.release(true)
+}
 
 // checkPooler implements driver.
 func (d sqlDriver) checkPooler(ctx context.Context) error {

@@ -64,7 +64,8 @@ type partLedger[Tx, C any] struct {
 type partRun struct {
 	id     int64 // of the row in :part
 	number int64
-	lock   string // the statement that begins each step
+	lock   int64  // the key of the record's advisory lock
+	guard  string // the statement that begins each step
 
 	// The row, as the run last read or wrote it.
 	steps  int64
@@ -79,25 +80,39 @@ func (l *partLedger[Tx, C]) key() []any { return []any{l.name, l.part.Group.Stri
 
 // Step commits the next step, unless the part is recorded as done.
 func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress string, err error) {
-	err = l.db.retry(ctx, func() (by cause, err error) {
+	var draining <-chan struct{}
+	if call := memberctx.CallOf(ctx); call != nil {
+		draining = call.Draining()
+	}
+	waiting, stop := untilDrain(ctx, draining)
+	defer stop()
+
+	err = l.db.retry(waiting, causeInJob, func() (err error) {
 		if l.run == nil {
-			if l.run, by, err = l.beginRun(ctx); err != nil {
-				return by, err
+			if l.run, err = l.beginRun(waiting); err != nil {
+				return err
 			}
 			l.explain(ctx)
 		}
 		if l.run.isDone {
-			return byFunction, nil
+			return nil
 		}
-		outcome, by, err := l.transact(ctx, l.run)
-		if outcome != committed && outcome != rolledBack {
+
+		result, err := l.transact(ctx, waiting, l.run)
+		if result == unknown {
 			l.run = nil // The next run reads the cursor.
 		}
-		return by, err
+		return err
 	})
+
+	// If the function has committed, it did so without the cursor, and each retry would repeat its effects.
+	if errors.Is(err, errEnded) {
+		return false, "", tenure.Permanent(err)
+	}
 	if err != nil {
 		return false, "", err
 	}
+
 	return l.run.isDone, fmt.Sprintf(stepFormat, l.run.steps) + " " + l.run.cursor, nil
 }
 
@@ -133,12 +148,13 @@ func (l *partLedger[Tx, C]) explain(ctx context.Context) {
 // Done reads the record without taking it over.
 func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
-	err = l.db.retry(ctx, func() (cause, error) {
+	err = l.db.retry(ctx, causeOf, func() error {
 		if err := l.db.driver.row(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
-			return max(byDatabase, causeOf(err)), fmt.Errorf("read the part's record: %w", err)
+			return recordFailed("read the part's record", err)
 		}
-		return byFunction, nil
+		return nil
 	})
+
 	return done, err
 }
 
@@ -146,22 +162,24 @@ func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 func (*partLedger[Tx, C]) Close() error { return nil }
 
 // beginRun replaces the previous run, in any process, waits for its transaction, and reads the cursor.
-func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, cause, error) {
-	begun := &partRun{number: rand.Int64()}
-	locks := l.db.sql(`select xmax from :part where ` + isPart)
-	by, err := l.db.takeOver(ctx, locks, l.key(), func(tx transaction[Tx]) error {
-		return tx.row(ctx, statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
-			on conflict (handler, consumer_group, part) do update set run = excluded.run
-			returning id, steps, coalesce(cast(position as text), ''), done`),
-			append(l.key(), begun.number)}, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
+func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, error) {
+	begun := &partRun{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
+
+	register := statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
+		on conflict (handler, consumer_group, part) do update set run = excluded.run
+		returning id, steps, coalesce(cast(position as text), ''), done`), append(l.key(), begun.number)}
+	err := l.db.takeOver(ctx, begun.lock, func(conn connection[Tx]) error {
+		return conn.row(ctx, register, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
 	})
 	if err != nil {
-		return nil, by, fmt.Errorf("take over the part's record: %w", err)
+		return nil, recordFailed("take over the part's record", err)
 	}
-	begun.lock = l.db.sql(`select 1 from :part where id = $1 and run = $2 and steps = $3 and
+
+	begun.guard = l.db.sql(`select 1 from :part where id = $1 and run = $2 and steps = $3 and ` + holdsLock("$4") + ` and
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
 		` + idleLimit + ` for update`)
-	return begun, byFunction, nil
+
+	return begun, nil
 }
 
 // idleLimit is a condition that aborts its transaction after 10 idle minutes, unless a limit is already set. Otherwise
@@ -171,26 +189,37 @@ const idleLimit = `set_config('idle_in_transaction_session_timeout',
 	coalesce(nullif(current_setting('idle_in_transaction_session_timeout'), '0'), '10min'), true) <> ''`
 
 // transact calls the function in a transaction that also records its cursor.
-func (l *partLedger[Tx, C]) transact(ctx context.Context, run *partRun) (outcome, cause, error) {
+func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, run *partRun) (outcome, error) {
 	at, err := cursor.Decode[C](run.cursor)
 	if err != nil {
-		return rolledBack, byFunction, tenure.Permanent(err)
+		return rolledBack, tenure.Permanent(err)
 	}
+
 	var encoded string
 	var isDone bool
-	lock := statement{run.lock, []any{run.id, run.number, run.steps}}
-	outcome, by, err := l.db.call(ctx, lock, func(tx transaction[Tx]) (err error) {
-		if isDone, err = l.step(ctx, tx.tx(), l.part, at); err != nil {
+	guard := statement{run.guard, []any{run.id, run.number, run.steps, run.lock}}
+	result, err := l.db.call(ctx, waiting, guard, func(conn connection[Tx], tx Tx) (err error) {
+		if isDone, err = l.step(ctx, tx, l.part, at); err != nil {
 			return err
 		}
 		if encoded, err = cursor.Encode(at); err != nil && !isDone { // A part that is done needs no cursor.
 			return tenure.Permanent(err)
 		}
-		return tx.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
+
+		// If the function has ignored an error, this is the first statement to report it, and that counts as usual.
+		err = conn.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
 			steps = steps + 1 where id = $1 returning id`), []any{run.id, encoded, isDone}}, new(int64))
+		if causeOf(err) != byFunction {
+			return recordFailed("store the cursor", err)
+		}
+		return err
 	})
-	if outcome == committed {
-		run.steps, run.cursor, run.isDone = run.steps+1, encoded, isDone
+
+	if result == committed {
+		run.steps++
+		run.cursor = encoded
+		run.isDone = isDone
 	}
-	return outcome, by, err
+
+	return result, err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -96,7 +97,7 @@ func TestPartsContinue(t *testing.T) {
 		w.requireStep(w.openPart(step), "30")
 		w.finish(first)            // It has not noticed that it was replaced.
 		w.finish(w.openPart(step)) // The process died before etcd knew that the part is done.
-		require.Equal(t, map[string]int{"pgx": 5, "database/sql": 4}[c.name], calls, "pgx sends the guard late")
+		require.Equal(t, 4, calls)
 		w.requireRows(partRows)
 	})
 }
@@ -185,6 +186,33 @@ func TestUnusableCursorsArePermanentErrors(t *testing.T) {
 	require.ErrorContains(t, step("rows"), "stored cursor 10")
 	require.ErrorContains(t, step("binary"), "UTF-8")
 	w.requireRows(10)
+}
+
+// A mistake in the function's SQL counts in a job. What a restore can cause does not, and neither does the record.
+func TestStep_MistakesInSQLCount(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newJob(t, c)
+		db := w.open()
+		step := func(statement string, mark func(error) error) error {
+			_, _, err := db.partLedger("rows", w.part(), func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
+				return true, mark(do(ctx, statement))
+			}).Step(t.Context())
+			require.Error(t, err, statement)
+			return err
+		}
+		unmarked := func(err error) error { return err }
+
+		require.False(t, isTransient(step(`select note from rows`, unmarked)))
+		require.False(t, isTransient(step(`select from where`, unmarked)))
+		require.True(t, isTransient(step(`select note from rows`, tenure.Transient)))
+		require.True(t, isTransient(step(`table audit`, unmarked)))
+		require.True(t, isTransient(step(`create table archive.audit ()`, unmarked)))
+		require.True(t, isTransient(step(`set local role pg_monitor; table rows`, unmarked)))
+
+		require.True(t, isTransient(step(`alter table tenure_part drop column done`, unmarked)), "the cursor's update")
+		w.exec(`alter table tenure_part drop column steps`)
+		require.True(t, isTransient(step(`select 1`, unmarked)), "the takeover")
+	})
 }
 
 // The response to the COMMIT of a step is lost.

@@ -2,45 +2,150 @@ package exactlyonce
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// takeOver starts a run with a transaction in which f replaces the rows of the previous run. locks selects the xmax of
-// the rows that the previous run's transactions may have locked. If they block the takeover, it terminates the ones
-// whose process is paused or disconnected. Nothing else terminates transactions, so a function may otherwise pause
-// between statements.
-func (db *Database[Tx]) takeOver(
-	ctx context.Context, locks string, args []any, f func(tx transaction[Tx]) error,
-) (cause, error) {
-	for waits := 1; ; waits++ {
-		if ctx.Err() != nil { // Another process may own the partition, and must not be interrupted.
-			return byDatabase, context.Cause(ctx)
+// A takeover starts a run. It has to wait for the previous run's transactions, but Postgres keeps one open for hours if
+// its process is paused or its connection is half-open. There is one rule for that: a takeover that has been blocked for
+// 5 s terminates the transactions on its record, whatever they are doing.
+//
+// To be recognizable, each transaction on a record takes a shared advisory lock for that record in its first statement.
+// The lock blocks nothing. It only shows in pg_locks which backends are ours, so that a backup or a migration is never
+// terminated, even if it is what blocks the takeover. Because the lock ends with the transaction, this also works
+// through a pooler in transaction mode.
+
+const (
+	// terminateAfter is how long a takeover is blocked before it terminates transactions.
+	terminateAfter = 5 * time.Second
+
+	// lockTimeout limits each try of a takeover. Between tries, other takeovers can use the connection, which may be the
+	// only free one in the pool.
+	lockTimeout = time.Second
+
+	lockNotAvailable = "55P03"
+)
+
+// lockOf returns the key of a record's advisory lock. table is qualified with its schema, and Postgres keeps the locks
+// of different databases apart.
+func lockOf(table string, key ...string) int64 {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %q", table, key))
+	return int64(binary.BigEndian.Uint64(sum[:])) //nolint:gosec // Any 64 bits are a valid key.
+}
+
+// holdsLock returns a condition that takes the advisory lock in the given parameter. Postgres evaluates the conditions
+// of a statement before it locks the row, so no transaction holds a row of the record without the advisory lock.
+func holdsLock(parameter string) string {
+	return `pg_try_advisory_xact_lock_shared(` + parameter + `)`
+}
+
+// takeOver calls f in a transaction, in which f replaces the rows of the previous run. ctx must be canceled when this
+// process no longer owns the partition.
+func (db *Database[Tx]) takeOver(ctx context.Context, lock int64, f func(conn connection[Tx]) error) error {
+	if err := db.tryTakeOver(ctx, lock, 0, f); !isBlocked(err) {
+		return err
+	}
+
+	// The holders are listed now, and not when they are terminated. Otherwise this process could check that it still
+	// owns the partition, be paused for a minute, and then terminate the next owner's transactions.
+	holders, err := db.listHolders(ctx, lock)
+	if err != nil {
+		return err
+	}
+	if err := db.tryTakeOver(ctx, lock, terminateAfter-lockTimeout, f); !isBlocked(err) {
+		return err
+	}
+
+	// Even if this role may not terminate them, they may still end by themselves.
+	refusal := db.terminate(ctx, lock, holders)
+	err = db.tryTakeOver(ctx, lock, terminateAfter, f)
+
+	switch {
+	case !isBlocked(err):
+		return err
+	case refusal != nil:
+		return fmt.Errorf("a transaction of the previous owner has not ended (to terminate it, use the same Postgres user "+
+			"in all processes, or grant pg_signal_backend): %w", refusal)
+	default:
+		return fmt.Errorf("another transaction locks the record, such as a migration or a restore: %w", err)
+	}
+}
+
+// tryTakeOver tries the transaction of a takeover, and repeats it for the given duration while it is blocked.
+func (db *Database[Tx]) tryTakeOver(
+	ctx context.Context, lock int64, duration time.Duration, f func(conn connection[Tx]) error,
+) error {
+	// With a statement_timeout below lockTimeout, the takeover would never find out that it is blocked.
+	guard := statement{
+		sql: `select set_config('lock_timeout', $2, true), set_config('statement_timeout', '0', true)
+			where ` + holdsLock("$1"),
+		args: []any{lock, lockTimeout.String()},
+	}
+
+	for deadline := time.Now().Add(duration); ; {
+		if ctx.Err() != nil { // Another process may own the partition, and its run must not be replaced.
+			return context.Cause(ctx)
 		}
-		outcome, by, err := db.transact(ctx, statement{sql: `select set_config('lock_timeout', '1s', true)`}, f)
-		if outcome == committed {
-			return byFunction, nil
-		}
-		if codeOf(err) != lockNotAvailable {
-			return max(by, byDatabase), err
-		}
-		if waits == maxWaits { // Operators see the reason, and the next try waits again.
-			return byDatabase, fmt.Errorf("a transaction of the previous owner has not ended: %w", err)
-		}
-		if err := db.driver.row(ctx, statement{terminateIdle + locks + ")", args}, new(int)); err != nil {
-			return byDatabase, fmt.Errorf("terminate an idle transaction: %w", err)
+
+		_, err := db.transact(ctx, ctx, guard, func(conn connection[Tx], _ Tx) error { return f(conn) })
+		if !isBlocked(err) || !time.Now().Before(deadline) {
+			return err
 		}
 	}
 }
 
-const (
-	lockNotAvailable = "55P03"
-	maxWaits         = 10 // of a second each
-)
+func isBlocked(err error) bool { return codeOf(err) == lockNotAvailable }
 
-// terminateIdle terminates transactions that lock the rows and have been idle for 5 s, found by the rows' xmax. It
-// requires the same Postgres user, or the role pg_signal_backend.
-const terminateIdle = `select count(pg_terminate_backend(a.pid))
-	from pg_locks l join pg_stat_activity a on a.pid = l.pid
-	where l.locktype = 'transactionid' and l.mode = 'ExclusiveLock' and l.granted
-		and a.state like 'idle in transaction%' and a.state_change < clock_timestamp() - interval '5 s'
-		and l.transactionid in (`
+// fromHolders selects the backends that hold the advisory lock $1. pg_locks splits the key into two halves. Unlike
+// pg_stat_activity, it shows the transactions of all roles to every role.
+const fromHolders = `from pg_locks
+	where locktype = 'advisory' and mode = 'ShareLock' and granted and objsubid = 1
+		and (cast(classid as bigint) << 32 | cast(objid as bigint)) = $1
+		and database = (select oid from pg_database where datname = current_database())`
+
+// holderID identifies a transaction in pg_locks. A process ID is not enough, because a pool reuses its backends.
+const holderID = `concat(pid, ':', virtualtransaction)`
+
+// listHolders returns the holderID of each transaction that holds a record's advisory lock.
+func (db *Database[Tx]) listHolders(ctx context.Context, lock int64) ([]string, error) {
+	var holders string
+	query := statement{`select coalesce(string_agg(` + holderID + `, ' '), '') ` + fromHolders, []any{lock}}
+	if err := db.driver.row(ctx, query, &holders); err != nil {
+		return nil, fmt.Errorf("list the transactions on the record: %w", err)
+	}
+
+	return strings.Fields(holders), nil
+}
+
+// terminate terminates those of the listed transactions that are still open. It requires their Postgres user, or the
+// role pg_signal_backend. It tries all of them, and returns the last error.
+func (db *Database[Tx]) terminate(ctx context.Context, lock int64, holders []string) (last error) {
+	// An aggregate's argument is evaluated only for the rows that have passed all conditions.
+	const query = `select count(pg_terminate_backend(pid)) ` + fromHolders + ` and ` + holderID + ` = $2`
+
+	for _, holder := range holders {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+
+		var terminated int
+		if err := db.driver.row(ctx, statement{query, []any{lock, holder}}, &terminated); err != nil {
+			last = err
+		}
+
+		if run := memberctx.RunOf(ctx); run != nil && terminated > 0 {
+			backend, _, _ := strings.Cut(holder, ":")
+			run.Log().Warn("terminated a transaction of the previous run",
+				zap.String("partition", run.Ownership().PartitionID), zap.String("backend", backend))
+		}
+	}
+
+	return last
+}

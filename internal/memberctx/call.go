@@ -24,9 +24,9 @@ type Call interface {
 	Mark(at tenure.Position)
 }
 
-// ErrStopped is the result of a [Call] that stopped midway because of a drain. Its part is not done, but the call has
-// not failed.
-var ErrStopped = errors.New("stopped before the part was done")
+// ErrStopped is the result of a [Call], or of a ledger's Apply, that stopped early because of a drain. Its work is left
+// to the next owner, but the call has not failed.
+var ErrStopped = errors.New("stopped before the work was done")
 
 type callKey struct{}
 

@@ -27,6 +27,10 @@ type Env struct {
 	// deduplicated.
 	Duplicates func(events int, first, last int64)
 
+	// Draining is closed when the partition should be released. A ledger whose Apply is still waiting to start its work
+	// then returns [ErrStopped]. It is nil in Stream.Partitions.
+	Draining <-chan struct{}
+
 	// Fatal makes the consumer drain and leave. Consumer.Run then returns err.
 	Fatal func(err error)
 }
