@@ -21,7 +21,8 @@ import (
 // clears the summary.
 type Ledger[T any] interface {
 	// Resume is called first. It reads the record for the given stream generation (see [tenure.Position.Generation]).
-	// The events that follow may belong to a different generation.
+	// If the partition has no record for that generation, it must read the most recent record that it has: after a reset,
+	// the consumer may not know the generation. The events that follow may belong to yet another generation.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
 	Resume(ctx context.Context, generation string) error

@@ -26,6 +26,7 @@ type database struct {
 
 	mu       sync.Mutex
 	id, name string
+	latest   string         // the generation of the applied events
 	applied  map[int64]bool // by sequence number; false for a gap
 	rejects  func(n int64) bool
 	resumes  int
@@ -114,6 +115,9 @@ func (l *ledger) Resume(_ context.Context, generation string) error {
 	defer l.mu.Unlock()
 	l.resumes++
 	l.generation, l.knows = generation, maps.Clone(l.applied)
+	if len(l.applied) > 0 { // There is only one record to fall back to.
+		l.generation = l.latest
+	}
 	return nil
 }
 
@@ -140,6 +144,7 @@ func (l *ledger) Apply(ctx context.Context, events []event) error {
 	}
 	if l.knows = maps.Clone(l.applied); len(events) > 0 {
 		l.generation = events[0].Position.Generation()
+		l.latest = l.generation
 	}
 	return l.record(ctx, events)
 }

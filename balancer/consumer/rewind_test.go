@@ -254,6 +254,23 @@ func TestARewindWarnsIfItUndoesAResetToAnOffset(t *testing.T) {
 	})
 }
 
+// A reset clears the mark, and the next start stores a new one, even if no event arrives to reveal the generation.
+func TestResume_RestoreAfterResetIsNoticedWhileIdle(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		db := newDatabase(w)
+		db.consume(taggedCursors(3), options{})
+		restore := db.backup()
+		db.consume(taggedCursors(9), options{})
+
+		w.rewrite(8)
+		db.consume(taggedCursors(9), options{})
+		restore()
+
+		db.consume(taggedCursors(12), options{})
+		require.Equal(t, upTo(12), db.effects())
+	})
+}
+
 // A rewind and a reset fetch from the beginning, and omit the events up to their position.
 func TestCursorsWithoutTheGenerationRewind(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {

@@ -281,7 +281,9 @@ func TestEvents_OutageSkipsNoEvent(t *testing.T) {
 // neither start nor fail, and the next process does their work.
 func TestDrain_WaitingCallsAreHandedBack(t *testing.T) {
 	ids := []string{"0", "1", "2", "3"}
-	type member interface{ Run(ctx context.Context) error }
+	type member interface {
+		Run(ctx context.Context) error
+	}
 
 	// work is what a function does. It gets the partition or part.
 	type work func(ctx context.Context, do execute, id string) error

@@ -49,21 +49,31 @@ const (
 
 var errNoIdentity = errors.New("table tenure_identity is empty: finish the restore, or execute exactlyonce.Schema")
 
-// findRecord returns the identity of the tables, and reports whether a run has ever begun.
-func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (identity string, has bool, _ error) {
-	err := db.driver.row(ctx, statement{db.sql(`select cast(i.id as text), found.has
-		from (select exists (select from :stream s
-			where s.handler = $1 and s.consumer_group = $2 and s.partition = $3 and s.generation = $4)) found (has),
-			:identity i`), key.args()},
-		&identity, &has)
+// foundRecord is the result of [Database.findRecord].
+type foundRecord struct {
+	identity string // of the tables
+
+	key    recordKey // the key that was asked for, or that of another generation
+	exists bool      // a run has begun on that record
+}
+
+// findRecord finds the record with the given key, or else the partition's most recent record of another generation.
+func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (foundRecord, error) {
+	query := statement{db.sql(`select cast(i.id as text), coalesce(s.generation, $4), s.generation is not null
+		from (select generation from :stream where handler = $1 and consumer_group = $2 and partition = $3
+			order by generation = $4 desc, id desc limit 1) s
+		right join :identity i on true`), key.args()}
+
+	found := foundRecord{key: key}
+	err := db.driver.row(ctx, query, &found.identity, &found.key.generation, &found.exists)
 	if errors.Is(err, errNoRows) {
 		err = errNoIdentity
 	}
 	if err != nil {
-		return "", false, recordFailed("find the partition's record", err)
+		return foundRecord{}, recordFailed("find the partition's record", err)
 	}
 
-	return identity, has, nil
+	return found, nil
 }
 
 // storage is an SQL expression that builds the condition that a row of :events is still in the same file on the same

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/job"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -236,6 +237,89 @@ func TestAConsumerFillsTheGapAfterARestore(t *testing.T) {
 		w.exec(`delete from tenure_stream where partition = '1'; delete from effects where event / 1000 = 1`)
 		grow(60, 40, 20)
 	})
+}
+
+// After a reset, the checkpoint does not tell the generation of the events: either it has none, or only the pages have
+// one. The partition starts and stays idle, and then the database is restored.
+func TestResume_RestoreAfterResetIsNoticed(t *testing.T) {
+	t.Parallel()
+	for name, generations := range map[string]struct{ ofEvents, ofReset string }{
+		"only events have a generation":        {ofEvents: "first"},
+		"only the checkpoint has a generation": {ofReset: "first"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, clients()[0])
+			etcd, a := w.startEtcd(), w.start("a")
+			handler := a.db.events("effects", 5, a.apply)
+			reading := make(chan struct{}, 1)
+			stream := func(length int64) consumer.Stream[int64] {
+				return consumer.Poll(w.group, balancer.Fixed("0"), 10*time.Millisecond,
+					func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], _ error) {
+						select {
+						case reading <- struct{}{}:
+						default:
+						}
+						for _, e := range span(after.SequenceNumber()+1, length-1) {
+							e.Position = e.Position.WithGeneration(generations.ofEvents)
+							page.Events = append(page.Events, e)
+						}
+						return page, nil
+					})
+			}
+
+			w.consume(etcd, stream(3), handler, consumer.Options{}, 3)
+			restore := w.dump()
+			w.consume(etcd, stream(9), handler, consumer.Options{}, 9)
+			w.reset(etcd, tenure.At(8).WithGeneration(generations.ofReset))
+
+			<-reading
+			_, stop := w.run(etcd, stream(9), handler, consumer.Options{})
+			<-reading // The ledger has resumed.
+			stop()
+
+			restore()
+			w.consume(etcd, stream(12), handler, consumer.Options{}, 12)
+			w.requireEffects(12)
+		})
+	}
+}
+
+// reset replaces the checkpoint of partition 0, as "tenure checkpoint reset" does.
+func (w *world) reset(etcd *clientv3.Client, to tenure.Position) {
+	w.t.Helper()
+	records, err := groups.Open(etcd, "", zap.NewNop())
+	require.NoError(w.t, err)
+	defer records.Close()
+	mirror, err := records.Watch(w.t.Context(), w.group, &groups.WatchOptions{Checkpoints: true})
+	require.NoError(w.t, err)
+	defer mirror.Close()
+
+	checkpoints := []tenure.Checkpoint{{Group: w.group, PartitionID: "0", Position: to}}
+	require.NoError(w.t, records.RewriteCheckpoints(w.t.Context(), mirror.Snapshot(), checkpoints, nil))
+}
+
+// The backup has only the record of the stream before its recreation, which the ledger falls back to. All events of the
+// new stream are lost, although that record has the same numbers.
+func TestResume_BackupPredatesGeneration(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, clients()[0])
+	a := w.start("a")
+	a.generation = "first"
+	require.NoError(t, a.handle(0, 9))
+	w.exec(`truncate effects`)
+	restore := w.dump()
+
+	recreated := span(0, 4)
+	for i := range recreated {
+		recreated[i].Position = recreated[i].Position.WithGeneration("second")
+	}
+	etcd, stream := w.startEtcd(), w.stream(map[string][]event{"0": recreated})
+	w.consume(etcd, stream, a.db.events("effects", 5, a.apply), consumer.Options{}, 5)
+
+	restore()
+	w.consume(etcd, stream, a.db.events("effects", 5, a.apply), consumer.Options{}, 5)
+	w.requireEffects(5)
 }
 
 // loggedJob runs a job with one part at a time, and returns its log.
