@@ -56,9 +56,12 @@ func (d *delivery[T]) intoSink() error {
 }
 
 // flush makes the events written to the sink durable. No handler call runs concurrently.
-func (d *delivery[T]) flush() error {
+func (d *delivery[T]) flush() error { return d.flushWith(0) }
+
+// flushWith is flush for a sink that has also accepted some events that are not counted as handled yet.
+func (d *delivery[T]) flushWith(uncounted int) error {
 	d.mu.Lock()
-	events, after := d.handled-d.durable, d.latest.Position
+	events, after := d.handled-d.durable+uncounted, d.latest.Position
 	d.mu.Unlock()
 	if events == 0 {
 		return nil

@@ -1,0 +1,96 @@
+package consumer
+
+import (
+	"fmt"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/balancer/consumer/internal/schedule"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A reset can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator who replays
+// the skipped events would apply it twice.
+
+// loadSkipped reads the records of the partition's skipped events. If that fails, it halts the delivery.
+func (d *delivery[T]) loadSkipped() {
+	records, err := d.run.Records().ListSkippedOf(d.stopping, d.group, d.partition.ID)
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	switch {
+	case d.stopping.Err() != nil:
+		d.halt(nil) // No call has started, and none may without the records.
+		return
+	case err != nil:
+		d.halt(fmt.Errorf("list the skipped events: %w", err))
+		return
+	}
+
+	d.skipped = make(map[int64]groups.SkippedEvent)
+	for _, event := range records {
+		isSameStream := event.Stream == d.start.Generation()
+
+		switch {
+		case !isSameStream || event.SequenceNumber > d.start.SequenceNumber():
+			event.Error = "" // It is not needed, and may be 1 KiB.
+			d.skipped[event.SequenceNumber] = event
+
+		case event.SequenceNumber == d.start.SequenceNumber():
+			// The previous owner stopped at a skip. Without its count, every deployment, crash and move would reset
+			// MaxConsecutiveSkips.
+			d.skips = max(event.InARow, 0)
+		}
+	}
+}
+
+// skippedAmong returns the records of those events that were skipped before.
+func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedEvent) {
+	if len(d.skipped) == 0 {
+		return nil
+	}
+
+	for i := range events {
+		at := events[i].Position
+		record, exists := d.skipped[at.SequenceNumber()]
+
+		// A recreated stream uses the same numbers for other events. A skip by an operator records no offset.
+		isSameOffset := record.Offset == "" || string(record.Offset) == at.Offset()
+		if exists && record.Stream == at.Generation() && isSameOffset {
+			records = append(records, record)
+		}
+	}
+
+	return records
+}
+
+// succeededAfterSkip is [delivery.succeeded] for a call with events that were skipped before. It writes the first
+// checkpoint that covers them, and deletes their records in the same transaction.
+//
+// The deletion cannot wait for a later checkpoint. If the member stored a mark in between and then crashed, the next
+// owner would start after the events, and their records would stay.
+func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
+	if d.sink != nil {
+		if err := d.flushWith(len(call.Events)); err != nil {
+			return err
+		}
+	}
+
+	deletions := make([]clientv3.Op, len(records))
+	for i, record := range records {
+		deletions[i] = d.run.Records().DeleteSkipped(record)
+	}
+
+	complete := func() {
+		d.countSuccess(call)
+		d.durable = d.handled
+	}
+	if err := d.checkpoint(complete, deletions...); err != nil {
+		return err
+	}
+
+	signal(d.taken)
+	d.mark() // Unlike a checkpoint, a mark tells the member that work has succeeded.
+	return nil
+}

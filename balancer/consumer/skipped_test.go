@@ -1,0 +1,132 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// skipAndReset consumes a stream of ten events, skips the bad ones, and resets the checkpoint to a position.
+func (w *world) skipAndReset(s stream, to int64, bad ...int64) {
+	w.t.Helper()
+	p := w.start(s, w.each(failsAt(tenure.Permanent(errBroken), bad...)), options{})
+	w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 9 })
+	require.NoError(w.t, p.stop())
+	require.Equal(w.t, bad, w.skipped())
+
+	w.rewrite(to)
+	w.done = nil
+}
+
+// Events 1, 4 and 7 were skipped. The reset leaves out 1, and 7 fails again.
+func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
+	t.Parallel()
+	work := failsAt(tenure.Permanent(errBroken), 7)
+	batch := func(w *world) handler {
+		return consumer.Batch(5, 0, func(ctx context.Context, events []event) error {
+			defer clear(events) // The slice belongs to the handler.
+			if slices.ContainsFunc(events, func(e event) bool { return work(e.Value) != nil }) {
+				return tenure.Permanent(errBroken)
+			}
+			return w.record(ctx, events)
+		})
+	}
+
+	for name, test := range map[string]struct {
+		handler     func(w *world) handler
+		concurrency int
+	}{
+		"Each":         {func(w *world) handler { return w.each(work) }, 1},
+		"Batch":        {batch, 1},
+		"concurrently": {batch, 4},
+		"Into":         {func(w *world) handler { return (&files{world: w, write: work}).handler() }, 1},
+		"WithLedger": {func(w *world) handler {
+			db := newDatabase(w)
+			db.reject(7)
+			return db.handler()
+		}, 1},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			w.skipAndReset(backlog(10, keys(3)), 2, 1, 4, 7)
+
+			p := w.start(backlog(10, keys(3)), test.handler(w), options{Concurrency: test.concurrency, SkipAfter: 1})
+			w.await("the record is deleted", func() bool { return !slices.Contains(w.skipped(), 4) })
+			require.Contains(t, w.handled(), int64(4))
+
+			w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 9 })
+			require.NoError(t, p.stop())
+			require.Equal(t, []int64{1, 7}, w.skipped())
+			require.ElementsMatch(t, []int64{3, 4, 5, 6, 8, 9}, w.handled())
+		})
+	}
+}
+
+// Another event has the number of the skipped one.
+func TestSkipped_RecordOfAnotherEventStays(t *testing.T) {
+	t.Parallel()
+	for name, with := range map[string]func(tenure.Position, string) tenure.Position{
+		"generation": tenure.Position.WithGeneration,
+		"offset":     tenure.Position.WithOffset,
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			streamOf := func(day string) stream {
+				return backlog(10, func(e *event) { e.Position = with(e.Position, day) })
+			}
+			w.skipAndReset(streamOf("monday"), -1, 4)
+
+			p := w.start(streamOf("tuesday"), w.each(nil), options{})
+			w.awaitHandled(10)
+			require.NoError(t, p.stop())
+			require.Equal(t, []int64{4}, w.skipped())
+		})
+	}
+}
+
+// rejectSkipRecords makes etcd reject transactions on the records of skipped events, until accepts is set.
+func (w *world) rejectSkipRecords() (accepts *atomic.Bool) {
+	accepts = new(atomic.Bool)
+	reject := grpc.WithChainUnaryInterceptor(func(
+		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+		options ...grpc.CallOption,
+	) error {
+		txn, ok := request.(*etcdserverpb.TxnRequest)
+		if ok && !accepts.Load() && strings.Contains(txn.String(), "/aside/") {
+			return rpctypes.ErrGRPCRequestTooLarge
+		}
+		return invoke(ctx, method, request, reply, conn, options...)
+	})
+
+	w.dial = append(w.dial, func(c *clientv3.Config) { c.DialOptions = append(c.DialOptions, reject) })
+	return accepts
+}
+
+// If etcd rejects the deletion, no other checkpoint covers the event. Its record would stay forever.
+func TestSkipped_EventIsNotCoveredWithoutDeletion(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.skipAndReset(backlog(10), -1, 3)
+		accepts := w.rejectSkipRecords()
+
+		p := w.start(backlog(10), w.each(nil), options{Concurrency: 4})
+		pass(time.Minute)
+		require.NoError(t, p.stop())
+		require.Less(t, w.checkpoint().SequenceNumber, int64(3))
+		require.Equal(t, []int64{3}, w.skipped())
+
+		accepts.Store(true)
+		w.start(backlog(10), w.each(nil), options{Concurrency: 4})
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 9 })
+		require.Empty(t, w.skipped())
+	})
+}
