@@ -4,6 +4,7 @@ package exactlyonce_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -16,17 +17,90 @@ import (
 )
 
 // commitBreaker is a proxy in front of Postgres that breaks some connections at a COMMIT. The client then does not know
-// whether the COMMIT was applied.
+// whether the COMMIT was applied. On request, it also leaves connections half-open.
 type commitBreaker struct {
 	target      atomic.Pointer[string] // of new connections
 	connections sync.WaitGroup
 
-	commits, lostAnswers, lostCommits, lateCommits atomic.Int64
+	// abandonAt holds a channel for each moment at which the next connection is to be left half-open. It is closed when
+	// Postgres has ended that connection.
+	abandonAt [moments]atomic.Pointer[chan struct{}]
+
+	commits, lostAnswers, lostCommits, lateCommits, halfOpen atomic.Int64
 }
 
-// maxDelay is longer than the 5 s after which the next run aborts an idle transaction, so only some late COMMITs
-// succeed.
+// moment is a point in a transaction at which its backend holds locks and waits for the client.
+type moment int
+
+const (
+	beforeCommit moment = iota
+	inCopy
+	inTakeover // before its COMMIT
+	moments
+)
+
+// maxDelay is longer than the 5 s after which the next run terminates a transaction, so only some late COMMITs succeed.
 const maxDelay = 9 * time.Second
+
+// leaveHalfOpen breaks a connection at each moment, for the client only, and waits until their backends are terminated.
+// Nothing else must end them meanwhile, such as a restart of Postgres.
+func (b *commitBreaker) leaveHalfOpen() error {
+	var ended [moments]chan struct{}
+	for m := range moments {
+		ended[m] = make(chan struct{})
+		b.abandonAt[m].Store(&ended[m])
+	}
+
+	late := time.After(waitTimeout)
+	for m, name := range [moments]string{"before a COMMIT", "in a COPY", "in a takeover"} {
+		select {
+		case <-ended[m]:
+		case <-late:
+			if b.abandonAt[m].Load() != nil {
+				return fmt.Errorf("no connection was %s within %v", name, waitTimeout)
+			}
+			return fmt.Errorf("a backend that was left %s was not terminated within %v", name, waitTimeout)
+		}
+	}
+
+	return nil
+}
+
+// conversation follows the requests of one connection.
+type conversation struct {
+	isTakeover bool
+	isForeign  bool // the transaction is not on a record: a starting process checks for a pooler
+}
+
+// momentOf returns the moment at which a request is sent, if it is one of them.
+func (c *conversation) momentOf(request []byte) (_ moment, is bool) {
+	const copyData = 'd'
+
+	switch {
+	case bytes.Contains(request, []byte("\x00\x00\x00\x021s")): // a takeover's lock_timeout, as a parameter
+		c.isTakeover = true
+	case bytes.Contains(request, []byte("begin\x00")):
+		c.isForeign = true
+	case bytes.Contains(request, []byte("rollback\x00")):
+		*c = conversation{}
+	case request[0] == copyData:
+		return inCopy, true
+	case isCommit(request):
+		was := *c
+		*c = conversation{}
+		if was.isTakeover {
+			return inTakeover, true
+		}
+		return beforeCommit, !was.isForeign
+	}
+
+	return 0, false
+}
+
+func isCommit(request []byte) bool {
+	const simpleQuery = 'Q'
+	return request[0] == simpleQuery && bytes.HasSuffix(request, []byte("commit\x00"))
+}
 
 func breakCommits(t *testing.T) (b *commitBreaker, address string) {
 	t.Helper()
@@ -71,12 +145,25 @@ func (b *commitBreaker) forward(client net.Conn) {
 		_ = client.Close()
 		_, _ = io.Copy(io.Discard, server)
 	})
+
+	var seen conversation
 	for request := make([]byte, 64<<10); ; {
 		n, err := client.Read(request)
 		if err != nil {
 			return
 		}
-		if bytes.Contains(request[:n], []byte("commit\x00")) {
+
+		if m, is := seen.momentOf(request[:n]); is {
+			if ended := b.abandonAt[m].Swap(nil); ended != nil {
+				b.halfOpen.Add(1)
+				_ = client.Close()
+				<-answered // until Postgres closes the connection
+				close(*ended)
+				return
+			}
+		}
+
+		if isCommit(request[:n]) {
 			b.commits.Add(1)
 			switch dice := rand.IntN(1000); {
 			case dice < 20: // The answer is lost.

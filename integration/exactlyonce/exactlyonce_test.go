@@ -19,6 +19,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
@@ -39,9 +40,11 @@ const (
 	pause = 12 * time.Second
 )
 
-// fleet is a set of consumer processes. Half of them use pgx, and the other half database/sql.
+// fleet is a set of consumer processes. Half of them use pgx, and the other half database/sql. One of each kind has a
+// lock_timeout, and the other waits for locks without limit.
 type fleet struct {
 	t         *testing.T
+	database  string // its URL
 	env       []string
 	consumers [4]*child.Process
 }
@@ -55,7 +58,11 @@ func (f *fleet) start(i int) {
 	require.NoError(f.t, err)
 	defer func() { _ = log.Close() }() // The process has its own copy.
 	cmd := exec.Command(self)
-	cmd.Env = append(append(os.Environ(), f.env...), nameEnv+"="+name, driverEnv+"="+[]string{"pgx", "database/sql"}[i%2])
+	cmd.Env = append(append(os.Environ(), f.env...),
+		nameEnv+"="+name,
+		driverEnv+"="+[]string{"pgx", "database/sql"}[i%2],
+		databaseEnv+"="+f.database+"&lock_timeout="+[]string{"500ms", "0"}[i/2],
+	)
 	cmd.Stdout, cmd.Stderr = log, log
 	f.consumers[i], err = child.Start(name, cmd)
 	require.NoError(f.t, err)
@@ -135,8 +142,8 @@ func (d *database) switchOver() error {
 	return nil
 }
 
-// migrate locks both tables that the functions use, adds a column to one, and replaces the other, which is missing in
-// the meantime.
+// migrate locks the record, as VACUUM FULL does. It then locks two tables that the functions use, adds a column to one,
+// and replaces the other, which is missing in the meantime.
 func (d *database) migrate() error {
 	ctx := context.Background()
 	db, err := pgx.Connect(ctx, d.primary.URL("postgres"))
@@ -146,7 +153,7 @@ func (d *database) migrate() error {
 	defer func() { _ = db.Close(ctx) }()
 	d.migrations++
 	for _, statement := range []string{
-		`set lock_timeout = 0`,
+		`begin; lock table tenure_events, tenure_part; select pg_sleep(2); commit`,
 		fmt.Sprintf(`begin; lock table effects, rows; alter table effects add column more_%d int`, d.migrations),
 		`select pg_sleep(3)`,
 		`commit`,
@@ -162,8 +169,8 @@ func (d *database) migrate() error {
 }
 
 // Consumers are killed, paused and stopped. Postgres crashes, its primary is switched, tables are locked or missing,
-// and COMMITs or their answers are lost or late. With durationEnv, the database is also restored, in three ways. Each
-// event has one effect, and each row of a job is there once.
+// COMMITs or their answers are lost or late, and connections are left half-open. With durationEnv, the database is also
+// restored, in three ways. Each event has its effects once, and each row of a job is there once.
 //
 //nolint:gocognit // The faults read best as one script.
 func TestEffectsHappenOnce(t *testing.T) {
@@ -180,7 +187,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 	d.primary, err = pgtest.New()
 	require.NoError(t, err)
 	_, err = pgtest.Open(t, d.primary.URL("postgres")).ExecContext(t.Context(),
-		exactlyonce.Schema+";"+schema+"; alter database postgres set lock_timeout = '1s'")
+		exactlyonce.Schema+";"+schema)
 	require.NoError(t, err)
 	require.NoError(t, d.primary.AwaitStandby())
 	d.standby, err = d.primary.NewStandby()
@@ -198,11 +205,11 @@ func TestEffectsHappenOnce(t *testing.T) {
 	if duration == 0 {
 		require.NoError(t, os.Truncate(quota, int64(rows)))
 	}
-	f := &fleet{t: t, env: []string{
+	etcd := etcdtest.Start(t)
+	f := &fleet{t: t, database: pgtest.URL(address, "postgres"), env: []string{
 		quotaEnv + "=" + quota,
 		hubEnv + "=" + hub.HubConnectionString(),
-		etcdEnv + "=" + strings.Join(etcdtest.Start(t).Endpoints(), ","),
-		databaseEnv + "=" + pgtest.URL(address, "postgres"),
+		etcdEnv + "=" + strings.Join(etcd.Endpoints(), ","),
 		rowsEnv + "=" + strconv.Itoa(rows),
 	}}
 	for i := range f.consumers {
@@ -263,6 +270,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 			sendDuring(fault)
 			sendDuring(wait(time.Second + time.Duration(random.Int64N(int64(2*time.Second)))))
 		}
+		sendDuring(d.address.leaveHalfOpen)
 		if duration == 0 {
 			break
 		}
@@ -291,14 +299,43 @@ func TestEffectsHappenOnce(t *testing.T) {
 		<-time.After(100 * time.Millisecond)
 	}
 	f.stop() // Paused calls and late COMMITs have ended.
+	requireEvents(t, db, sent)
+	requireRows(t, db, rows)
+
+	// With a primary key, a repeated event would be rejected and skipped, and leave no trace in the tables.
+	records, err := etcd.Client(t).Get(t.Context(), "/", clientv3.WithPrefix())
+	require.NoError(t, err)
+	for _, record := range records.Kvs {
+		require.NotContains(t, string(record.Key), "/aside/", "%s", record.Value)
+	}
+
+	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d half-open connections; "+
+		"%d rows in tenure_events",
+		sent, parts*rows, d.address.commits.Load(), d.address.lostAnswers.Load(), d.address.lostCommits.Load(),
+		d.address.lateCommits.Load(), d.address.halfOpen.Load(), count(t, db, `select count(*) from tenure_events`))
+}
+
+// requireEvents requires that each of the events has had each of its effects once.
+func requireEvents(t *testing.T, db *sql.DB, sent int) {
+	t.Helper()
 	require.Equal(t, sent, count(t, db, `select sum(events) from effects`), "effects")
 	require.Zero(t, count(t, db, `select sum(disorder) from effects`), "events of a key out of order")
 	require.Zero(t, count(t, db, `select count(*) from effects where events <> last / $1 + 1`, keys), "wrong keys")
+
+	require.Equal(t, sent, count(t, db, `select count(*) from copies`), "copied rows")
+	require.Equal(t, sent, count(t, db, `select count(distinct (partition, n)) from copies`), "different copied rows")
+	require.Equal(t, sent, count(t, db, `select count(*) from keyed`), "rows with a primary key")
+
+	shared := count(t, db, `select count(*) from keyed where n % $1 = 0`, sharedEvery)
+	require.Equal(t, shared, count(t, db, `select events from total`), "updates of the shared row")
+}
+
+// requireRows requires that each part of the job has inserted each of its rows once.
+func requireRows(t *testing.T, db *sql.DB, rows int) {
+	t.Helper()
 	require.Equal(t, parts*rows, count(t, db, `select count(*) from rows`), "rows of the job")
 	require.Equal(t, parts*rows, count(t, db, `select count(distinct (part, row)) from rows`), "different rows of the job")
-	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d rows in tenure_events",
-		sent, parts*rows, d.address.commits.Load(), d.address.lostAnswers.Load(), d.address.lostCommits.Load(),
-		d.address.lateCommits.Load(), count(t, db, `select count(*) from tenure_events`))
+	require.Equal(t, parts, count(t, db, `select count(*) from sizes where rows = $1`, rows), "parts of the right size")
 }
 
 func count(t *testing.T, db *sql.DB, query string, args ...any) (n int) {

@@ -63,61 +63,6 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// keys is the number of keys in each partition. Event n has the key n % keys.
-const keys = 20
-
-const schema = `
-	create table effects (
-		partition text, key int, last int, events int, disorder int default 0, primary key (partition, key));
-	create table rows (part text, row int)`
-
-// execute executes a statement in the transaction of a call.
-type execute func(ctx context.Context, statement string, args ...any) error
-
-// apply has an effect that must happen once for each event, in order for each key.
-func apply(ctx context.Context, do execute, events []eventhubs.Event) error {
-	for _, event := range events {
-		var body hubsim.Body
-		if err := json.Unmarshal(event.Value.Body, &body); err != nil {
-			return err
-		}
-		err := do(ctx, `insert into effects as e values ($1, $2, $3, 1) on conflict (partition, key) do update
-			set last = excluded.last, events = e.events + 1,
-				disorder = e.disorder + case when excluded.last = e.last + $4 then 0 else 1 end`,
-			body.Partition, body.N%keys, body.N, keys)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// The parts of the job. Each transaction inserts a few rows of one part.
-const (
-	parts       = 8
-	rowsPerCall = 10
-)
-
-// insertRows inserts the next rows of a part. Each takes 5 ms, so that many transactions are interrupted. Part
-// n may have n + 1 times the quota, so some parts are done while others continue.
-func insertRows(ctx context.Context, do execute, part job.Part, next *int, rows int) (done bool, err error) {
-	quota, err := os.Stat(os.Getenv(quotaEnv))
-	if err != nil {
-		return false, err
-	}
-	n, _ := strconv.Atoi(part.ID) // The test lists them.
-	allowed := min(rows, (n+1)*int(quota.Size()))
-	if *next >= allowed {
-		<-time.After(200 * time.Millisecond)
-	}
-	for end := min(*next+rowsPerCall, allowed); *next < end; *next++ {
-		if err := do(ctx, `insert into rows select $1, $2 from pg_sleep(0.005)`, part.ID, *next); err != nil {
-			return false, err
-		}
-	}
-	return *next == rows, nil
-}
-
 // consume runs the consumer that the environment configures, until SIGTERM.
 func consume() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -135,29 +80,19 @@ func consume() error {
 		}
 		defer pool.Close()
 		return consumeWith(ctx, func() (*exactlyonce.Database[pgx.Tx], error) { return exactlyonce.Pgx(ctx, pool) },
-			func(tx pgx.Tx) execute {
-				return func(ctx context.Context, statement string, args ...any) error {
-					_, err := tx.Exec(ctx, statement, args...)
-					return err
-				}
-			})
+			func(tx pgx.Tx) transaction { return pgxTransaction{tx} })
 	}
 	pool := stdlib.OpenDB(*config.ConnConfig)
 	defer func() { _ = pool.Close() }()
 	pool.SetMaxOpenConns(connections)
 	pool.SetMaxIdleConns(connections)
 	return consumeWith(ctx, func() (*exactlyonce.Database[*sql.Tx], error) { return exactlyonce.SQL(ctx, pool) },
-		func(tx *sql.Tx) execute {
-			return func(ctx context.Context, statement string, args ...any) error {
-				_, err := tx.ExecContext(ctx, statement, args...)
-				return err
-			}
-		})
+		func(tx *sql.Tx) transaction { return sqlTransaction{tx} })
 }
 
-// consumeWith consumes the hub and shares the job. in adapts a transaction of the driver to an execute function.
+// consumeWith consumes the hub and shares the job. in adapts a transaction of the driver.
 func consumeWith[Tx any](
-	ctx context.Context, open func() (*exactlyonce.Database[Tx], error), in func(tx Tx) execute,
+	ctx context.Context, open func() (*exactlyonce.Database[Tx], error), in func(tx Tx) transaction,
 ) error {
 	var db *exactlyonce.Database[Tx]
 	for db == nil { // Postgres may have crashed.
