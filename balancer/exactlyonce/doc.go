@@ -6,12 +6,11 @@
 //	...
 //	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond,
 //		func(ctx context.Context, tx pgx.Tx, events []consumer.Event[Order]) error {
+//			batch := &pgx.Batch{} // One round trip for all events. tx.Exec would need one for each.
 //			for _, event := range events {
-//				if _, err := tx.Exec(ctx, `insert into orders …`, …); err != nil {
-//					return err
-//				}
+//				batch.Queue(`insert into orders …`, …)
 //			}
-//			return nil
+//			return tx.SendBatch(ctx, batch).Close()
 //		})
 //	c, err := consumer.New(etcd, stream, handler, nil)
 //	...

@@ -16,9 +16,11 @@ import (
 
 type order struct{ Customer, Pieces int }
 
-func regionOf(ctx context.Context, pool *pgxpool.Pool, customer int) (region string, err error) {
-	err = pool.QueryRow(ctx, `select region from customers where id = $1`, customer).Scan(&region)
-	return region, err
+// regionsOf returns the regions of customers, in one query.
+func regionsOf(ctx context.Context, pool *pgxpool.Pool, customers []int) (regions map[int]string, err error) {
+	err = pool.QueryRow(ctx, `select json_object_agg(id, region) from customers where id = any($1)`, customers).
+		Scan(&regions)
+	return regions, err
 }
 
 // A consumer shares its pool with others, which call Pgx too. Its function also queries the pool, and adds to rows that
@@ -30,19 +32,21 @@ func ExamplePgx() {
 			for _, o := range orders {
 				pieces[o.Value.Customer] += o.Value.Pieces
 			}
-			for _, customer := range slices.Sorted(maps.Keys(pieces)) {
-				region, err := regionOf(ctx, pool, customer)
-				if err != nil {
-					return err
-				}
-				_, err = tx.Exec(ctx, `insert into totals as t (customer, region, pieces) values ($1, $2, $3)
-					on conflict (customer) do update set pieces = t.pieces + excluded.pieces`, customer, region, pieces[customer])
-				if err != nil {
-					return err
-				}
+
+			customers := slices.Sorted(maps.Keys(pieces))
+			regions, err := regionsOf(ctx, pool, customers)
+			if err != nil {
+				return err
 			}
-			return nil
+
+			batch := &pgx.Batch{}
+			for _, id := range customers {
+				batch.Queue(`insert into totals as t (customer, region, pieces) values ($1, $2, $3)
+					on conflict (customer) do update set pieces = t.pieces + excluded.pieces`, id, regions[id], pieces[id])
+			}
+			return tx.SendBatch(ctx, batch).Close()
 		}
+
 		db, err := exactlyonce.Pgx(ctx, pool)
 		if err != nil {
 			return err

@@ -3,6 +3,8 @@ package exactlyonce_test
 import (
 	"context"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,16 +23,20 @@ type payment struct {
 	Cents    int64
 }
 
-// addToBalances adds the amount of each payment to the customer's balance.
+// addToBalances adds the amount of each payment to the customer's balance. It updates the customers in sorted order,
+// because concurrent transactions would otherwise deadlock if a customer has payments in several partitions.
 func addToBalances(ctx context.Context, tx pgx.Tx, payments []consumer.Event[payment]) error {
+	slices.SortStableFunc(payments, func(a, b consumer.Event[payment]) int {
+		return strings.Compare(a.Value.Customer, b.Value.Customer)
+	})
+
+	batch := &pgx.Batch{}
 	for _, p := range payments {
-		_, err := tx.Exec(ctx, `insert into balances as b values ($1, $2)
+		batch.Queue(`insert into balances as b values ($1, $2)
 			on conflict (customer) do update set cents = b.cents + excluded.cents`, p.Value.Customer, p.Value.Cents)
-		if err != nil {
-			return err
-		}
 	}
-	return nil
+
+	return tx.SendBatch(ctx, batch).Close()
 }
 
 // A service keeps the balances of customers. Each payment counts once, and one that Postgres rejects is skipped.

@@ -35,25 +35,38 @@ if reported > handled:
 UNCHANGED = "id = %s and run = %s and position::text::bigint = %s"
 CHANGED = "the record has changed: the database was restored, or another worker has replaced this one"
 
+
+def insert(lines):
+    """Inserts the next lines and records them, in one transaction. A transaction for each line would be far slower."""
+    global handled
+    with db.transaction():
+        # If this worker is cut off, Postgres aborts the transaction after 10 s, which unblocks the next one.
+        if db.execute(f"""update tenure_part set position = %s::text::json where {UNCHANGED}
+                and set_config('idle_in_transaction_session_timeout', '10s', true) <> ''""",
+                (handled + len(lines), id, run, handled)).rowcount == 0:
+            sys.exit(CHANGED)
+        db.execute("""insert into lines select %s, %s + n - 1, line
+            from unnest(%s::text[]) with ordinality batch (line, n)""", (partition, handled, lines))
+    handled += len(lines)
+    print(json.dumps({"sequence_number": handled - 1}), file=reports)
+    lines.clear()
+
+
 with open(os.path.join(os.environ["EVENTS"], partition)) as events:
-    number, line, verified = 0, "", time.monotonic()
+    number, line, batch, verified = 0, "", [], time.monotonic()
     while True:
         line += events.readline()
         if not line.endswith("\n"):  # the line is not complete yet
-            if time.monotonic() - verified > 5:  # Detect a restore even while idle.
+            if batch:
+                insert(batch)
+            elif time.monotonic() - verified > 5:  # Detect a restore even while idle.
                 if not db.execute(f"select 1 from tenure_part where {UNCHANGED}", (id, run, handled)).fetchone():
                     sys.exit(CHANGED)
                 verified = time.monotonic()
             time.sleep(0.1)
             continue
         if number >= handled:
-            with db.transaction():
-                # If this worker is cut off, Postgres aborts the transaction after 10 s, which unblocks the next one.
-                if db.execute(f"""update tenure_part set position = %s::text::json where {UNCHANGED}
-                        and set_config('idle_in_transaction_session_timeout', '10s', true) <> ''""",
-                        (number + 1, id, run, handled)).rowcount == 0:
-                    sys.exit(CHANGED)
-                db.execute("insert into lines values (%s, %s, %s)", (partition, number, line.rstrip("\n")))
-            handled = number + 1
-            print(json.dumps({"sequence_number": number}), file=reports)
+            batch.append(line.rstrip("\n"))
+            if len(batch) == 100:
+                insert(batch)
         number, line = number + 1, ""

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/signal"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
@@ -61,36 +63,68 @@ func run(ctx context.Context, connectionString string) error {
 	return member.Run(ctx)
 }
 
-// writeFile writes events until the time is up or the partition drains, and then checkpoints them. The file is named
-// after its first event, so the owner after a crash replaces the unfinished one.
-func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition) (err error) {
+// writeFile writes events until the time is up or the partition drains, and then checkpoints them.
+//
+// The file gets its final name only when it is complete, and that name includes the fencing token. A former owner that
+// resumes after a pause therefore cannot overwrite the next owner's file. A crash leaves a *.tmp file, which can be
+// deleted. Only a crash right before the checkpoint leaves the same events in two files.
+func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	last := p.Position()
-	reader, err := stream.Open(ctx, &consumer.Partition{ID: p.ID(), FencingToken: p.FencingToken()}, last)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = reader.Close() }()
-	file, err := os.Create(fmt.Sprintf("%s-%012d.txt", p.ID(), last.SequenceNumber()+1))
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, file.Close()) }()
 
-	lines := bufio.NewWriter(file)
-	for ctx.Err() == nil {
-		page, err := reader.Read(ctx, 1000)
-		if err != nil && ctx.Err() == nil {
-			return err
-		}
-		for _, event := range page.Events {
-			_, _ = fmt.Fprintf(lines, "%d %s\n", event.Value.SequenceNumber, event.Value.Body) // Flush returns the error.
-			last = event.Position
-		}
+	name := fmt.Sprintf("%s-%012d-%d.txt", p.ID(), p.Position().SequenceNumber()+1, p.FencingToken())
+	file, err := os.Create(name + ".tmp")
+	if err != nil {
+		return err
 	}
-	if err := errors.Join(lines.Flush(), file.Sync()); err != nil || last == p.Position() {
+	defer func() { _ = os.Remove(file.Name()) }() // unless it was renamed
+
+	last, err := copyEvents(ctx, stream, p, file)
+	if err = errors.Join(err, file.Sync(), file.Close()); err != nil || last == p.Position() {
+		return err
+	}
+
+	if err := renameDurably(file.Name(), name); err != nil {
 		return err
 	}
 	return p.Checkpoint(last) // It also works during a drain.
+}
+
+// copyEvents writes a line for each event until ctx is canceled, and returns the position of the last one.
+func copyEvents(
+	ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition, to io.Writer,
+) (last tenure.Position, _ error) {
+	last = p.Position()
+	reader, err := stream.Open(ctx, &consumer.Partition{ID: p.ID(), FencingToken: p.FencingToken()}, last)
+	if err != nil {
+		return last, err
+	}
+	defer func() { _ = reader.Close() }()
+
+	lines := bufio.NewWriter(to)
+	for ctx.Err() == nil {
+		page, err := reader.Read(ctx, 1000)
+		if err != nil && ctx.Err() == nil {
+			return last, err
+		}
+		for _, event := range page.Events {
+			_, _ = fmt.Fprintf(lines, "%d %q\n", event.Value.SequenceNumber, event.Value.Body) // Flush returns the error.
+			last = event.Position
+		}
+	}
+
+	return last, lines.Flush()
+}
+
+// renameDurably renames a file in the current directory, so that even a power failure cannot undo it.
+func renameDurably(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+
+	directory, err := os.Open(".")
+	if err != nil {
+		return err
+	}
+	return errors.Join(directory.Sync(), directory.Close())
 }

@@ -29,6 +29,7 @@ import (
 const customers = `
 	select pg_advisory_xact_lock(1);
 	create table if not exists customers (id bigint primary key, country text not null);
+	create index if not exists customers_by_country on customers (country, id);
 	create table if not exists invoices (customer bigint not null);
 	insert into customers select n, (array['DE', 'FR', 'JP'])[1 + n % 3] from generate_series(1, 10000) n
 		on conflict do nothing`

@@ -23,10 +23,11 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
 )
 
-// orders would usually be a migration. The lock serializes processes that start at the same time.
+// orders would usually be a migration. The lock serializes processes that start at the same time. The body is bytea,
+// because text would reject an event that is not UTF-8, and that event would block its partition.
 const orders = `
 	select pg_advisory_xact_lock(1);
-	create table if not exists orders (partition text, number bigint, body text)`
+	create table if not exists orders (partition text, number bigint, body bytea)`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -76,13 +77,12 @@ func run(ctx context.Context) error {
 
 // insert changes the database in the transaction that also records the events as applied.
 func insert(ctx context.Context, tx pgx.Tx, events []eventhubs.Event) error {
+	batch := &pgx.Batch{} // One round trip for all events. tx.Exec would need one for each.
 	for _, event := range events {
-		_, err := tx.Exec(ctx, `insert into orders values ($1, $2, $3)`,
-			event.Partition.ID, event.Value.SequenceNumber, string(event.Value.Body))
-		if err != nil {
-			return err
-		}
+		batch.Queue(`insert into orders values ($1, $2, $3)`,
+			event.Partition.ID, event.Value.SequenceNumber, event.Value.Body)
 		fmt.Printf("order %d of partition %s\n", event.Value.SequenceNumber, event.Partition.ID) // again after a rollback
 	}
-	return nil
+
+	return tx.SendBatch(ctx, batch).Close()
 }
