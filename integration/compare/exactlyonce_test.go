@@ -49,8 +49,8 @@ func (c *delayedConn) Read(data []byte) (int, error) {
 	return n, err
 }
 
-// exactlyOnce compares transactions that record their events with plain transactions, at a concurrency of calls.
-func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target float64) comparison {
+// newPool starts a Postgres server, and returns a pool whose responses are delayed.
+func newPool(t *testing.T, connections int, delay time.Duration) *pgxpool.Pool {
 	t.Helper()
 	server, err := pgtest.New()
 	if errors.Is(err, pgtest.ErrNone) {
@@ -60,7 +60,7 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 	t.Cleanup(func() { require.NoError(t, server.Close()) })
 	config, err := pgxpool.ParseConfig(server.URL("postgres"))
 	require.NoError(t, err)
-	config.MaxConns = int32(calls) + 1
+	config.MaxConns = int32(connections)
 	if delay > 0 {
 		config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
@@ -70,8 +70,16 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
+
 	_, err = pool.Exec(t.Context(), `create table effects (event bigint, day date)`)
 	require.NoError(t, err)
+	return pool
+}
+
+// exactlyOnce compares transactions that record their events with plain transactions, at a concurrency of calls.
+func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target float64) comparison {
+	t.Helper()
+	pool := newPool(t, calls+1, delay)
 	db, err := exactlyonce.Pgx(t.Context(), pool)
 	require.NoError(t, err)
 
@@ -107,7 +115,7 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 	about := aboutExactlyOnce
 	if delay > 0 {
 		name += fmt.Sprintf(", %v round-trip time", delay)
-		about += " The function's first statement is sent together with BEGIN and the record, which saves one round trip."
+		about += " The record's statement is sent together with BEGIN, so both need three round trips."
 	}
 	const plain = "a plain transaction"
 	return comparison{
@@ -136,6 +144,70 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 			})
 		}}},
 		rows: []row{{measure: rate, unit: "events per second", scale: 1, peer: plain, target: target}},
+	}
+}
+
+// batchesExactlyOnce compares two ways in which a function can send the statements for a batch.
+func batchesExactlyOnce(t *testing.T, turn time.Duration) comparison {
+	t.Helper()
+	db, err := exactlyonce.Pgx(t.Context(), newPool(t, 2, time.Millisecond))
+	require.NoError(t, err)
+	etcd := etcdtest.Start(t).Client(t)
+
+	const insert = `insert into effects values ($1, '2026-05-04')`
+	type function = func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error
+	inOneBatch := func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+		batch := &pgx.Batch{}
+		for _, event := range events {
+			batch.Queue(insert, event.Value)
+		}
+		return tx.SendBatch(ctx, batch).Close()
+	}
+	oneByOne := func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+		for _, event := range events {
+			if _, err := tx.Exec(ctx, insert, event.Value); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	// A slow batch takes a good part of the turn, so the time runs from the end of one call to the end of a later one.
+	measure := func(apply function) func(t *testing.T) measures {
+		return func(t *testing.T) measures {
+			var began time.Time
+			var applied int
+			result := make(chan measures, 1)
+			report := sync.OnceFunc(func() { result <- measures{rate: float64(applied) / time.Since(began).Seconds()} })
+
+			handler := exactlyonce.Events(db, "effects", 100, 5*time.Millisecond,
+				func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+					err := apply(ctx, tx, events)
+					if began.IsZero() {
+						began = time.Now()
+						return err
+					}
+					if applied += len(events); time.Since(began) >= turn {
+						report()
+					}
+					return err
+				})
+			stream := consumer.Poll(groupOf(fmt.Sprint("turn-", rand.Int64())), balancer.Fixed("0"), time.Second, endless)
+			c, err := consumer.New(etcd, stream, handler, nil)
+			require.NoError(t, err)
+
+			defer inBackground(t, c.Run)()
+			return <-result
+		}
+	}
+
+	const peer = "tx.Exec for each event"
+	return comparison{
+		name: "Exactly once in Postgres, a backlog in batches of 100, 1ms round-trip time",
+		about: "The function sends its inserts in one pgx.Batch, as examples/orders does: 3 round trips per transaction. " +
+			"The baseline is the same consumer with a function that calls tx.Exec for each event: 102 round trips.",
+		candidates: []candidate{{"Tenure", measure(inOneBatch)}, {peer, measure(oneByOne)}},
+		rows:       []row{{measure: rate, unit: "events per second", scale: 1, peer: peer, target: 8}},
 	}
 }
 
@@ -218,6 +290,7 @@ func comparisonsOfExactlyOnce(t *testing.T, turn time.Duration) []comparison {
 	t.Helper()
 	return []comparison{
 		exactlyOnce(t, 1, 0, turn, 0.95), exactlyOnce(t, 16, 0, turn, 0.85),
-		exactlyOnce(t, 1, time.Millisecond, turn, 1.3), exactlyOnce(t, 16, time.Millisecond, turn, 1.3),
+		exactlyOnce(t, 1, time.Millisecond, turn, 0), exactlyOnce(t, 16, time.Millisecond, turn, 0),
+		batchesExactlyOnce(t, turn),
 	}
 }
