@@ -20,10 +20,14 @@
 //
 // # The transaction
 //
-// Your function must not commit or roll back. It is called again if the transaction fails, so only the transaction
-// takes effect exactly once: other side effects, such as sending an email or printing a line, can be repeated. The
-// isolation level is READ COMMITTED. To continue after a statement that Postgres rejects, execute that statement in a
-// savepoint ([pgx.BeginFunc]).
+// Your function is called in a transaction that has begun. It must not commit or roll back, and must close its rows and
+// the results of its batches. It is called again if the transaction fails, so only the transaction takes effect exactly
+// once: other side effects, such as sending an email or printing a line, can be repeated. The isolation level is READ
+// COMMITTED. To continue after a statement that Postgres rejects, execute that statement in a savepoint
+// ([pgx.BeginFunc]).
+//
+// A shutdown or a rebalance waits for the calls that have their transaction. Those that are still waiting for a
+// connection are left to the next owner.
 //
 // Pass the function's context to every statement and query. A function that is still running one second after its
 // context is canceled loses its connection, so that it blocks neither the next owner nor the pool's Close.
@@ -37,6 +41,7 @@
 //     a trigger raises. So does a transaction that is aborted because the function has ignored an error.
 //   - Other Postgres errors are transient, such as a deadlock, a statement timeout, or a missing table or privilege. So
 //     are all timeouts and network errors. The call is retried with backoff until it succeeds.
+//   - In a job, a syntax error and a missing column count, because a failed part loses nothing.
 //   - Any other error from the function counts, and so does a panic.
 //
 // [tenure.Permanent], [tenure.Transient] and [tenure.RetryAfter] override this, unless the transaction's own connection
@@ -59,6 +64,8 @@
 // record, and only one run holds it at a time. A run reads the record when it starts. Each of its transactions starts
 // with a statement that locks a row of the record, provided that the row is unchanged since the run last read or wrote
 // it. The next run, in any process, first takes over these rows: it waits for the previous run's open transactions, and
-// fences all later ones. A process also starts a new run if the outcome of a COMMIT is unknown, or if the record was
-// restored.
+// fences all later ones. A process also starts a new run if it has lost a connection, or if the record was restored.
+//
+// A takeover that has been blocked for 5 s terminates the transactions on its record, and no others. For that, all
+// processes need the same Postgres user, or the role pg_signal_backend.
 package exactlyonce

@@ -25,6 +25,8 @@ import (
 // survive a JSON round trip, such as a struct with unexported fields. A [time.Time] is allowed, as C or as a named
 // field.
 //
+// Unlike with [Events], a syntax error or a missing column (SQLSTATE 42601, 42703) counts as an attempt.
+//
 // A permanently failed part is retried from its committed cursor whenever a process of the job starts or restarts.
 //
 // name, together with the job's group and the part, identifies the record in the database. Keep it stable across
