@@ -122,10 +122,10 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 		defer wake()
 		go func() {
 			returned <- db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
-				assert.NoError(t, insert(ctx, do, nil))
+				err := insert(ctx, do, nil)
 				cancel()
 				<-hangs
-				assert.Error(t, insert(context.WithoutCancel(ctx), do, nil))
+				assert.True(t, err == nil && insert(context.WithoutCancel(ctx), do, nil) != nil, "only the first insert works")
 				return nil
 			}, ignoreDuplicates).Apply(canceled, span(0, 0))
 		}()

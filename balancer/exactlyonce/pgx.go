@@ -88,8 +88,8 @@ func (c *pgxConnection) begin(ctx context.Context, guard statement) (pgx.Tx, err
 	return borrowedTx{c.tx}, nil
 }
 
-// borrowedTx is pgx's transaction, except that the function cannot end it. Otherwise the habit of ending a function with
-// "return tx.Commit(ctx)" would commit the effects of a step without its cursor.
+// borrowedTx is pgx's transaction, except that the function cannot end it. Otherwise the habit of ending a function
+// with "return tx.Commit(ctx)" would commit the effects of a step without its cursor.
 type borrowedTx struct{ pgx.Tx }
 
 func (borrowedTx) Commit(context.Context) error   { return errEnded }
@@ -152,8 +152,8 @@ func (c *pgxConnection) release(bool) { c.pooled.Release() }
 // disconnect closes the socket, because the methods of a pgx connection are not safe for concurrent use.
 func (c *pgxConnection) disconnect() { _ = c.pooled.Hijack().PgConn().Conn().Close() }
 
-// isUnencodable reports whether pgx could not encode an argument of a batch. Unless that was in the first statement, pgx
-// then closes the connection itself (pgx 5.13). Only the error's text names the step that has failed.
+// isUnencodable reports whether pgx could not encode an argument of a batch. Unless that was in the first statement,
+// pgx then closes the connection itself (pgx 5.13). Only the error's text names the step that has failed.
 func isUnencodable(err error) bool {
 	unsent, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && strings.HasPrefix(unsent.Error(), "error preprocessing batch (build)")

@@ -14,8 +14,8 @@ import (
 )
 
 // A takeover starts a run. It has to wait for the previous run's transactions, but Postgres keeps one open for hours if
-// its process is paused or its connection is half-open. There is one rule for that: a takeover that has been blocked for
-// 5 s terminates the transactions on its record, whatever they are doing.
+// its process is paused or its connection is half-open. There is one rule for that: a takeover that has been blocked
+// for 5 s terminates the transactions on its record, whatever they are doing.
 //
 // To be recognizable, each transaction on a record takes a shared advisory lock for that record in its first statement.
 // The lock blocks nothing. It only shows in pg_locks which backends are ours, so that a backup or a migration is never

@@ -79,10 +79,11 @@ func TestTakeOver_TerminatesPausedCopy(t *testing.T) {
 	var call sync.WaitGroup
 	call.Go(func() { assert.NoError(t, a.Apply(t.Context(), span(0, 0))) })
 	<-paused
-	assert.NoError(t, w.start("b").applyAll(patiently(t), 0, 0))
-
+	err := w.start("b").applyAll(patiently(t), 0, 0)
 	close(resume)
 	call.Wait()
+
+	require.NoError(t, err)
 	w.requireEffects(1)
 }
 

@@ -73,7 +73,7 @@ func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partit
 	defer cancel()
 
 	name := fmt.Sprintf("%s-%012d-%d.txt", p.ID(), p.Position().SequenceNumber()+1, p.FencingToken())
-	file, err := os.Create(name + ".tmp")
+	file, err := os.CreateTemp(".", name+".*.tmp")
 	if err != nil {
 		return err
 	}
