@@ -12,6 +12,9 @@ import (
 // A reset can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator who replays
 // the skipped events would apply it twice.
 
+// maxDeletions keeps a checkpoint within etcd's limits for a transaction, however large the batch is.
+const maxDeletions = 100
+
 // loadSkipped reads the records of the partition's skipped events. If that fails, it halts the delivery.
 func (d *delivery[T]) loadSkipped() {
 	records, err := d.run.Records().ListSkippedOf(d.stopping, d.group, d.partition.ID)
@@ -55,9 +58,10 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 		at := events[i].Position
 		record, exists := d.skipped[at.SequenceNumber()]
 
-		// A recreated stream uses the same numbers for other events. A skip by an operator records no offset.
-		isSameOffset := record.Offset == "" || string(record.Offset) == at.Offset()
-		if exists && record.Stream == at.Generation() && isSameOffset {
+		// A recreated stream uses the same numbers for other events. A missing generation matches any, as in a checkpoint:
+		// "tenure event skip" records none if the checkpoint has none.
+		isRecreated := record.Stream != "" && at.Generation() != "" && record.Stream != at.Generation()
+		if exists && !isRecreated {
 			records = append(records, record)
 		}
 	}
@@ -80,6 +84,13 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 	deletions := make([]clientv3.Op, len(records))
 	for i, record := range records {
 		deletions[i] = d.run.Records().DeleteSkipped(record)
+	}
+
+	// The events are handled for good, so it is safe to delete some of their records before they are covered.
+	for ; len(deletions) > maxDeletions; deletions = deletions[maxDeletions:] {
+		if err := d.checkpoint(func() {}, deletions[:maxDeletions]...); err != nil {
+			return err
+		}
 	}
 
 	complete := func() {

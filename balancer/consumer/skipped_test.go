@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -73,42 +74,81 @@ func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
 	}
 }
 
-// Another event has the number of the skipped one.
-func TestSkipped_RecordOfAnotherEventStays(t *testing.T) {
+// Only a recreated stream has another event with the number of the skipped one. Offsets prove nothing: those of Poll
+// depend on where the pages happen to begin.
+func TestSkipped_WhichEventIsTheSame(t *testing.T) {
 	t.Parallel()
-	for name, with := range map[string]func(tenure.Position, string) tenure.Position{
-		"generation": tenure.Position.WithGeneration,
-		"offset":     tenure.Position.WithOffset,
+	streamOf := func(generation, offset string) stream {
+		return backlog(10, func(e *event) { e.Position = e.Position.WithGeneration(generation).WithOffset(offset) })
+	}
+
+	for name, test := range map[string]struct {
+		before, after stream
+		stays         []int64
+	}{
+		"another generation":            {streamOf("monday", ""), streamOf("tuesday", ""), []int64{4}},
+		"a record without a generation": {streamOf("", ""), streamOf("monday", ""), nil},
+		"another offset":                {streamOf("monday", "a"), streamOf("monday", "b"), nil},
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
-			streamOf := func(day string) stream {
-				return backlog(10, func(e *event) { e.Position = with(e.Position, day) })
-			}
-			w.skipAndReset(streamOf("monday"), -1, 4)
+			w.skipAndReset(test.before, -1, 4)
 
-			p := w.start(streamOf("tuesday"), w.each(nil), options{})
+			p := w.start(test.after, w.each(nil), options{})
 			w.awaitHandled(10)
 			require.NoError(t, p.stop())
-			require.Equal(t, []int64{4}, w.skipped())
+			require.Equal(t, test.stays, w.skipped())
 		})
 	}
+}
+
+// One batch has more skipped events than a transaction can have operations.
+func TestSkipped_ManyRecordsOfOneBatch(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		const events = 2*128 + 1
+		many := options{MaxConsecutiveSkips: events}
+		p := w.start(backlog(events), w.each(func(int64) error { return tenure.Permanent(errBroken) }), many)
+		w.await("all events are skipped", func() bool { return w.checkpoint().SequenceNumber == events-1 })
+		require.NoError(t, p.stop())
+		w.rewrite(-1)
+
+		w.dial = append(w.dial, intercept(func(txn *etcdserverpb.TxnRequest) error {
+			assert.LessOrEqual(t, strings.Count(txn.String(), "/aside/"), 128)
+			return nil
+		}))
+		w.start(backlog(events), consumer.Batch(events, time.Second, w.record), options{})
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == events-1 })
+		require.Empty(t, w.skipped())
+		require.Equal(t, upTo(events), w.handled())
+	})
+}
+
+// intercept returns a client setting that passes each transaction to check first, which may reject it.
+func intercept(check func(txn *etcdserverpb.TxnRequest) error) func(*clientv3.Config) {
+	option := grpc.WithChainUnaryInterceptor(func(
+		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+		options ...grpc.CallOption,
+	) error {
+		if txn, ok := request.(*etcdserverpb.TxnRequest); ok {
+			if err := check(txn); err != nil {
+				return err
+			}
+		}
+		return invoke(ctx, method, request, reply, conn, options...)
+	})
+
+	return func(c *clientv3.Config) { c.DialOptions = append(c.DialOptions, option) }
 }
 
 // rejectSkipRecords makes etcd reject transactions on the records of skipped events, until accepts is set.
 func (w *world) rejectSkipRecords() (accepts *atomic.Bool) {
 	accepts = new(atomic.Bool)
-	reject := grpc.WithChainUnaryInterceptor(func(
-		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
-		options ...grpc.CallOption,
-	) error {
-		txn, ok := request.(*etcdserverpb.TxnRequest)
-		if ok && !accepts.Load() && strings.Contains(txn.String(), "/aside/") {
+	w.dial = append(w.dial, intercept(func(txn *etcdserverpb.TxnRequest) error {
+		if !accepts.Load() && strings.Contains(txn.String(), "/aside/") {
 			return rpctypes.ErrGRPCRequestTooLarge
 		}
-		return invoke(ctx, method, request, reply, conn, options...)
-	})
+		return nil
+	}))
 
-	w.dial = append(w.dial, func(c *clientv3.Config) { c.DialOptions = append(c.DialOptions, reject) })
 	return accepts
 }
 
