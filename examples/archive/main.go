@@ -67,7 +67,7 @@ func run(ctx context.Context, connectionString string) error {
 //
 // The file gets its final name only when it is complete, and that name includes the fencing token. A former owner that
 // resumes after a pause therefore cannot overwrite the next owner's file. A crash leaves a *.tmp file, which can be
-// deleted. Only a crash right before the checkpoint leaves the same events in two files.
+// deleted. Only a failure between the rename and the checkpoint leaves the same events in two files.
 func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partition) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -84,6 +84,10 @@ func writeFile(ctx context.Context, stream *eventhubs.Stream, p *balancer.Partit
 		return err
 	}
 
+	// If the partition is lost, its next owner writes these events. A drain does not cancel this context.
+	if err := p.Owned().Err(); err != nil {
+		return err
+	}
 	if err := renameDurably(file.Name(), name); err != nil {
 		return err
 	}
