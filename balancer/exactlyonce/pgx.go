@@ -63,6 +63,8 @@ type pgxConnection struct {
 	pooled *pgxpool.Conn
 	conn   *pgx.Conn // remains usable after disconnect, unlike pooled
 	tx     pgx.Tx
+
+	unencodable error // why pgx has closed the connection, see [borrowedTx.SendBatch]
 }
 
 // begin sends BEGIN and the guard in one round trip.
@@ -85,15 +87,32 @@ func (c *pgxConnection) begin(ctx context.Context, guard statement) (pgx.Tx, err
 		return nil, errReplaced
 	}
 
-	return borrowedTx{c.tx}, nil
+	return borrowedTx{Tx: c.tx, lender: c}, nil
 }
 
 // borrowedTx is pgx's transaction, except that the function cannot end it. Otherwise the habit of ending a function
 // with "return tx.Commit(ctx)" would commit the effects of a step without its cursor.
-type borrowedTx struct{ pgx.Tx }
+type borrowedTx struct {
+	pgx.Tx
+
+	lender *pgxConnection
+}
 
 func (borrowedTx) Commit(context.Context) error   { return errEnded }
 func (borrowedTx) Rollback(context.Context) error { return errEnded }
+
+// SendBatch remembers if pgx closes the connection because of an argument. The function may report that in its own
+// words, and the closed connection alone would look like an outage, in which the bad event is retried forever.
+func (t borrowedTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
+	results := t.Tx.SendBatch(ctx, batch)
+	if t.Conn().IsClosed() {
+		if err := results.Close(); isUnencodable(err) { // The function gets the same error again.
+			t.lender.unencodable = err
+		}
+	}
+
+	return results
+}
 
 func (c *pgxConnection) row(ctx context.Context, s statement, into ...any) error {
 	if err := c.checkOpen(); err != nil {
@@ -135,6 +154,8 @@ func (c *pgxConnection) checkOpen() error {
 	const outsideTransaction = 'I'
 
 	switch wire := c.conn.PgConn(); {
+	case c.unencodable != nil:
+		return c.unencodable
 	case wire.IsClosed():
 		return pgconn.ErrConnClosed
 	case wire.IsBusy():

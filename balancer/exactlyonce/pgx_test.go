@@ -246,6 +246,12 @@ func TestErrorsOfPgxCount(t *testing.T) {
 		}
 		return err
 	}
+	sendOutOfRange := func(ctx context.Context, tx pgx.Tx) error {
+		b := &pgx.Batch{}
+		b.Queue(`select $1::smallint`, 1)
+		b.Queue(`select $1::smallint`, 1<<20)
+		return tx.SendBatch(ctx, b).Close()
+	}
 	for name, fail := range map[string]func(ctx context.Context, tx pgx.Tx) error{
 		"rows of the first statement": leaveOpen,
 		"rows of the second statement": func(ctx context.Context, tx pgx.Tx) error {
@@ -256,12 +262,17 @@ func TestErrorsOfPgxCount(t *testing.T) {
 			_, err := tx.Exec(ctx, `select $1::smallint`, 1<<20)
 			return err
 		},
-		"an argument out of range in a later batch": func(ctx context.Context, tx pgx.Tx) error {
-			_, _ = tx.Exec(ctx, `select 1`)
-			b := &pgx.Batch{}
-			b.Queue(`select $1::smallint`, 1)
-			b.Queue(`select $1::smallint`, 1<<20)
-			return tx.SendBatch(ctx, b).Close()
+		"an argument out of range in a batch": sendOutOfRange,
+		"such a batch, reported in other words": func(ctx context.Context, tx pgx.Tx) error {
+			_ = sendOutOfRange(ctx, tx)
+			return errOwn
+		},
+		"such a batch, ignored": func(ctx context.Context, tx pgx.Tx) error {
+			_ = sendOutOfRange(ctx, tx)
+			return nil
+		},
+		"such a batch in a savepoint": func(ctx context.Context, tx pgx.Tx) error {
+			return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return sendOutOfRange(ctx, tx) })
 		},
 		"a row that COPY cannot encode": func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.CopyFrom(ctx, pgx.Identifier{"effects"}, []string{"event"}, pgx.CopyFromRows([][]any{{"one"}}))

@@ -16,6 +16,12 @@ type recordKey struct{ handler, group, partition, generation string }
 
 func (k recordKey) args() []any { return []any{k.handler, k.group, k.partition, k.generation} }
 
+// lockOfPartition returns the key of the advisory lock. All generations of a partition share it, because a new owner may
+// have to terminate a transaction before it can find out which generations exist.
+func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
+	return lockOf(db.stream, key.handler, key.group, key.partition)
+}
+
 // run is the right to write a record. It ends when another run begins, in any process.
 type run struct {
 	key      recordKey
@@ -65,7 +71,16 @@ func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (foundRec
 		right join :identity i on true`), key.args()}
 
 	found := foundRecord{key: key}
-	err := db.driver.row(ctx, query, &found.identity, &found.key.generation, &found.exists)
+	into := []any{&found.identity, &found.key.generation, &found.exists}
+	err := db.read(ctx, query, into...)
+
+	// A migration of :stream may be waiting for a process that is paused in its takeover. Only a takeover ends that.
+	if isTimeout(err) || isBlocked(err) {
+		err = db.takeOver(ctx, db.lockOfPartition(key), func(conn connection[Tx]) error {
+			return conn.row(ctx, query, into...)
+		})
+	}
+
 	if errors.Is(err, errNoRows) {
 		err = errNoIdentity
 	}
@@ -92,7 +107,7 @@ func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, erro
 	begun := &run{
 		key:    key,
 		number: rand.Int64(),
-		lock:   lockOf(db.stream, key.handler, key.group, key.partition, key.generation),
+		lock:   db.lockOfPartition(key),
 		rows:   []*row{first},
 		free:   []*row{first},
 	}
@@ -171,7 +186,7 @@ func (r *run) versions(from int64) (ids, versions string) {
 func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ error) {
 	ids, versions := of.versions(0)
 	query := statement{`select ` + db.hasVersions("$2", "$3"), []any{of.number, ids, versions}}
-	if err := db.driver.row(ctx, query, &is); err != nil {
+	if err := db.read(ctx, query, &is); err != nil {
 		return false, recordFailed("read the partition's record", err)
 	}
 
@@ -215,12 +230,11 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.R
 		return taken, nil
 	}
 
-	// This is rare: there are more concurrent calls or more holes than ever before. The statement needs no advisory
-	// lock, because Postgres commits it without waiting for this process.
+	// There are more concurrent calls or more holes than ever before in this run.
 	taken := &row{}
-	err := db.driver.row(ctx, statement{db.sql(`insert into :events (stream_id, run, events)
-		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`),
-		[]any{of.id, of.number}}, &taken.id)
+	insert := statement{db.sql(`insert into :events (stream_id, run, events)
+		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`), []any{of.id, of.number}}
+	err := db.tryWithLock(ctx, of.lock, 0, func(conn connection[Tx]) error { return conn.row(ctx, insert, &taken.id) })
 	if errors.Is(err, errNoRows) {
 		err = errReplaced
 	}

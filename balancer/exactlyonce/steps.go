@@ -151,7 +151,7 @@ func (l *partLedger[Tx, C]) explain(ctx context.Context) {
 func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
 	err = l.db.retry(ctx, causeOf, func() error {
-		if err := l.db.driver.row(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
+		if err := l.db.read(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
 			return recordFailed("read the part's record", err)
 		}
 		return nil

@@ -21,6 +21,10 @@ import (
 // The lock blocks nothing. It only shows in pg_locks which backends are ours, so that a backup or a migration is never
 // terminated, even if it is what blocks the takeover. Because the lock ends with the transaction, this also works
 // through a pooler in transaction mode.
+//
+// Nothing must keep a takeover from starting. If a restore queues behind a dead transaction, every later statement on
+// the tables queues behind the restore. So this package's own statements never wait without limit: each is either part
+// of a transaction with lockTimeout, or has readTimeout.
 
 const (
 	// terminateAfter is how long a takeover is blocked before it terminates transactions.
@@ -30,7 +34,12 @@ const (
 	// only free one in the pool.
 	lockTimeout = time.Second
 
-	lockNotAvailable = "55P03"
+	// readTimeout limits a read of the record, including the wait for its connection. Otherwise the reads of idle
+	// partitions could occupy the whole pool.
+	readTimeout = 5 * time.Second
+
+	lockNotAvailable      = "55P03"
+	insufficientPrivilege = "42501"
 )
 
 // lockOf returns the key of a record's advisory lock. table is qualified with its schema, and Postgres keeps the locks
@@ -49,7 +58,7 @@ func holdsLock(parameter string) string {
 // takeOver calls f in a transaction, in which f replaces the rows of the previous run. ctx must be canceled when this
 // process no longer owns the partition.
 func (db *Database[Tx]) takeOver(ctx context.Context, lock int64, f func(conn connection[Tx]) error) error {
-	if err := db.tryTakeOver(ctx, lock, 0, f); !isBlocked(err) {
+	if err := db.tryWithLock(ctx, lock, 0, f); !isBlocked(err) {
 		return err
 	}
 
@@ -59,27 +68,30 @@ func (db *Database[Tx]) takeOver(ctx context.Context, lock int64, f func(conn co
 	if err != nil {
 		return err
 	}
-	if err := db.tryTakeOver(ctx, lock, terminateAfter-lockTimeout, f); !isBlocked(err) {
+	if err := db.tryWithLock(ctx, lock, terminateAfter-lockTimeout, f); !isBlocked(err) {
 		return err
 	}
 
 	// Even if this role may not terminate them, they may still end by themselves.
-	refusal := db.terminate(ctx, lock, holders)
-	err = db.tryTakeOver(ctx, lock, terminateAfter, f)
+	failure := db.terminate(ctx, lock, holders)
+	err = db.tryWithLock(ctx, lock, terminateAfter, f)
 
 	switch {
 	case !isBlocked(err):
 		return err
-	case refusal != nil:
+	case codeOf(failure) == insufficientPrivilege:
 		return fmt.Errorf("a transaction of the previous owner has not ended (to terminate it, use the same Postgres user "+
-			"in all processes, or grant pg_signal_backend): %w", refusal)
+			"in all processes, or grant pg_signal_backend): %w", failure)
+	case failure != nil:
+		return fmt.Errorf("terminate a transaction of the previous owner: %w", failure)
 	default:
-		return fmt.Errorf("another transaction locks the record, such as a migration or a restore: %w", err)
+		return fmt.Errorf("another transaction locks the record, for example a migration or a restore: %w", err)
 	}
 }
 
-// tryTakeOver tries the transaction of a takeover, and repeats it for the given duration while it is blocked.
-func (db *Database[Tx]) tryTakeOver(
+// tryWithLock calls f in a transaction that holds a record's advisory lock, and has lockTimeout. While that is blocked,
+// it tries again for the given duration.
+func (db *Database[Tx]) tryWithLock(
 	ctx context.Context, lock int64, duration time.Duration, f func(conn connection[Tx]) error,
 ) error {
 	// With a statement_timeout below lockTimeout, the takeover would never find out that it is blocked.
@@ -99,6 +111,14 @@ func (db *Database[Tx]) tryTakeOver(
 			return err
 		}
 	}
+}
+
+// read executes a statement that only reads the record, within readTimeout.
+func (db *Database[Tx]) read(ctx context.Context, s statement, into ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+
+	return db.driver.row(ctx, s, into...)
 }
 
 func isBlocked(err error) bool { return codeOf(err) == lockNotAvailable }

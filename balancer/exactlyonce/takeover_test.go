@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"regexp"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -184,6 +185,22 @@ func (c *halfOpen) Close() error {
 	return c.Conn.Close()
 }
 
+// useHalfOpen gives the pools that w opens such connections.
+func (w *world) useHalfOpen() (breakNext *atomic.Bool) {
+	breakNext = new(atomic.Bool)
+	w.configure = func(config *pgx.ConnConfig) {
+		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			w.t.Cleanup(func() { _ = conn.Close() })
+			return &halfOpen{Conn: conn, breakNext: breakNext}, nil
+		}
+	}
+	return breakNext
+}
+
 // A connection breaks between two statements, and Postgres does not notice. The retry needs the locks of the lost
 // transaction, as with any update or unique key.
 func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
@@ -205,17 +222,7 @@ func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
 				t.Parallel()
 				w := newWorld(t, c)
 				w.exec(`alter table effects add primary key (event)`)
-				var breakNext atomic.Bool
-				w.configure = func(config *pgx.ConnConfig) {
-					config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-						conn, err := new(net.Dialer).DialContext(ctx, network, address)
-						if err != nil {
-							return nil, err
-						}
-						t.Cleanup(func() { _ = conn.Close() })
-						return &halfOpen{Conn: conn, breakNext: &breakNext}, nil
-					}
-				}
+				breakNext := w.useHalfOpen()
 
 				calls := 0
 				require.NoError(t, test(w, func(ctx context.Context, do execute) error {
@@ -268,6 +275,95 @@ func TestTakeOver_TerminatesNothingElse(t *testing.T) {
 		}
 		require.NoError(t, backup.Commit())
 		background.Wait()
+	})
+}
+
+// queueVacuum starts a VACUUM FULL, which waits for a dead transaction. All later statements on the table wait for it.
+func (w *world) queueVacuum(background *sync.WaitGroup, table string) {
+	w.t.Helper()
+	ctx := patiently(w.t)
+	background.Go(func() {
+		_, err := w.db.ExecContext(ctx, `vacuum full `+table)
+		assert.NoError(w.t, err)
+	})
+	w.awaitLock()
+}
+
+// The next owner's idle partitions verify their records with all of its connections.
+func TestTakeOver_IsNotStarvedByBlockedReads(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		a, b := w.start("a"), w.start("b")
+		var idle []*process
+		for i := range connections {
+			p := &process{world: w, db: b.db}
+			p.use(strconv.Itoa(i+1), p.apply)
+			require.NoError(t, p.handle(0, 0))
+			idle = append(idle, p)
+		}
+		a.hold()
+
+		var background sync.WaitGroup
+		defer background.Wait()
+		ctx := patiently(t)
+		w.queueVacuum(&background, "tenure_events")
+		for _, p := range idle {
+			background.Go(func() { _ = p.ledger.Verify(ctx) }) // It may time out, which is only logged.
+		}
+		w.awaitLocks(1 + connections)
+
+		require.NoError(t, b.ledger.Resume(ctx, ""))
+	})
+}
+
+// The next owner cannot even find out whether the partition has a record.
+func TestTakeOver_StartsIfFindingTheRecordIsBlocked(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		p := w.newPauser()
+		a, b := w.start("a"), w.start("b")
+		a.generation = "first"
+		p.before.Store(regexp.MustCompile("^with old as"))
+
+		var background sync.WaitGroup
+		defer background.Wait()
+		defer close(p.resume)
+		background.Go(func() { assert.NoError(t, a.handle(0, 0)) })
+		<-p.paused
+		w.queueVacuum(&background, "tenure_stream")
+
+		require.NoError(t, b.ledger.Resume(patiently(t), ""))
+	})
+}
+
+// One call loses its connection while another one is waiting to add a row to the record.
+func TestTakeOver_StartsIfAddingARowIsBlocked(t *testing.T) {
+	forEachClient(t, func(t *testing.T, c client) {
+		w := newWorld(t, c)
+		breakNext := w.useHalfOpen()
+		a := w.start("a")
+		inCall, proceed := make(chan struct{}), make(chan struct{})
+		a.before = func(ctx context.Context, do execute, _ []event) error {
+			if a.calls.Load() > 1 {
+				return nil
+			}
+			close(inCall)
+			<-proceed
+			breakNext.Store(true)
+			return do(ctx, `select 1`)
+		}
+
+		var background sync.WaitGroup
+		ctx := patiently(t)
+		background.Go(func() { assert.NoError(t, a.applyAll(ctx, 0, 0)) })
+		<-inCall
+		w.queueVacuum(&background, "tenure_events")
+		background.Go(func() { assert.NoError(t, a.applyAll(ctx, 1, 1)) })
+		w.awaitLocks(2)
+
+		close(proceed)
+		background.Wait()
+		w.requireEffects(2)
 	})
 }
 

@@ -74,7 +74,7 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 		return rolledBack, err
 	case isFromPostgres && causeOf(err) == byFunction: // such as a deferred constraint
 		return rolledBack, err
-	case errors.Is(err, errCommitRefused), errors.Is(err, errUnread), errors.Is(err, errEnded):
+	case errors.Is(err, errCommitRefused), errors.Is(err, errUnread), errors.Is(err, errEnded), isUnencodable(err):
 		return unknown, err
 	case isFromPostgres:
 		return unknown, fmt.Errorf("commit: %w", err)
@@ -89,7 +89,7 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 // also make its own connection unusable. If that were transient, a bad event would never be isolated or skipped.
 func rollbackFailed(err, failure error) error {
 	switch {
-	case isUnencodable(err):
+	case isUnencodable(err), isUnencodable(failure): // Only err has it if the batch was sent in a savepoint.
 		return err
 	case errors.Is(failure, errUnread):
 		return fmt.Errorf("%w (%w)", err, failure)

@@ -25,7 +25,7 @@ func exactlyOnce() []Defect {
 			`l.db.retry(waiting, causeInJob,`, `l.db.retry(waiting, causeOf,`,
 		), Finder{recorder, "TestStep_MistakesInSQLCount"}},
 		{"A value that pgx cannot encode is mistaken for a lost connection", in("transaction.go",
-			`case isUnencodable(err):`, `case false:`,
+			`case isUnencodable(err), isUnencodable(failure):`, `case false:`,
 		), Finder{recorder, "TestErrorsOfPgxCount"}},
 		{"The function is called although its transaction has not begun", in("pgx.go",
 			`	if err := results.Close(); err != nil {
@@ -35,7 +35,7 @@ func exactlyOnce() []Defect {
 	}`,
 		), Finder{recorder, "TestErrorsOfTheRecordDoNotCount"}},
 		{"A step can commit its effects without its cursor", in("pgx.go",
-			`return borrowedTx{c.tx}, nil`, `return c.tx, nil`,
+			`return borrowedTx{Tx: c.tx, lender: c}, nil`, `return c.tx, nil`,
 		), Finder{recorder, "TestTransactionsOfPgx"}},
 		{"A drain starts the calls that were waiting for a connection", in("call.go",
 			`db.reserve(waiting)`, `db.reserve(ctx)`,
@@ -65,7 +65,7 @@ func exactlyOnce() []Defect {
 			`args: []any{lock, lockTimeout`, `args: []any{0 * lock, lockTimeout`,
 		), Finder{recorder, "TestTakeOver_TerminatesPausedTakeover"}},
 		{"A takeover terminates the transactions of other partitions", in("record.go",
-			`lockOf(db.stream, key.handler, key.group, key.partition, key.generation)`, `lockOf(db.stream)`,
+			`lockOf(db.stream, key.handler, key.group, key.partition)`, `lockOf(db.stream)`,
 		), Finder{recorder, "TestTakeOver_TerminatesNothingElse"}},
 		{"A former owner terminates transactions", in("call.go",
 			`if err := c.parent.Err(); err != nil {`, `if err := c.parent.Err(); false {`,
@@ -73,6 +73,9 @@ func exactlyOnce() []Defect {
 		{"A delayed termination hits the next transaction of the same backend", in("takeover.go",
 			`concat(pid, ':', virtualtransaction)`, `concat(pid)`,
 		), Finder{recorder, "TestTakeOver_LateTerminationSparesNextOwner"}},
+		{"Blocked reads keep a takeover from getting a connection", in("record.go",
+			`db.read(ctx, query, &is)`, `db.driver.row(ctx, query, &is)`,
+		), Finder{recorder, "TestTakeOver_IsNotStarvedByBlockedReads"}},
 		{"After a reset, a ledger does not find its record", in("record.go",
 			`and partition = $3
 `, `and partition = $3 and generation = $4
