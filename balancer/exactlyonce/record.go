@@ -16,8 +16,8 @@ type recordKey struct{ handler, group, partition, generation string }
 
 func (k recordKey) args() []any { return []any{k.handler, k.group, k.partition, k.generation} }
 
-// lockOfPartition returns the key of the advisory lock. All generations of a partition share it, because a new owner may
-// have to terminate a transaction before it can find out which generations exist.
+// lockOfPartition returns the key of the advisory lock. All generations of a partition share it, because a new owner
+// may have to terminate a transaction before it can find out which generations exist.
 func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
 	return lockOf(db.stream, key.handler, key.group, key.partition)
 }

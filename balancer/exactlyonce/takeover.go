@@ -22,9 +22,9 @@ import (
 // terminated, even if it is what blocks the takeover. Because the lock ends with the transaction, this also works
 // through a pooler in transaction mode.
 //
-// Nothing must keep a takeover from starting. If a restore queues behind a dead transaction, every later statement on
-// the tables queues behind the restore. So this package's own statements never wait without limit: each is either part
-// of a transaction with lockTimeout, or has readTimeout.
+// Nothing may keep a takeover from starting. If a restore queues behind a dead transaction, every later statement on
+// the tables queues behind the restore. Calls may wait there, because the budget keeps a connection free. Every other
+// statement on the tables either is in a transaction with lockTimeout, or has readTimeout.
 
 const (
 	// terminateAfter is how long a takeover is blocked before it terminates transactions.

@@ -35,7 +35,7 @@ type moment int
 const (
 	beforeCommit moment = iota
 	inCopy
-	inTakeover // before its COMMIT
+	inTakeover // before its COMMIT, or that of a transaction that adds a row to the record
 	moments
 )
 
