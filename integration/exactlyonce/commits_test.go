@@ -4,6 +4,7 @@ package exactlyonce_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -26,7 +27,8 @@ type commitBreaker struct {
 	// Postgres has ended that connection.
 	abandonAt [moments]atomic.Pointer[chan struct{}]
 
-	commits, lostAnswers, lostCommits, lateCommits, halfOpen atomic.Int64
+	commits, lostAnswers, lostCommits, lateCommits atomic.Int64
+	halfOpen                                       [moments]atomic.Int64
 }
 
 // moment is a point in a transaction at which its backend holds locks and waits for the client.
@@ -38,6 +40,10 @@ const (
 	inTakeover // before its COMMIT, or that of a transaction that adds a row to the record
 	moments
 )
+
+func (m moment) String() string {
+	return [moments]string{"before a COMMIT", "in a COPY", "in a takeover"}[m]
+}
 
 // maxDelay is longer than the 5 s after which the next run terminates a transaction, so only some late COMMITs succeed.
 const maxDelay = 9 * time.Second
@@ -51,19 +57,35 @@ func (b *commitBreaker) leaveHalfOpen() error {
 		b.abandonAt[m].Store(&ended[m])
 	}
 
-	late := time.After(waitTimeout)
-	for m, name := range [moments]string{"before a COMMIT", "in a COPY", "in a takeover"} {
-		select {
-		case <-ended[m]:
-		case <-late:
-			if b.abandonAt[m].Load() != nil {
-				return fmt.Errorf("no connection was %s within %v", name, waitTimeout)
-			}
-			return fmt.Errorf("a backend that was left %s was not terminated within %v", name, waitTimeout)
+	for m := range moments {
+		// Only pgx uses COPY, and its processes may own no partition for minutes.
+		patience := waitTimeout
+		if m == inCopy {
+			patience = 5 * time.Second
+		}
+		if isClosedWithin(ended[m], patience) {
+			continue
+		}
+
+		wasReached := b.abandonAt[m].Swap(nil) == nil
+		switch {
+		case !wasReached && m != inCopy:
+			return fmt.Errorf("no connection was %v within %v", m, patience)
+		case wasReached && !isClosedWithin(ended[m], waitTimeout):
+			return fmt.Errorf("a backend that was left %v was not terminated within %v", m, waitTimeout)
 		}
 	}
 
 	return nil
+}
+
+func isClosedWithin(c <-chan struct{}, limit time.Duration) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(limit):
+		return false
+	}
 }
 
 // conversation follows the requests of one connection.
@@ -113,7 +135,7 @@ func breakCommits(t *testing.T) (b *commitBreaker, address string) {
 			if err != nil {
 				return
 			}
-			b.connections.Go(func() { b.forward(client) })
+			b.connections.Go(func() { b.forward(t.Context(), client) })
 		}
 	})
 	t.Cleanup(func() { // The consumers have ended, and with them all connections.
@@ -123,7 +145,7 @@ func breakCommits(t *testing.T) (b *commitBreaker, address string) {
 	return b, listener.Addr().String()
 }
 
-func (b *commitBreaker) forward(client net.Conn) {
+func (b *commitBreaker) forward(ctx context.Context, client net.Conn) {
 	defer func() { _ = client.Close() }()
 	to, err := net.ResolveTCPAddr("tcp", *b.target.Load())
 	if err != nil {
@@ -155,10 +177,13 @@ func (b *commitBreaker) forward(client net.Conn) {
 
 		if m, is := seen.momentOf(request[:n]); is {
 			if ended := b.abandonAt[m].Swap(nil); ended != nil {
-				b.halfOpen.Add(1)
+				b.halfOpen[m].Add(1)
 				_ = client.Close()
-				<-answered // until Postgres closes the connection
-				close(*ended)
+				select {
+				case <-answered: // Postgres has closed the connection.
+					close(*ended)
+				case <-ctx.Done():
+				}
 				return
 			}
 		}

@@ -309,10 +309,12 @@ func TestEffectsHappenOnce(t *testing.T) {
 		require.NotContains(t, string(record.Key), "/aside/", "%s", record.Value)
 	}
 
-	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d half-open connections; "+
-		"%d rows in tenure_events",
+	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d rows in tenure_events",
 		sent, parts*rows, d.address.commits.Load(), d.address.lostAnswers.Load(), d.address.lostCommits.Load(),
-		d.address.lateCommits.Load(), d.address.halfOpen.Load(), count(t, db, `select count(*) from tenure_events`))
+		d.address.lateCommits.Load(), count(t, db, `select count(*) from tenure_events`))
+	for m := range moments {
+		t.Logf("%d connections were left half-open %v", d.address.halfOpen[m].Load(), m)
+	}
 }
 
 // requireEvents requires that each of the events has had each of its effects once.
