@@ -73,9 +73,14 @@ func (p *process) duringACall(f func()) {
 
 // takeLastRow keeps further calls from the row that was used last, as a call that waits for a connection does.
 func (p *process) takeLastRow() {
+	l := p.pgxLedger()
+	l.run.free = l.run.free[:len(l.run.free)-1]
+}
+
+func (p *process) pgxLedger() *eventLedger[pgx.Tx, int64] {
 	l, ok := p.ledger.(*eventLedger[pgx.Tx, int64])
 	require.True(p.world.t, ok)
-	l.run.free = l.run.free[:len(l.run.free)-1]
+	return l
 }
 
 func TestNothingIsWrittenToARowThatHasChanged(t *testing.T) {
@@ -140,6 +145,9 @@ func TestARestoreEndsTheRun(t *testing.T) {
 		require.NoError(t, a.handle(2, 2))
 		restore()
 		a.takeLastRow()
+
+		// A lost connection would end the run too. But the pool may replace it before any call of this partition uses it.
+		a.pgxLedger().db.driver.reset()
 		require.ErrorIs(t, a.handle(3, 3), consumer.ErrLedgerChanged)
 	}
 }

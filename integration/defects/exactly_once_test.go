@@ -134,7 +134,7 @@ func exactlyOnce() []Defect {
 		), Finder{recorder, "TestOnlyCommittedPositionsCount"}},
 		// Either protection is enough: a new run rereads the cursor, and each step compares the row's count.
 		{"A step is repeated if the response to its COMMIT is lost", []build.Edit{
-			edit(recorder, "steps.go", `if result == unknown {`, `if errors.Is(err, errReplaced) {`),
+			edit(recorder, "steps.go", `if result == unknown {`, `if result == unknown && errors.Is(err, errReplaced) {`),
 			edit(recorder, "steps.go", ` and steps = $3 and`, ` and steps >= $3 and`),
 		}, Finder{recorder, "TestALostCommitRepeatsNoStep"}},
 		{"A part is done because the database has a row for it", in("steps.go",
