@@ -194,9 +194,10 @@ func TestStep_MistakesInSQLCount(t *testing.T) {
 		w := newJob(t, c)
 		db := w.open()
 		step := func(statement string, mark func(error) error) error {
-			_, _, err := db.partLedger("rows", w.part(), func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
+			fail := func(ctx context.Context, do execute, _ job.Part, _ *int) (bool, error) {
 				return true, mark(do(ctx, statement))
-			}).Step(t.Context())
+			}
+			_, _, err := db.partLedger("rows", w.part(), fail).Step(t.Context())
 			require.Error(t, err, statement)
 			return err
 		}

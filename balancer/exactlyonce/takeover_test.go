@@ -240,8 +240,8 @@ func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
 	})
 }
 
-// A migration waits for the paused transaction, and the takeover waits for the migration. Only the paused transaction is
-// terminated: neither the migration, nor a backup, nor transactions on other records.
+// A migration waits for the paused transaction, and the takeover waits for the migration. Only the paused transaction
+// is terminated: neither the migration, nor a backup, nor transactions on other records.
 func TestTakeOver_TerminatesNothingElse(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
@@ -415,8 +415,8 @@ func TestTakeOver_FormerOwnerTerminatesNothing(t *testing.T) {
 	})
 }
 
-// A process is paused after its last check that it owns the partition. When its statement finally arrives, the blocker's
-// backend is running a transaction of the next owner.
+// A process is paused after its last check that it owns the partition. When its statement finally arrives, the
+// blocker's backend is running a transaction of the next owner.
 func TestTakeOver_LateTerminationSparesNextOwner(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[1]) // database/sql reuses the connection that was returned last.
