@@ -268,10 +268,17 @@ func TestPoll_DigestCoversOmittedEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		source := &inbox{sizes: []int{100}, endsOpen: true, items: upTo(5)}
 		o := options{Concurrency: 4}
-		p := w.start(source.stream(), w.each(failsAt(tenure.Transient(errBroken), 0)), o)
-		w.awaitHandled(4)
+		p := w.start(source.stream(), w.each(func(n int64) error {
+			// The last success causes the last checkpoint, so it must come after the change.
+			if n == 4 {
+				pass(5 * time.Second)
+			}
+			return failsAt(tenure.Transient(errBroken), 0)(n)
+		}), o)
+
+		w.awaitHandled(3)
 		source.remove(1)
-		pass(5 * time.Second)
+		w.awaitHandled(4)
 		w.drain(p)
 
 		w.start(source.stream(), w.each(nil), o)

@@ -134,6 +134,9 @@ func Source(at tenure.Position) tenure.Position {
 	return tenure.AtOffset(p.Cursor).WithGeneration(at.Generation())
 }
 
+// Passed returns how many events lie between the position that [Source] returns and at.
+func Passed(at tenure.Position) int64 { return max(0, at.SequenceNumber()-Of(at).First+1) }
+
 // LagFunc counts the events of a partition after a position.
 type LagFunc = func(ctx context.Context, partition string, after tenure.Position) (int64, error)
 
@@ -142,13 +145,10 @@ type LagFunc = func(ctx context.Context, partition string, after tenure.Position
 func Lag(ofSource LagFunc) LagFunc {
 	return func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := ofSource(ctx, partition, Source(after))
-
-		p, isPlace := Parse(after.Offset())
-		if err != nil || !isPlace {
+		if err != nil || !Is(after) {
 			return lag, err
 		}
 
-		passed := max(0, after.SequenceNumber()-p.First+1)
-		return max(0, lag-passed), nil
+		return max(0, lag-Passed(after)), nil
 	}
 }
