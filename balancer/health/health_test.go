@@ -100,7 +100,7 @@ func TestAProcessIsReadyIfAllItsMembersAre(t *testing.T) {
 		if after.Offset() != "" {
 			return consumer.Page[int]{End: after}, nil
 		}
-		return consumer.Page[int]{Events: make([]consumer.Event[int], 1), End: tenure.AtOffset("end")}, nil
+		return consumer.Page[int]{Events: []consumer.Event[int]{{ID: "first"}}, End: tenure.AtOffset("end")}, nil
 	}
 	orders, err := consumer.New(p.etcd,
 		consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
