@@ -25,8 +25,8 @@ campaigns again after an outage or a lost lock:
 	err := lease.Lead(ctx, client, "/reports/leader", func(ctx context.Context, _ *lease.Lock) error {
 		return writeReports(ctx) // loops until ctx is canceled
 	}, nil)
-	if ctx.Err() == nil {
-		// writeReports has returned err, or the configuration is wrong.
+	if err != nil {
+		// writeReports has failed, or the configuration is wrong. A shutdown is not an error.
 	}
 
 [Holder] returns the name of the current holder or leader.

@@ -139,7 +139,7 @@ func ExampleLead() {
 		}
 		return nil
 	}, nil)
-	if ctx.Err() == nil {
+	if err != nil {
 		log.Panic(err)
 	}
 

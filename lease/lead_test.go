@@ -2,6 +2,8 @@ package lease_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,7 +52,7 @@ func (e *election) stop(t *testing.T, cancel context.CancelFunc) {
 	require.Empty(t, e.returned)
 	cancel()
 	for range cap(e.returned) {
-		require.ErrorIs(t, await(t, e.returned), context.Canceled)
+		require.NoError(t, await(t, e.returned))
 	}
 }
 
@@ -172,4 +174,47 @@ func TestLeadReturnsIfItsClientIsClosed(t *testing.T) {
 	require.ErrorContains(t, await(t, e.returned), "the etcd client is closed")
 	leader.release <- nil
 	require.NoError(t, await(t, leader.returned))
+}
+
+func TestLead_CanceledCandidateReturnsNil(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, _ := etcd.Client()
+		leader := holdLock(ctx, client, nil)
+		await(t, leader.held)
+
+		campaigning, cancel := context.WithCancel(ctx)
+		e := elect(campaigning, t, &lease.LockOptions{Logger: zap.NewNop()}, client)
+		awaitWaiters(t, client, 2)
+		e.stop(t, cancel)
+		require.Empty(t, e.began)
+
+		leader.release <- nil
+		require.NoError(t, await(t, leader.returned))
+	})
+}
+
+func TestLead_CanceledLeaderReturnsOnlyOtherErrors(t *testing.T) {
+	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+		client, _ := etcd.Client()
+		errSignal := errors.New("terminated")
+
+		for _, test := range []struct{ returned, want error }{
+			{nil, nil},
+			{context.Canceled, nil},
+			{errSignal, nil},
+			{fmt.Errorf("print: %w", context.Canceled), nil},
+			{errors.Join(context.Canceled, errSignal), nil},
+			{errTest, errTest},
+			{errors.Join(context.Canceled, errTest), errTest},
+			{context.DeadlineExceeded, context.DeadlineExceeded},
+		} {
+			leading, cancel := context.WithCancelCause(ctx)
+			err := lease.Lead(leading, client, lockKey, func(context.Context, *lease.Lock) error {
+				cancel(errSignal)
+				return test.returned
+			}, &lease.LockOptions{Logger: zap.NewNop()})
+
+			require.ErrorIs(t, err, test.want, "fn returned %v", test.returned)
+		}
+	})
 }

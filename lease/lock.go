@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -114,9 +115,9 @@ func WithLock(
 // error, Lead returns only if etcd confirms within a second that fn was still the leader. Otherwise the lock counts as
 // lost.
 //
-// If ctx is canceled, Lead returns fn's result if it was the leader, and otherwise an error that wraps ctx's error. It
-// fails with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it first
-// joins the queue, when these indicate a configuration error.
+// If ctx is canceled, Lead returns nil, unless fn returns an error other than ctx's error or cause, which it may wrap.
+// Lead fails with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it
+// first joins the queue, when these indicate a configuration error.
 func Lead(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,
@@ -134,7 +135,10 @@ func Lead(
 	for pause := backoff.New(grantMinBackoff, grantMaxBackoff); ; {
 		lock, err := c.acquire(ctx)
 		if err != nil {
-			if ctx.Err() != nil || !c.hasQueued || errors.Is(err, errClientClosed) {
+			if ctx.Err() != nil {
+				return nil
+			}
+			if !c.hasQueued || errors.Is(err, errClientClosed) {
 				return err
 			}
 			c.log.Warn("campaign failed (will retry)", zap.Error(err))
@@ -142,7 +146,12 @@ func Lead(
 			continue
 		}
 		pause.Reset()
+
 		result := c.run(ctx, lock, fn)
+		if ctx.Err() != nil && isOnlyCancellation(ctx, result.returned) {
+			return nil
+		}
+
 		if result.lost == nil && result.returned != nil && !result.isConfirmed && ctx.Err() == nil {
 			lock.term.end(errNotConfirmed)
 			result.lost = errNotConfirmed
@@ -152,6 +161,26 @@ func Lead(
 		}
 		c.log.Warn("leadership lost (will campaign again)", zap.Error(result.err()))
 	}
+}
+
+// isOnlyCancellation reports whether the result of a leader's function says no more than that ctx was canceled.
+func isOnlyCancellation(ctx context.Context, err error) bool {
+	if err == nil || errors.Is(context.Cause(ctx), err) {
+		return true
+	}
+
+	// errors.Is would also accept errors.Join(ctx.Err(), flush()), and the failure of the flush would be dropped.
+	switch wrapper := err.(type) { //nolint:errorlint // This walks the tree.
+	case interface{ Unwrap() []error }:
+		isOther := func(part error) bool { return !isOnlyCancellation(ctx, part) }
+		return !slices.ContainsFunc(wrapper.Unwrap(), isOther)
+	case interface{ Unwrap() error }:
+		if wrapped := wrapper.Unwrap(); wrapped != nil {
+			return isOnlyCancellation(ctx, wrapped)
+		}
+	}
+
+	return errors.Is(err, ctx.Err())
 }
 
 // Holder returns the name of the lock's current holder, or "" if it is free. A holder without a name, such as "etcdctl

@@ -33,13 +33,9 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	err = lease.Lead(ctx, etcd, "/labels/printer", func(ctx context.Context, _ *lease.Lock) error {
+	return lease.Lead(ctx, etcd, "/labels/printer", func(ctx context.Context, _ *lease.Lock) error {
 		return printLabels(ctx) // Only one process prints.
 	}, nil)
-	if ctx.Err() != nil {
-		return nil // Ctrl-C is not an error.
-	}
-	return err
 }
 
 func printLabels(ctx context.Context) error {
