@@ -83,6 +83,7 @@ type Checkpoint struct {
 	Finished         bool      `json:"finished"`
 	Ahead            string    `json:"ahead"`
 	Ledger           string    `json:"ledger"`
+	Retries          string    `json:"retries"`
 	Arrivals         *int64    `json:"arrivals"`
 }
 
