@@ -16,8 +16,14 @@ import (
 // Run is an inclusive range of sequence numbers.
 type Run struct{ From, To int64 }
 
+// MaxBytes is the maximum length of an encoded list. It is half of what a record may hold.
+const MaxBytes = 128 << 10
+
 // Encode encodes the list for a position. It returns "" if no events after the position are handled and none are
 // blocked.
+//
+// It omits the runs that do not fit in [MaxBytes], because a checkpoint that is too large could not be written at all.
+// These are the newest events, so the next owner repeats them in order.
 func Encode(position int64, blocked int, runs []Run) string {
 	if len(runs) == 0 && blocked == 0 {
 		return ""
@@ -26,8 +32,13 @@ func Encode(position int64, blocked int, runs []Run) string {
 	text = strconv.AppendInt(append(text, ','), int64(blocked), 10)
 	last := position
 	for _, r := range runs {
+		fits := len(text)
 		text = strconv.AppendInt(append(text, ','), r.From-last-1, 10)
 		text = strconv.AppendInt(append(text, ','), r.To-r.From+1, 10)
+		if len(text) > MaxBytes {
+			return string(text[:fits])
+		}
+
 		last = r.To
 	}
 	return string(text)
