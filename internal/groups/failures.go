@@ -40,6 +40,15 @@ type Failure struct {
 	// SequenceNumber and Offset identify the event that blocks the partition. Either may be missing.
 	SequenceNumber *int64 `json:"sequence_number,omitzero"`
 	Offset         string `json:"offset,omitzero"`
+
+	// RetryAt is when the event is retried, by the owner's clock, if the handler has requested a delay. It may be up to
+	// a minute too early if the handler has done so again. Count is 0 if only an earlier owner has called the handler.
+	RetryAt time.Time `json:"retry_at,omitzero"`
+
+	// Limit is set if the failure keeps all other keys of the partition waiting. Key is then the key of the event. Key
+	// is confidential.
+	Limit Limit  `json:"limit,omitzero"`
+	Key   string `json:"key,omitzero"`
 }
 
 func decodeFailure(value []byte) (Failure, error) {
@@ -62,6 +71,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Text("Call", f.Call)
 		p.Text("Offset", f.Offset)
 		p.Text("Error", f.Error)
+		p.Text("Key", f.Key)
 	}
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
