@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/tenure-go/tenure"
 )
 
 // Sink holds the state of one owned partition, such as an open file. Its methods are never called concurrently, so it
@@ -67,7 +69,7 @@ func (d *delivery[T]) flushWith(uncounted int) error {
 		return nil
 	}
 	if err := d.guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
-		if after.IsZero() {
+		if after.IsZero() || after == tenure.Earliest() {
 			return fmt.Errorf("the first %d events will be repeated: %w", events, err)
 		}
 		return fmt.Errorf("the %d events after %v will be repeated: %w", events, after, err)
