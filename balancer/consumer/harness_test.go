@@ -233,6 +233,7 @@ type stored struct {
 	Stream         string
 	Ahead          string
 	Ledger         string
+	Retries        string
 }
 
 func keyOf(kind, name string) string { return "/tenure/v1/" + group.String() + "/" + kind + "/" + name }
