@@ -361,11 +361,11 @@ func explainRewrite(err error, force bool) error {
 
 // isDone reports whether writing checkpoint a would be a no-op. That is never so if the stored checkpoint is corrupt,
 // or if the partition has an owner, which would later overwrite an equal checkpoint with its own position. The ledger
-// marks must match too, because a reset clears the mark.
+// marks and the retries must match too, because a reset clears them.
 func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
 	now := s.Checkpoints[a.PartitionID]
 	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && a.Ledger == now.Ledger &&
+		inspect.SamePosition(a, now) && a.Ledger == now.Ledger && a.Retries == now.Retries &&
 		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
 }
 

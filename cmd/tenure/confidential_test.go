@@ -26,6 +26,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -63,7 +64,9 @@ func TestFailuresAreConfidential(t *testing.T) {
 				return err
 			}
 		}
-		memberctx.RunOf(ctx).Report(memberctx.Trouble{Failures: 2, Err: planted, Event: tenure.At(7)}) // as a consumer does
+		memberctx.RunOf(ctx).Report(memberctx.Trouble{ // as a consumer does
+			Failures: 2, Err: planted, Event: tenure.At(7), Limit: groups.LimitList, Key: marker,
+		})
 		return idle(ctx, p)
 	})
 	s.join("offset", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
@@ -270,7 +273,8 @@ func (s *survey) requireOnlyInErrorFields() {
 			var fields map[string]json.RawMessage
 			require.NoError(s.t, json.Unmarshal(value, &fields), key)
 			for name, field := range fields {
-				require.True(s.t, name == "error" || !strings.Contains(string(field), marker), "%s: %s", key, value)
+				isConfidential := name == "error" || name == "key"
+				require.True(s.t, isConfidential || !strings.Contains(string(field), marker), "%s: %s", key, value)
 			}
 			kinds[strings.Split(strings.Replace(key, "/control/", "/", 1), "/")[6]] = true
 		}
