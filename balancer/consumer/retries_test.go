@@ -41,9 +41,18 @@ func TestRetries_OutlastProcesses(t *testing.T) {
 		"RetryAfter, crashes": {hour, true, 1, nil},
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
+			// The first failure writes a checkpoint in any case, so it must not be the one that counts.
+			var hasFailed atomic.Bool
 			var calls atomic.Int64
+			h := w.each(func(n int64) error {
+				if n == 2 && !hasFailed.Swap(true) {
+					return tenure.Transient(errBroken)
+				}
+				return countFailures(&calls, test.err, 2)(n)
+			})
+
 			for range 5 {
-				p := w.start(backlog(5), w.each(countFailures(&calls, test.err, 2)), options{SkipAfter: 6})
+				p := w.start(backlog(5), h, options{SkipAfter: 6})
 				pass(14 * time.Second)
 				if test.crashes {
 					p.crash()
