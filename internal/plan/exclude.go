@@ -6,23 +6,42 @@ import (
 	"slices"
 )
 
-// markRestricted marks the open partitions that members are excluded from.
+// markRestricted marks the open partitions that members are excluded or barred from.
 func (a *assignment) markRestricted() {
-	a.excluded = make(map[int][]int32)
-	for _, pair := range a.Excluded {
-		p, m := int(pair[0]), pair[1]
-		if p < 0 || p >= len(a.to) || m < 0 || int(m) >= len(a.seats) || a.to[p] != open && a.to[p] != restricted {
-			continue
-		}
+	a.barred = a.byOpenPartition(a.Barred)
+	a.excluded = a.byOpenPartition(slices.Concat(a.Excluded, a.Barred))
+
+	for p := range a.excluded {
 		a.to[p] = restricted
-		if !slices.Contains(a.excluded[p], m) {
-			a.excluded[p] = append(a.excluded[p], m)
+
+		// All the rules that keep a partition on its owner must ignore an owner that is barred from it.
+		if slices.Contains(a.barred[p], a.from[p]) {
+			a.from[p] = None
 		}
 	}
 }
 
+// byOpenPartition returns the members of the pairs, by partition. It omits partitions whose owner is decided.
+func (a *assignment) byOpenPartition(pairs [][2]int32) map[int][]int32 {
+	members := make(map[int][]int32)
+	for _, pair := range pairs {
+		p := int(pair[0])
+		m := pair[1]
+
+		isValid := p >= 0 && p < len(a.to) && m >= 0 && int(m) < len(a.seats)
+		if isValid && a.to[p] == open && !slices.Contains(members[p], m) {
+			members[p] = append(members[p], m)
+		}
+	}
+	return members
+}
+
 // isExcluded reports whether a member must not own a restricted partition, because another member can.
 func (a *assignment) isExcluded(p int, m int32) bool {
+	if slices.Contains(a.barred[p], m) {
+		return true
+	}
+
 	others := a.takers
 	for _, excluded := range a.excluded[p] {
 		if a.seats[excluded].takes() {
@@ -34,7 +53,7 @@ func (a *assignment) isExcluded(p int, m int32) bool {
 
 // bindRestricted assigns the restricted partitions, before the open ones, which can go to any member. Partitions with
 // the fewest choices come first. Each stays on its owner or goes to the member with the lowest load. If all members are
-// excluded from a partition, it becomes open.
+// excluded from a partition, it becomes open, unless some are barred from it.
 func (a *assignment) bindRestricted() {
 	left := slices.DeleteFunc(slices.Collect(maps.Keys(a.excluded)), func(p int) bool {
 		return a.to[p] != restricted // pinned
@@ -49,15 +68,32 @@ func (a *assignment) bindRestricted() {
 			stays = !a.seats[to].takes() && a.room() < a.open+len(left)-i
 		}
 		if !stays {
-			to = a.lowest(func(s *seats) (int, bool) { return s.held, s.takes() && s.bound < s.capacity }, a.excluded[p])
+			to = a.lowestWithRoom(a.excluded[p])
 		}
-		if to == None {
+
+		switch {
+		case to != None:
+			a.bind(p, to)
+		case len(a.barred[p]) > 0:
+			a.bind(p, a.anyNotBarred(p))
+		default:
 			a.to[p] = open
 			a.count(p, 1)
-			continue
 		}
-		a.bind(p, to)
 	}
+}
+
+// anyNotBarred returns the member for a partition if exclusions cannot be honored, or None.
+func (a *assignment) anyNotBarred(p int) int32 {
+	if from := a.from[p]; from != None && a.seats[from].bound < a.seats[from].capacity {
+		return from
+	}
+	return a.lowestWithRoom(a.barred[p])
+}
+
+// lowestWithRoom returns the member with the lowest load that can get another partition, or None.
+func (a *assignment) lowestWithRoom(except []int32) int32 {
+	return a.lowest(func(s *seats) (int, bool) { return s.held, s.takes() && s.bound < s.capacity }, except)
 }
 
 // room returns how many additional partitions the members can get.

@@ -51,6 +51,9 @@ func assignHealthy(in Input) []int32 {
 	without.Excluded = slices.DeleteFunc(slices.Clone(in.Excluded), func(pair [2]int32) bool {
 		return in.fails(int(pair[0]))
 	})
+	without.Barred = slices.DeleteFunc(slices.Clone(in.Barred), func(pair [2]int32) bool {
+		return in.fails(int(pair[0]))
+	})
 	filled := assignAll(without)
 	changes := slices.ContainsFunc(in.Members, func(m Member) bool { return m.New && m.takes() })
 	for p, to := range filled {
@@ -64,6 +67,47 @@ func assignHealthy(in Input) []int32 {
 		return filled
 	}
 	return assignAll(without)
+}
+
+// placeLeftovers completes a plan that has avoided failing members, or has kept gaps for failing partitions. Any member
+// with room now gets the partitions that would otherwise be unowned, or be on a member that is excluded from them.
+func placeLeftovers(in Input, to []int32) []int32 {
+	in.Members = slices.Clone(in.Members)
+	for i := range in.Members {
+		in.Members[i].Failing = false
+	}
+	in.Owner = to
+
+	// Count the plan so far. Nothing is open, so a member holds exactly what is bound to it.
+	a := newAssignment(in)
+	isMovable := make([]bool, len(to))
+	for p, m := range to {
+		isMovable[p] = a.to[p] == open || a.to[p] == restricted
+		a.bind(p, m)
+	}
+
+	for p, from := range to {
+		isMisplaced := from == None || slices.Contains(a.excluded[p], from)
+		if !isMovable[p] || !isMisplaced {
+			continue
+		}
+
+		next := a.lowestWithRoom(a.excluded[p])
+		if next == None && from == None {
+			next = a.lowestWithRoom(a.barred[p])
+		}
+		if next == None {
+			continue
+		}
+
+		if from != None {
+			a.seats[from].bound--
+			a.seats[from].held--
+		}
+		a.bind(p, next)
+		to[p] = next
+	}
+	return to
 }
 
 func (in *Input) fails(p int) bool { return p >= 0 && p < len(in.Failing) && in.Failing[p] }
