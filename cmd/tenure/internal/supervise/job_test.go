@@ -4,10 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // gate returns a command that waits, and a function that lets it continue.
@@ -83,4 +85,43 @@ func TestInterruptibleWorkersReportCompletion(t *testing.T) {
 	w = runScript(t, newFakePartition("0"), report+"exit 3")
 	require.ErrorContains(t, w.result(), "exit status 3")
 	w.awaitLine("invalid 1 " + errUnexpectedDone.Error())
+}
+
+// What a worker announces decides how it has failed, whatever its exit status is.
+func TestHandle_WorkerAnnouncesItsFailure(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]struct {
+		class retry.Class
+		delay time.Duration
+		text  string
+	}{
+		`{"failed":"permanent","error":"wrong password"}`: {retry.Permanent, 0, "the worker failed: wrong password"},
+		`{"failed":"transient"}`:                          {retry.Transient, 0, "the worker failed"},
+		`{"failed":"transient","retry_after":1.5}`:        {retry.Transient, 1500 * time.Millisecond, "the worker failed"},
+	} {
+		for _, status := range []string{"0", "3"} {
+			w := runScript(t, newFakePartition("0"), "echo '"+line+`' >&3; read line <&4; echo "$line"; exit `+status)
+
+			err := w.result()
+			require.ErrorContains(t, err, want.text)
+			class, delay := retry.ClassOf(err)
+			require.Equal(t, want.class, class, line)
+			require.Equal(t, want.delay, delay, line)
+			w.awaitLine("accepted 1")
+		}
+	}
+}
+
+func TestParseReport_RejectsContradictoryFailures(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		`{"failed":"forever"}`:                            `want "permanent" or "transient"`,
+		`{"failed":"permanent","done":true}`:              "both done and failed",
+		`{"failed":"permanent","retry_after":5}`:          `retry_after needs "failed":"transient"`,
+		`{"failed":"transient","retry_after":1800000000}`: "want 0 to 31536000 seconds",
+		`{"offset":"1","error":"oops"}`:                   "error needs",
+	} {
+		_, err := parseReport([]byte(line))
+		require.ErrorContains(t, err, want)
+	}
 }

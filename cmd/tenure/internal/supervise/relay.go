@@ -34,7 +34,10 @@ const (
 	answersPerWrite = 256
 )
 
-var errUnexpectedDone = errors.New("done is only for workers of tenure run --on-exit finish --interruptible")
+var (
+	errUnexpectedDone    = errors.New("done is only for workers of tenure run --on-exit finish --interruptible")
+	errUnexpectedFailure = errors.New("failed is only for workers of tenure run --on-exit finish")
+)
 
 // outcome is the state of a line from descriptor 3. All but queued and writing are final, and appear by name on
 // descriptor 4.
@@ -46,7 +49,7 @@ const (
 	durable  outcome = "durable"  // this checkpoint or a later one of the same worker is stored
 	rejected outcome = "rejected" // the checkpoint is not stored and never will be
 	unknown  outcome = "unknown"  // the checkpoint may be stored, now or later
-	accepted outcome = "accepted" // the line only reports completion, which is stored when the worker has exited
+	accepted outcome = "accepted" // the line only reports how the worker ends, which is stored when it has exited
 	invalid  outcome = "invalid"  // the line is not a checkpoint
 )
 
@@ -81,7 +84,8 @@ type relay struct {
 	log     *zap.Logger
 	secrets *redact.Environment
 
-	acceptsDone bool // the worker reports completion, see Options.Interruptible
+	acceptsDone    bool // the worker reports completion, see Options.Interruptible
+	acceptsFailure bool // the worker handles a part of a job
 
 	mu        sync.Mutex
 	changed   *sync.Cond
@@ -89,6 +93,7 @@ type relay struct {
 	firstLine int              // the number of the first of these lines, counted from 1
 	newest    *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
 	done      bool             // the worker has reported completion
+	failure   *failure         // the latest failure that the worker has announced
 	ended     bool             // descriptor 3 has reached EOF
 	answered  bool             // the worker has closed descriptor 3, and all its lines are answered
 }
@@ -122,6 +127,9 @@ func (r *relay) readLines(from io.Reader) {
 		if parsed.done && !r.acceptsDone {
 			err = errUnexpectedDone
 		}
+		if parsed.failure != nil && !r.acceptsFailure {
+			err = errUnexpectedFailure
+		}
 		if err != nil {
 			r.log.Warn("worker wrote an invalid checkpoint to descriptor 3",
 				zap.String("line", r.shown(string(line))), zap.String("error", r.shown(err.Error())))
@@ -154,10 +162,17 @@ func (r *relay) addLine(line report, err error) {
 	case err != nil:
 		next.outcome, next.reason = invalid, err.Error()
 	case line.at.IsZero():
-		next.outcome, r.done = accepted, true
+		next.outcome = accepted
 	default:
-		r.newest, r.done = &line.at, r.done || line.done
+		r.newest = &line.at
 	}
+
+	// The last statement about the worker's end counts.
+	if err == nil && (line.done || line.failure != nil) {
+		r.done = line.done
+		r.failure = line.failure
+	}
+
 	r.appendRun(next)
 	r.changed.Broadcast()
 }

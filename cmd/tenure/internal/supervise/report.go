@@ -3,7 +3,9 @@ package supervise
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -15,43 +17,120 @@ import (
 
 // report is a line from descriptor 3.
 type report struct {
-	at   tenure.Position // zero if the line only reports completion
+	at   tenure.Position // zero if the line only reports how the worker ends
 	done bool
+
+	failure *failure // nil unless the line announces one
 }
 
-// parseReport parses a line from descriptor 3. It rejects unknown fields, because a misspelled name would otherwise
-// store a checkpoint without that field.
+// reportFields are the fields of a line.
+type reportFields struct {
+	SequenceNumber *int64         `json:"sequence_number"`
+	Offset         *record.Offset `json:"offset"`
+	Done           bool           `json:"done"`
+	Failed         string         `json:"failed"`
+	Error          string         `json:"error"`
+	RetryAfter     float64        `json:"retry_after"` // seconds
+}
+
+// parseReport parses a line from descriptor 3.
 func parseReport(line []byte) (report, error) {
-	found, err := record.Decode[struct {
-		SequenceNumber *int64         `json:"sequence_number"`
-		Offset         *record.Offset `json:"offset"`
-		Done           bool           `json:"done"`
-	}](line)
-	r := report{done: found.Done}
+	r, err := decodeReport(line)
+	if err != nil { // The text ends up in logs and answers.
+		return report{}, fmt.Errorf(`%.250s; write an object such as {"sequence_number":7,"offset":"1234"}`,
+			screen.Printable(err.Error()))
+	}
+	return r, nil
+}
+
+func decodeReport(line []byte) (r report, _ error) {
+	// A misspelled name would otherwise store a checkpoint without that field.
+	var all map[string]jsontext.Value
+	_ = json.Unmarshal(line, &all) // Decode reports any error.
+	for name := range all {
+		if !slices.Contains([]string{"sequence_number", "offset", "done", "failed", "error", "retry_after"}, name) {
+			return r, fmt.Errorf("unknown field %s", name)
+		}
+	}
+
+	found, err := record.Decode[reportFields](line)
+	if err != nil {
+		return r, err
+	}
+	if err := found.checkFailure(); err != nil {
+		return r, err
+	}
+
+	r = report{done: found.Done, failure: found.failure()}
 	if found.SequenceNumber != nil {
 		r.at = tenure.At(*found.SequenceNumber)
 	}
 	if found.Offset != nil {
 		r.at = r.at.WithOffset(string(*found.Offset))
 	}
-	var all map[string]jsontext.Value
-	_ = json.Unmarshal(line, &all) // Decode has already reported any error.
-	delete(all, "sequence_number")
-	delete(all, "offset")
-	delete(all, "done")
-	for name := range all {
-		err = fmt.Errorf("unknown field %s", name)
-	}
+
 	switch {
-	case err != nil:
-	case r.at.IsZero() && !r.done:
-		err = errors.New("neither sequence_number nor offset")
+	case r.at.IsZero() && !r.done && r.failure == nil:
+		return r, errors.New("neither sequence_number nor offset")
 	case strings.ContainsRune(r.at.Offset(), 0):
-		err = errors.New("the offset contains a NUL character, which cannot be passed to the next worker in its environment")
-	}
-	if err != nil { // The text ends up in logs and answers.
-		return report{}, fmt.Errorf(`%.250s; write an object such as {"sequence_number":7,"offset":"1234"}`,
-			screen.Printable(err.Error()))
+		return r, errors.New("the offset contains a NUL character, which cannot be passed to the next worker in its " +
+			"environment")
 	}
 	return r, nil
+}
+
+// The values of the field "failed".
+const (
+	failedPermanent = "permanent"
+	failedTransient = "transient"
+)
+
+// maxRetryAfter is the highest value of the field "retry_after": a year. More is probably a timestamp.
+const maxRetryAfter = 365 * 24 * 60 * 60
+
+// checkFailure returns an error unless the fields that describe a failure fit together.
+func (f *reportFields) checkFailure() error {
+	switch {
+	case f.Failed != "" && f.Failed != failedPermanent && f.Failed != failedTransient:
+		return fmt.Errorf(`failed is %.40q, want "permanent" or "transient"`, f.Failed)
+	case f.Failed != "" && f.Done:
+		return errors.New("the line has both done and failed")
+	case f.Failed == "" && f.Error != "":
+		return errors.New(`error needs "failed":"permanent" or "failed":"transient"`)
+	case f.Failed != failedTransient && f.RetryAfter != 0:
+		return errors.New(`retry_after needs "failed":"transient"`)
+	case f.RetryAfter < 0 || f.RetryAfter > maxRetryAfter:
+		return fmt.Errorf("retry_after is %v, want 0 to %d seconds", f.RetryAfter, maxRetryAfter)
+	}
+	return nil
+}
+
+// failure returns the failure that the fields describe, or nil.
+func (f *reportFields) failure() *failure {
+	if f.Failed == "" {
+		return nil
+	}
+	return &failure{
+		permanent:  f.Failed == failedPermanent,
+		text:       f.Error,
+		retryAfter: time.Duration(f.RetryAfter * float64(time.Second)),
+	}
+}
+
+// failure is a failure that the worker of a job announces before it exits.
+type failure struct {
+	permanent  bool
+	text       string // may be empty
+	retryAfter time.Duration
+}
+
+// mark returns err with the class of the failure.
+func (f *failure) mark(err error) error {
+	switch {
+	case f.permanent:
+		return tenure.Permanent(err)
+	case f.retryAfter > 0:
+		return tenure.RetryAfter(f.retryAfter, err)
+	}
+	return tenure.Transient(err)
 }

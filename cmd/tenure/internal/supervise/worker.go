@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
 	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
@@ -62,6 +63,7 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 		relay: newRelay(log, s.secrets), saved: make(chan struct{}), stderrTail: newLastLines(), secrets: s.secrets,
 	}
 	w.relay.acceptsDone = s.options.Interruptible
+	w.relay.acceptsFailure = s.options.Finishes
 	s.secrets.Reread() // The worker reads its files now, and they may change before it fails.
 	defer func() {
 		if err != nil {
@@ -220,8 +222,9 @@ func (w *worker) awaitCheckpoints() {
 // [Supervisor.Handle].
 func (w *worker) conclude(ctx context.Context, drained bool) error {
 	ended, last := w.process.Err(), w.relay.newest
-	done := w.relay.done || w.waitedFor && ended == nil
-	if !done && !drained {
+	announced := w.relay.failure != nil // It counts whatever the exit status is, and even during a drain.
+	done := w.relay.done || (w.waitedFor && ended == nil && !announced)
+	if !done && !drained && !announced {
 		select {
 		case <-w.partition.Draining():
 			drained = true
@@ -239,7 +242,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		return context.Cause(ctx)
 	case done:
 		w.log.Info("worker finished")
-	case drained && (!w.waitedFor || w.process.Pid() == 0): // It was asked to stop, or has not started.
+	case drained && !announced && (!w.waitedFor || w.process.Pid() == 0): // It was asked to stop, or has not started.
 		w.log.Debug("worker drained", zap.NamedError("status", ended))
 		result = memberctx.ErrStopped
 	default:
@@ -258,7 +261,14 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 // failure returns the error for a worker that exited unasked and without finishing its part.
 func (w *worker) failure(ended error) error {
-	switch {
+	switch announced := w.relay.failure; {
+	case announced != nil:
+		w.secrets.Reread()
+		what := "the worker failed"
+		if announced.text != "" {
+			what += ": " + screen.Printable(w.relay.shown(announced.text))
+		}
+		return announced.mark(errors.New(w.stderrTail.explain(what, w.secrets)))
 	case ended != nil:
 		w.secrets.Reread()
 		return errors.New(w.stderrTail.explain("the worker failed: "+ended.Error(), w.secrets))
