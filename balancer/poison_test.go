@@ -3,6 +3,8 @@ package balancer
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
@@ -44,7 +47,7 @@ func (p *poisoning) handler(member string, reports bool) Handler {
 			if !reports {
 				return errBroken
 			}
-			// Like a consumer with slow retries. The previous owner's exclusion would have ended before this one begins.
+			// Like a consumer with slow retries: it needs more than a minute to ask for a move.
 			memberctx.RunOf(ctx).Report(memberctx.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
 			select {
 			case <-time.After(20 * time.Second):
@@ -112,7 +115,7 @@ func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
 				p.poisoned.Store(new(map[string]bool))
 				<-time.After(4 * time.Minute)
 				f.await("the partitions count again", func(s *groups.Snapshot) bool {
-					return len(s.Controls.Excluded) == 0 && f.balanced(test.members)(s)
+					return len(s.Controls.FailedOn) == 0 && f.balanced(test.members)(s)
 				})
 			})
 		})
@@ -130,5 +133,143 @@ func TestPartitionsLeaveThreeBrokenMembers(t *testing.T) {
 		<-time.After(3 * time.Minute)
 		f.start("good", idleHandler)
 		f.awaitOwned("good", 9)
+	})
+}
+
+// Two partitions fail everywhere. The members that have tried them are not broken, and get healthy partitions when the
+// others leave.
+//
+//nolint:tparallel // simulate makes the subtests parallel.
+func TestPoisonPartitions_IdleNoMember(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ members, partitions int }{{6, 6}, {8, 4}} {
+		t.Run(fmt.Sprint(test), func(t *testing.T) {
+			simulate(t, test.partitions, func(t *testing.T, f *fleet) {
+				f.ttl = longTTL
+				p := &poisoning{begun: make(chan struct{}), owners: make(map[string][]string)}
+				p.poisoned.Store(&map[string]bool{"0": true, "1": true})
+
+				members := make(map[string]*testMember)
+				for i := range test.members {
+					members[memberName(i)] = f.start(memberName(i), p.handler(memberName(i), false))
+				}
+				f.awaitBalanced(test.members)
+				close(p.begun)
+				<-time.After(4 * time.Minute)
+
+				healthy := f.ids[2:]
+				for len(members) > len(healthy) {
+					leaving := f.mirror.Snapshot().Ownerships[healthy[0]].OwnerID
+					members[leaving].leave()
+					delete(members, leaving)
+					<-time.After(20 * time.Second)
+
+					busy := make(map[string]bool)
+					for _, id := range healthy {
+						owner := f.mirror.Snapshot().Ownerships[id].OwnerID
+						require.NotEmpty(t, owner)
+						busy[owner] = true
+					}
+					require.Len(t, busy, len(healthy), "owners among %d members", len(members))
+				}
+			})
+		})
+	}
+}
+
+// Only the new member lists "bad" and "good". Although all its calls fail, it is the one that can claim "good".
+func TestFailingMember_GetsWhatOnlyItLists(t *testing.T) {
+	simulate(t, 1, func(_ *testing.T, f *fleet) {
+		f.ttl = longTTL
+		f.start("old", idleHandler)
+		f.awaitOwned("old", 1)
+
+		var listsGood atomic.Bool
+		source := func(context.Context) ([]string, error) {
+			if listsGood.Load() {
+				return []string{"0", "bad", "good"}, nil
+			}
+			return []string{"0", "bad"}, nil
+		}
+		m := f.make("new", source, func(ctx context.Context, p *Partition) error {
+			if p.ID() == "bad" {
+				return errBroken
+			}
+			return idleHandler(ctx, p)
+		})
+		m.timing.hold = 24 * time.Hour
+		m.run()
+
+		f.await("it is failing", func(s *groups.Snapshot) bool { return s.Members["new"].Health == groups.Failing })
+		listsGood.Store(true)
+		f.await("it owns good, and has recovered", func(s *groups.Snapshot) bool {
+			return s.Ownerships["good"].OwnerID == "new" && s.Members["new"].Health == groups.Healthy
+		})
+	})
+}
+
+// A database is down for all members. When it returns, one of them notices first. No partition moves.
+func TestCommonOutage_MovesNoPartition(t *testing.T) {
+	simulate(t, 12, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		down := make(chan struct{})
+		var upAt atomic.Pointer[time.Time]
+		for i := range 4 {
+			f.start(memberName(i), func(ctx context.Context, p *Partition) error {
+				select {
+				case <-down:
+				case <-ctx.Done():
+					return nil
+				}
+				if time.Now().Before(*upAt.Load()) {
+					return errBroken
+				}
+				p.Mark(tenure.At(1))
+				return idleHandler(ctx, p)
+			})
+		}
+		before := f.awaitBalanced(4)
+
+		upAt.Store(new(time.Now().Add(5 * time.Minute)))
+		close(down)
+		f.await("all partitions fail", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == len(f.ids) })
+
+		<-time.After(7 * time.Minute)
+		after := f.await("all partitions work again", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == 0 })
+		for id, o := range after.Ownerships {
+			require.Equal(t, before.Ownerships[id].OwnerID, o.OwnerID, "partition %s", id)
+			require.Equal(t, before.Ownerships[id].Since, o.Since, "partition %s has moved and returned", id)
+		}
+		f.await("all members are healthy", func(s *groups.Snapshot) bool {
+			return !slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), func(m groups.Member) bool {
+				return m.Health != groups.Healthy
+			})
+		})
+	})
+}
+
+// A broken member gets partitions now and then to find out whether it works, but less and less often.
+func TestBrokenMember_IsProbedWithGrowingPauses(t *testing.T) {
+	simulate(t, 6, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		var events eventLog
+		var fixed atomic.Bool
+		f.start("good", idleHandler)
+		f.start("bad", func(ctx context.Context, p *Partition) error {
+			if fixed.Load() {
+				return idleHandler(ctx, p)
+			}
+			return errBroken
+		}, recordIn(&events))
+
+		<-time.After(12 * time.Minute)
+		const share, probes = 3, 4 // after 0, 1, 3 and 7 minutes
+		require.InDelta(t, share*probes, events.count(EventExcluded), share)
+
+		fixed.Store(true)
+		<-time.After(6 * time.Minute)
+		f.await("it has its share", func(s *groups.Snapshot) bool {
+			return owners(s)["bad"] == share && s.Members["bad"].Health == groups.Healthy
+		})
 	})
 }

@@ -169,8 +169,8 @@ func (u *userOps) finish(s *Store, at tenure.Checkpoint) {
 		return
 	}
 	finished := s.session.Keys.Control(at.Group, record.ControlFinished, at.PartitionID)
-	running := s.session.Keys.Control(at.Group, record.ControlRunning, at.PartitionID)
-	u.ops = append(u.ops, clientv3.OpPut(finished, "{}"), clientv3.OpDelete(running))
+	attempts := s.session.Keys.Control(at.Group, record.ControlAttempts, at.PartitionID)
+	u.ops = append(u.ops, clientv3.OpPut(finished, "{}"), clientv3.OpDelete(attempts))
 }
 
 // validateCheckpoint returns all problems with a checkpoint.

@@ -386,8 +386,8 @@ func (w *testbed) checkIdle() (found checker.Violations) {
 // changesWhileIdle returns the changes in etcd within twice the TTL, after the last checkpoints.
 func (w *testbed) changesWhileIdle() []checker.Change {
 	w.t.Helper()
-	// Members would delete their exclusions after a minute, and failure records when the handlers have worked for a while.
-	w.deleteRecords("control/exclude/")
+	// Members would delete the records of failures when the handlers have worked for a while.
+	w.deleteRecords("control/failed/")
 	w.deleteRecords("condition/")
 	for w.hasStandby() { // It gets its share when it has waited for long enough.
 		sleep(w.t, ttl/2)

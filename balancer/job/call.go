@@ -59,7 +59,6 @@ func (r *partRun) watch(result <-chan error) error {
 			end()
 			end, stall = r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
 		case <-stall:
-			r.countStall()
 			r.run.Abort(balancer.ErrStalled)
 		}
 	}
@@ -76,10 +75,10 @@ func (r *partRun) stallTimer() <-chan time.Time {
 func (r *partRun) report(trouble memberctx.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.troubled || trouble.Failures > 0 {
+	if r.trouble.Failures > 0 || trouble.Failures > 0 {
 		r.run.Report(trouble)
 	}
-	r.troubled = trouble.Failures > 0
+	r.trouble = trouble
 }
 
 // Draining implements [memberctx.Call].
@@ -94,18 +93,26 @@ func (r *partRun) Position() tenure.Position {
 
 // Mark implements [memberctx.Call].
 func (r *partRun) Mark(at tenure.Position) {
+	if at != r.Position() { // A worker that repeats its position before each failure makes no progress.
+		r.succeeded(at)
+	}
+}
+
+// succeeded records that the part has made progress, which gives it fresh attempts.
+func (r *partRun) succeeded(at tenure.Position) {
 	r.mu.Lock()
 	r.at = at
+	r.hasProgressed = true
+	r.failures = 0
 	r.mu.Unlock()
-	r.resetAttempts()
+
+	r.report(memberctx.Trouble{})
 	r.run.Mark(func() memberctx.Progress { return memberctx.Progress{Position: at} })
 }
 
 // Checkpoint implements [memberctx.Call].
 func (r *partRun) Checkpoint(at tenure.Position) error {
-	if at != r.Position() { // A worker that repeats its position before each failure makes no progress.
-		r.Mark(at)
-	}
+	r.Mark(at)
 	if err := r.run.Checkpoint(func() memberctx.Progress { return memberctx.Progress{Position: at} }); err != nil {
 		return err
 	}

@@ -2,24 +2,47 @@ package job
 
 import (
 	"context"
+	"fmt"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
-// crashes returns the number of crashes that the next owner of a part would count.
-func (f *fleet) crashes(part string) int64 {
+// putCrashes writes the record that processes leave behind if they die in each call for a part.
+func (f *fleet) putCrashes(part string, crashes int) {
 	f.t.Helper()
-	found, err := f.client.Get(f.t.Context(), f.key("control/running/"+part))
-	require.NoError(f.t, err)
-	if len(found.Kvs) == 0 {
-		return 0
+	f.put("control/attempts/"+part, fmt.Sprintf(`{"count":%d,"crashes":%d,"running":"x"}`, crashes, crashes-1))
+}
+
+// startCrashing starts a process that dies when its handler calls crash. It waits until the process has died and its
+// lease has expired, and then returns nil. If Run returns first, it returns the process.
+func (f *fleet) startCrashing(id string, handler func(crash func()) Handler, changes ...func(*Options)) *process {
+	f.t.Helper()
+	client, link := f.sim.Client()
+	crashed := make(chan struct{})
+	crash := sync.OnceFunc(func() {
+		link.Cut(etcdsim.ToServer)
+		close(crashed)
+	})
+
+	p := f.startWith(client, id, balancer.Fixed(f.ids...), handler(crash), changes...)
+	select {
+	case <-p.done:
+		return p
+	case <-crashed:
 	}
-	return found.Kvs[0].Version
+
+	p.stop()
+	<-p.done
+	f.await("the process is gone", func(s *groups.Snapshot) bool { return len(s.Members) == 0 })
+	return nil
 }
 
 // etcd is unavailable for longer than the TTL during several calls in a row. The process survives.
@@ -57,28 +80,66 @@ func TestADrainTimeoutIsNotACrash(t *testing.T) {
 		<-begun
 		p.stop()
 		require.ErrorIs(t, p.result(), context.Canceled)
-		require.Zero(t, f.crashes("0"))
+		f.await("the attempt is taken back", func(s *groups.Snapshot) bool { return len(s.Controls.Attempted) == 0 })
 	})
 }
 
-// Some parts merely ran alongside the one that crashes processes. However low MaxAttempts is, they run in isolation
-// before they are given up.
-func TestNoPartIsGivenUpForTheCrashesOfAnother(t *testing.T) {
+// Some parts need too much memory, and a supervisor restarts the process after each crash. They must not revive each
+// other, and the parts that merely run alongside them must be done.
+func TestRun_EndsAlthoughPartsCrashTheProcess(t *testing.T) {
 	t.Parallel()
-	for attempts := 1; attempts <= isolateAfter+1; attempts++ {
-		t.Run(strconv.Itoa(attempts), func(t *testing.T) {
-			run(t, 3, func(t *testing.T, f *fleet) {
-				for part, died := range map[string]int{"0": 1, "1": isolateAfter, "2": isolateAfter + 1} {
-					for range died {
-						f.put("control/running/"+part, "{}")
-					}
+	for _, test := range []struct{ crashing, attempts int }{{1, 2}, {1, 3}, {2, 2}, {2, 3}, {2, 5}} {
+		t.Run(fmt.Sprint(test), func(t *testing.T) {
+			run(t, test.crashing+2, func(t *testing.T, f *fleet) {
+				var calls tally
+				handler := func(crash func()) Handler {
+					return Whole(func(ctx context.Context, part Part) error {
+						calls.add(part.ID)
+						if part.ID >= strconv.Itoa(test.crashing) {
+							return work(ctx, 20*time.Second)
+						}
+						if work(ctx, 5*time.Second) == nil {
+							crash()
+						}
+						return work(ctx, time.Hour)
+					})
 				}
-				var count tally
-				p := f.start("a", count.handler(), maxAttempts(attempts))
-				require.Equal(t, map[string]string{"2": errCrashLoop.Error() + ": 3 times"}, p.failed())
-				require.Equal(t, once("0", "1"), count.all())
-				require.Equal(t, 1, p.logged("runs in isolation"))
+
+				var last *process
+				for crashes := 0; last == nil; crashes++ {
+					require.LessOrEqual(t, crashes, test.crashing*test.attempts)
+					last = f.startCrashing("p"+strconv.Itoa(crashes), handler, maxAttempts(test.attempts), parallelism(4))
+				}
+
+				require.Len(t, last.failed(), test.crashing)
+				for _, id := range f.ids[:test.crashing] {
+					require.Contains(t, last.failed()[id], "the process died")
+					require.Equal(t, test.attempts, calls.all()[id])
+				}
 			})
 		})
 	}
+}
+
+// A long part survives more crashes than it has attempts, because it stores steps in between.
+func TestRun_StepsResetTheCrashes(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		handler := func(crash func()) Handler {
+			calls := 0
+			return Steps(func(ctx context.Context, _ Part, n *int) (bool, error) {
+				if calls++; calls == 2 {
+					crash()
+					return false, work(ctx, time.Hour)
+				}
+				*n++
+				return *n == 5, nil
+			})
+		}
+
+		var last *process
+		for i := 0; last == nil; i++ {
+			last = f.startCrashing("p"+strconv.Itoa(i), handler, maxAttempts(2))
+		}
+		require.NoError(t, last.result())
+	})
 }

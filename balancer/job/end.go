@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// endings tracks the pending requests that record that an attempt ended without a crash. They outlive their ownerships,
+// endings tracks the pending requests that record how an attempt has ended. They outlive their ownerships,
 // because an outage that ends an ownership also delays the request.
 type endings struct {
 	ctx    context.Context
@@ -79,14 +81,18 @@ func (e *endings) close() {
 // endTimeout is how long endAttempt waits after ownership has ended, when the member expects the handler to return.
 const endTimeout = 50 * time.Millisecond
 
-// endAttempt records that the attempt did not crash the process. After endTimeout, the request continues in the
-// background.
-func (r *partRun) endAttempt() {
+// endAttempt replaces the record of an attempt that has begun, so that it does not count as a crash. After endTimeout,
+// the request continues in the background.
+func (r *partRun) endAttempt(begun, ended groups.Attempts) {
+	r.setAttempts(ended)
 	r.job.endings.start(r.part.ID, func(ctx context.Context) {
-		if err := r.run.Records().EndRun(ctx, r.run.Ownership()); err != nil {
+		stored, err := r.run.Records().EndAttempt(ctx, r.run.Ownership(), begun, ended)
+		if err != nil {
 			r.log.Warn("end of attempt not recorded, it may count as a crash", zap.Error(err))
 		}
+		r.setAttempts(stored)
 	})
+
 	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endTimeout)
 		defer cancel()

@@ -8,42 +8,42 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/memberctx"
-	"github.com/tenure-go/tenure/internal/redact"
-	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// exhaustedPart is an owned part that this process has stopped retrying.
+// maxErrorText is the maximum length in bytes of an error in a record, because the planner reads all records.
+const maxErrorText = 500
+
+// exhaustedPart is an owned part that has no attempts left.
 type exhaustedPart struct {
 	run       memberctx.Run
 	lastError string
-	permanent bool // the handler marked the error as permanent, so no other machine would succeed
-	recorded  bool // the part is recorded as permanently failed in etcd, or is about to be
 }
 
-// maxErrorText is the maximum length in bytes of an error in a record, because every member reads the records.
-const maxErrorText = 500
+// recheckAfter is how long an exhausted part waits to be drained before its record is read again.
+const recheckAfter = 10 * time.Second
 
-// giveUp stops working on a part, and blocks until ctx is canceled. The part drains when it is recorded as permanently
-// failed, or when it moves to a member that has not tried it.
-func (r *partRun) giveUp(ctx context.Context, err error) {
-	class, _ := retry.ClassOf(err)
-	h := exhaustedPart{run: r.run, lastError: redact.Short(err.Error(), maxErrorText), permanent: class == retry.Permanent}
-	trouble := memberctx.Trouble{Failures: max(r.attempts.all, 1), Err: err, Move: !h.permanent}
-	r.run.Report(trouble)
-	r.job.mu.Lock()
-	r.job.exhaustedParts[r.part.ID] = h
-	r.job.mu.Unlock()
+// giveUp has a part recorded as permanently failed, and waits for the planner to drain it.
+//
+// If an operator retries the part before the planner has seen the failure, there is no drain. So giveUp also returns
+// after a while, and the caller must then find out again whether the part has attempts.
+func (r *partRun) giveUp(ctx context.Context, lastError string) {
+	j := r.job
+	j.mu.Lock()
+	j.exhaustedParts[r.part.ID] = exhaustedPart{run: r.run, lastError: lastError}
+	j.mu.Unlock()
+
 	select {
-	case r.job.wake <- struct{}{}:
+	case j.wake <- struct{}{}:
 	default:
 	}
-	for backoff.Sleep(ctx, maxRetryDelay) == nil {
-		r.run.Report(trouble) // The member tries to exclude itself only once for each report.
-	}
+	_ = backoff.Sleep(ctx, recheckAfter)
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	delete(j.exhaustedParts, r.part.ID)
 }
 
 // giveUpParts records exhausted parts as permanently failed, until ctx is canceled. Each round handles all of them, so
@@ -76,60 +76,23 @@ func (j *Job) giveUpParts(ctx context.Context) {
 	}
 }
 
-// recordFailed marks a part as permanently failed for the whole group if its failure cannot be this machine's fault.
+// recordFailed marks parts as permanently failed for the whole group.
 func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
-	records := parts[0].run.Records()
-	group := records.NewReader(j.group)
-	if _, err := group.Read(ctx); err != nil {
-		return err
+	failed := make([]groups.FailedOwnership, len(parts))
+	for i, part := range parts {
+		failed[i] = groups.FailedOwnership{Ownership: part.run.Ownership(), Control: groups.Control{Error: part.lastError}}
 	}
-	var failed []groups.FailedOwnership
-	for _, h := range parts {
-		o := h.run.Ownership()
-		_, finished := group.Controls.Finished[o.PartitionID]
-		if !finished && (h.permanent || isPermanent(group.Snapshot, o)) {
-			o.Reason = "" // Clear the reason of the claim.
-			failed = append(failed, groups.FailedOwnership{Ownership: o, Error: h.lastError})
-			j.setRecorded(o.PartitionID) // The part may drain before the response arrives.
-		}
-	}
-	recorded, err := records.MarkFailed(ctx, failed)
-	for _, o := range recorded {
-		j.log.Error("part failed permanently", zap.String("partition", o.PartitionID), zap.String("error", o.Error))
-	}
-	return err
-}
 
-func (j *Job) setRecorded(id string) {
+	recorded, err := parts[0].run.Records().MarkFailed(ctx, failed)
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if h, owned := j.exhaustedParts[id]; owned {
-		h.recorded = true
-		j.exhaustedParts[id] = h
-	}
-}
-
-// isPermanent reports whether a part that failed on its owner has failed permanently for the group. That requires
-// ruling out the owner's machine: either the part has also failed on another member, or no other member has working
-// handlers. The exclusions record which parts have failed on which members.
-func isPermanent(group *groups.Snapshot, part tenure.Ownership) bool {
-	controls := &group.Controls
-	if len(controls.Excluded[part.PartitionID]) > 1 {
-		return true
-	}
-	excluded := map[string]bool{part.OwnerID: true}
-	for _, owners := range controls.Excluded {
-		for id := range owners {
-			excluded[id] = true
+	for _, f := range recorded {
+		id := f.Ownership.PartitionID
+		j.log.Error("part failed permanently", zap.String("partition", id), zap.String("error", f.Control.Error))
+		if part, waits := j.exhaustedParts[id]; waits && part.run.Ownership().ETag == f.Ownership.ETag {
+			delete(j.exhaustedParts, id)
 		}
 	}
-	for id, m := range group.Members {
-		_, cordoned := controls.Cordoned[id]
-		_, drained := controls.Drained[id]
-		if !excluded[id] && !cordoned && !drained && !m.Leaving &&
-			!slices.Contains(slices.Concat(m.Lacks, m.Overdue), part.PartitionID) {
-			return false
-		}
-	}
-	return true
+	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -45,6 +46,7 @@ func TestJobCompletes(t *testing.T) {
 		late := f.start("late", do)
 		require.NoError(t, late.result())
 		require.Equal(t, 1, late.logged(doneBefore))
+		require.Zero(t, late.logs.FilterLevelExact(zap.WarnLevel).Len(), "a recurring job often has nothing to do")
 		require.Equal(t, once(f.ids...), count.all())
 		require.True(t, f.awaitOwned(0).Checkpoints["0"].Finished)
 

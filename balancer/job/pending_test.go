@@ -102,3 +102,46 @@ func TestARemovedPartIsNotRetried(t *testing.T) {
 		require.NoError(t, f.startWith(f.connect(), "a", balancer.Fixed(), fail).result())
 	})
 }
+
+// Each process lists the files that exist when it starts, so the second one lists more. One of those is damaged.
+func TestRun_EndsIfProcessesListDifferentParts(t *testing.T) {
+	run(t, 0, func(t *testing.T, f *fleet) {
+		var count tally
+		do := Whole(func(ctx context.Context, part Part) error {
+			if part.ID == "damaged" {
+				return errBroken
+			}
+			count.add(part.ID)
+			if part.ID == "0" {
+				return work(ctx, time.Minute)
+			}
+			return work(ctx, time.Second)
+		})
+
+		first := f.startWith(f.connect(), "a", balancer.Fixed("0"), do, parallelism(4), maxAttempts(2))
+		f.awaitOwned(1)
+		later := balancer.Fixed("0", "damaged", "x", "y", "z")
+		second := f.startWith(f.connect(), "b", later, do, parallelism(1), maxAttempts(2))
+
+		require.Len(t, second.failed(), 1)
+		require.Len(t, first.failed(), 1)
+		require.Equal(t, once("0", "x", "y", "z"), count.all())
+	})
+}
+
+func TestRun_WorksOnPartsThatOnlyAnotherProcessLists(t *testing.T) {
+	run(t, 0, func(t *testing.T, f *fleet) {
+		var here tally
+		f.startWith(f.connect(), "a", balancer.Fixed("0"), Whole(func(ctx context.Context, part Part) error {
+			here.add(part.ID)
+			return work(ctx, 5*time.Second)
+		}), parallelism(4))
+		f.awaitOwned(1)
+
+		slowly := Whole(func(ctx context.Context, _ Part) error { return work(ctx, 30*time.Second) })
+		second := f.startWith(f.connect(), "b", balancer.Fixed("1", "2", "3", "4", "5"), slowly, parallelism(1))
+
+		require.NoError(t, second.result())
+		require.Len(t, here.all(), 5)
+	})
+}

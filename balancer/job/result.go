@@ -92,7 +92,7 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 }
 
 // exhausted reports whether the job has ended. Only the group's records show whether parts have failed permanently, and
-// whether a process that joined later is retrying them.
+// whether an operator has retried them.
 func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error) {
 	found, err := j.read(ctx, records)
 	if err != nil {
@@ -126,7 +126,7 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 		return true, nil
 	}
 	if j.wasDone {
-		j.log.Warn("all parts were already done, use a new group to run them again", zap.Int("parts", len(found.parts)))
+		j.log.Info("all parts were already done", zap.Int("parts", len(found.parts)))
 	}
 	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
 	return true, nil

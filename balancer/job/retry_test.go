@@ -41,7 +41,7 @@ func TestPartFailsPermanently(t *testing.T) {
 			require.NoError(t, p.Alive(t.Context()))
 		}
 		require.Equal(t, once("0", "1", "2", "4"), count.all())
-		require.Equal(t, map[string]int{"a": 2, "b": 2}, tried.all(), "another process tries the part before it is given up")
+		require.Equal(t, map[string]int{"a": 1, "b": 1}, tried.all(), "another process tries the part before it is given up")
 		require.NoError(t, f.start("again", count.handler()).result())
 		require.Equal(t, once(f.ids...), count.all())
 	})
@@ -59,13 +59,13 @@ func TestPartsLeaveABrokenMachine(t *testing.T) {
 	})
 }
 
-// A process has joined, but gets no parts yet. A part that has used up its attempts waits for it.
+// A process has joined, but gets no parts yet. A part that has used half of its attempts waits for it.
 func TestPartIsNotGivenUpBeforeAnotherProcessHasTried(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		slowly := func(o *Options) { o.RebalanceDelay = time.Minute }
 		broken := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			return errors.Join(work(ctx, 10*time.Second), errBroken)
-		}), maxAttempts(1), slowly)
+		}), maxAttempts(2), slowly)
 		f.awaitOwned(1)
 		var count tally
 		working := f.start("b", count.handler(), slowly)
@@ -280,9 +280,7 @@ func TestAPartThatHangsIsPublished(t *testing.T) {
 func TestPartsThatEndTheirProcess(t *testing.T) {
 	run(t, 6, func(t *testing.T, f *fleet) {
 		for part, died := range map[string]int{"1": 1, "2": 2, "3": 10, "4": 10} {
-			for range died {
-				f.put("control/running/"+part, "{}")
-			}
+			f.putCrashes(part, died)
 		}
 		f.put("checkpoint/4", `{"sequence_number":7}`) // It made progress before its last process died.
 		var count tally
@@ -301,59 +299,13 @@ func TestPartsThatEndTheirProcess(t *testing.T) {
 			count.add(part.ID)
 			return err
 		})
-		require.Contains(t, f.start("a", do, parallelism(6)).failed()["3"], "the process died each time")
+		require.Equal(t, "the process died in 10 of 10 attempts", f.start("a", do, parallelism(6)).failed()["3"])
 		require.Equal(t, once("0", "1", "2", "4", "5"), count.all())
 
 		require.NoError(t, f.start("again", do).result())
 		require.Equal(t, once(f.ids...), count.all())
-		left, err := f.client.Get(t.Context(), f.key("control/running/"), clientv3.WithPrefix())
+		left, err := f.client.Get(t.Context(), f.key("control/attempts/"), clientv3.WithPrefix())
 		require.NoError(t, err)
 		require.Empty(t, left.Kvs)
 	})
-}
-
-// If a member's machine is the problem, its parts must not fail permanently when another member can handle them.
-func TestIsPermanent(t *testing.T) {
-	t.Parallel()
-	part := tenure.Ownership{PartitionID: "7", OwnerID: "a"}
-	avoid := func(owners ...string) map[string]groups.Control {
-		all := make(map[string]groups.Control)
-		for _, id := range owners {
-			all[id] = groups.Control{OwnerID: id}
-		}
-		return all
-	}
-	group := func(change func(*groups.Snapshot), members ...string) *groups.Snapshot {
-		s := &groups.Snapshot{Members: make(map[string]groups.Member)}
-		s.Controls.Excluded = map[string]map[string]groups.Control{"7": avoid("a")}
-		for _, id := range members {
-			s.Members[id] = groups.Member{}
-		}
-		change(s)
-		return s
-	}
-	for name, test := range map[string]struct {
-		group *groups.Snapshot
-		want  bool
-	}{
-		"alone":                {group(func(*groups.Snapshot) {}, "a"), true},
-		"another member works": {group(func(*groups.Snapshot) {}, "a", "b"), false},
-		"another member has failed the part": {group(func(s *groups.Snapshot) {
-			s.Controls.Excluded["7"] = avoid("a", "b")
-		}, "a", "b", "c"), true},
-		"all members fail a part": {group(func(s *groups.Snapshot) {
-			s.Controls.Excluded["8"] = avoid("b")
-		}, "a", "b"), true},
-		"the other member is cordoned": {group(func(s *groups.Snapshot) {
-			s.Controls.Cordoned = map[string]groups.Control{"b": {}}
-		}, "a", "b"), true},
-		"the other member leaves": {group(func(s *groups.Snapshot) {
-			s.Members["b"] = groups.Member{Leaving: true}
-		}, "a", "b"), true},
-		"the other member's source does not list the part": {group(func(s *groups.Snapshot) {
-			s.Members["b"] = groups.Member{Lacks: []string{"7"}}
-		}, "a", "b"), true},
-	} {
-		require.Equal(t, test.want, isPermanent(test.group, part), name)
-	}
 }

@@ -263,7 +263,7 @@ func (s *survey) requireOnlyInErrorFields() {
 		for _, event := range response.Events {
 			key, value := string(event.Kv.Key), event.Kv.Value
 			if key == last {
-				require.ElementsMatch(s.t, []string{"aside", "condition", "exclude", "finished"},
+				require.ElementsMatch(s.t, []string{"aside", "attempts", "condition", "failed", "finished"},
 					slices.Collect(maps.Keys(kinds)))
 				return
 			}

@@ -247,7 +247,7 @@ func TestARolloutOfAFailingProgramStops(t *testing.T) {
 	old := f.startPod("old", manifest)
 	f.settled(1)
 	next := f.launchPod("new", manifest, "false")
-	next.logged("member excluded from partitions", 1)
+	next.logged("partitions keep failing here, and move if another member works", 1)
 	f.settled(1)
 	require.Equal(t, http.StatusServiceUnavailable, next.probe("readyz"))
 	require.Equal(t, http.StatusOK, old.probe("readyz"))

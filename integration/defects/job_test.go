@@ -13,8 +13,18 @@ func jobs() []Defect {
 			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
 		}, Finder{job, "TestStepsContinueAfterEachShutdown"}},
 		{"A part is abandoned although only its machine is broken", []build.Edit{
-			edit(job, "give_up.go", `(h.permanent || isPermanent(group.Snapshot, o))`, `true`),
-		}, Finder{job, "TestPartIsNotGivenUpBeforeAnotherProcessHasTried"}},
+			edit("balancer/internal/planner", "failures.go", `in.Barred = append(in.Barred, pair)`,
+				`in.Excluded = append(in.Excluded, pair)`),
+		}, Finder{job, "TestBrokenMachines_FailNoPart"}},
+		{"A part uses up its attempts before the planner can move it", []build.Edit{
+			edit(job, "retry.go", `		r.offerToOthers(ctx, attempts)`, ``),
+		}, Finder{job, "TestBrokenMachines_FailNoPart"}},
+		{"A call that fails during a shutdown is not counted", []build.Edit{
+			edit(job, "part.go", `errors.Is(err, memberctx.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
+		}, Finder{job, "TestMaxAttempts_HoldsForTheGroup"}},
+		{"Each restart retries the failed parts", []build.Edit{
+			edit(job, "job.go", `slices.ContainsFunc(controls.Partitions, isOpen)`, `isOpen == nil`),
+		}, Finder{job, "TestRun_EndsAlthoughPartsCrashTheProcess"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{
 			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),
 		}, Finder{job, "TestPartsThatTheLedgerLacksAreReopened"}},

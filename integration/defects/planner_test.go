@@ -15,8 +15,21 @@ func planning() []Defect {
 		{"A standby waits although partitions are unowned", []build.Edit{
 			edit("internal/plan", "standby.go", `return !in.lacksMember(Assign(in))`, `return true`),
 		}, Finder{simulated, "TestWhichNewcomersWait"}},
-		{"A member is readmitted to a partition that still fails", []build.Edit{
-			edit("internal/groups", "failures.go", `failing[id] = true`, `failing[id] = false`),
+		{"A partition's failures are forgotten although it still fails", []build.Edit{
+			edit("balancer", "statements.go", `(hasProgressed || keepsRunning) && !isHeld`,
+				`(hasProgressed || keepsRunning || true) && !isHeld`),
 		}, Finder{"balancer", "TestAPoisonPartitionMovesNoOtherOne"}},
+		{"The first member that recovers from an outage gets all partitions", []build.Edit{
+			edit(planner, "failures.go", `(in.job || keeps || !c.recovering)`, `true`),
+		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
+		{"A member states its health only when a partition is due to move", []build.Edit{
+			edit("balancer", "statements.go", `move || failures >= failure.SuspectAfter`, `move`),
+		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
+		{"A poison partition keeps healthy ones away from each member that tries it", []build.Edit{
+			edit("balancer", "statements.go", `len(a.Failed[s.id].On) == 0`, `true`),
+		}, Finder{"balancer", "TestPoisonPartitions_IdleNoMember"}},
+		{"A member is assigned a partition that it cannot claim", []build.Edit{
+			edit(planner, "input.go", `in.Barred = append(in.Barred, pair)`, `in.Excluded = append(in.Excluded, pair)`),
+		}, Finder{planner, "TestPlan_LeavesNoPartitionUnowned"}},
 	}
 }

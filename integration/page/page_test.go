@@ -360,12 +360,12 @@ func TestErrorsAreForOperators(t *testing.T) {
 	f.put("condition/2", map[string]any{
 		"owner_id": owner(0), "count": 7, "error": secret + "\n" + secret, "since": time.Now(),
 	})
-	f.put("control/exclude/1/"+owner(0), map[string]any{"error": secret})
-	f.put("control/exclude/2/"+owner(1), map[string]any{"error": secret})
+	f.put("control/failed/1/"+owner(0), map[string]any{"error": secret})
+	f.put("control/failed/2/"+owner(1), map[string]any{"error": secret})
 	f.put("control/finished/3", map[string]any{"failed": true, "error": secret})
 	f.put("condition/1", secret) // is corrupt
 	f.remove("ownership/3")
-	f.put("control/exclude/2/"+owner(0), map[string]any{"error": "boom that moved it"})
+	f.put("control/failed/2/"+owner(0), map[string]any{"error": "boom that moved it"})
 	f.remove("ownership/2")
 	f.put("ownership/2", map[string]any{"owner_id": owner(1), "reason": "its handler failed"})
 	tokens := filepath.Join(t.TempDir(), "tokens")
@@ -398,9 +398,9 @@ func TestErrorsAreForOperators(t *testing.T) {
 	b.Shows("#findings", "it cannot be decoded")
 	b.Shows("#partitions", "FAILED")
 	b.Await(`!document.body.innerText.includes("boom")`)
-	f.put("control/exclude/0/"+owner(1), map[string]any{"error": secret})
+	f.put("control/failed/0/"+owner(1), map[string]any{"error": secret})
 	f.put("control/pause/1", map[string]any{"reason": "for maintenance", "set_by": "ann", "set_at": time.Now()})
-	b.Shows("#changes", "partition 0 is excluded from billing-1")
+	b.Shows("#changes", "partition 0 has failed on billing-1")
 	b.Shows("#changes", "for maintenance") // An operator wrote it for others.
 	b.Await(`!document.body.innerText.includes("boom")`)
 

@@ -322,7 +322,7 @@ func (r *simulation) finish() result {
 func (r *simulation) deleteFailures() bool {
 	r.t.Helper()
 	deleted := int64(0)
-	for _, prefix := range []string{"control/exclude/", "condition/"} {
+	for _, prefix := range []string{"control/failed/", "condition/"} {
 		response, err := r.client.Delete(r.t.Context(), memberPrefix+prefix, clientv3.WithPrefix())
 		require.NoError(r.t, err)
 		deleted += response.Deleted

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"fmt"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -11,57 +12,116 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// A handler can crash its process, for example if a part of a job needs too much memory. No process is then left to
-// count the failure. So a member puts a record before it runs the handler of a part, and deletes it when the handler
-// returns. The record's Version thus counts the runs that did not return.
+// Attempts is the record of the calls that a part of a job has used since it last stored a step.
+//
+// A call can crash its process, for example if it needs too much memory, and no process is then left to count the
+// failure. So the owner counts an attempt before the call, and corrects the record afterwards.
+type Attempts struct {
+	// Count is the number of attempts, and Crashes how many of them died with their process.
+	Count   int `json:"count"`
+	Crashes int `json:"crashes,omitzero"`
 
-// UnfinishedRuns counts the runs of a part's handler that died with their process, without writing a checkpoint.
-type UnfinishedRuns struct {
-	Count int
+	// OwnerID is the member that made the latest attempt.
+	OwnerID string `json:"owner_id,omitzero"`
+
+	// Error is the latest error. It is confidential.
+	Error string `json:"error,omitzero"`
+
+	// Permanent means that the handler has ruled out further attempts.
+	Permanent bool `json:"permanent,omitzero"`
+
+	// RetryAt is the time before which the handler does not want to be called again, by the clock of its machine.
+	RetryAt time.Time `json:"retry_at,omitzero"`
+
+	// Running is a nonce that is set only while a call runs. Count includes that call.
+	Running string `json:"running,omitzero"`
 
 	revision int64 // of the record, 0 if there is none
 }
 
-// BeginRun records that the handler of a part is running. before is the result of the previous call, or zero for the
-// first call. If before does not match the record, BeginRun does not record the run, and returns the current value with
-// begun set to false.
+// BeginAttempt counts an attempt of a part. known is the previous result of BeginAttempt or [Store.EndAttempt], or zero
+// for the first call of an ownership.
+//
+// If the record matches known, BeginAttempt returns the new record, in which Running is set. So it does with
+// [tenure.ErrOutcomeUnknown]. Otherwise it writes nothing, and returns the attempts so far. A call that never ended is
+// among them as a crash.
 //
 // Errors: [tenure.ErrOwnershipLost]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) BeginRun(
-	ctx context.Context, part tenure.Ownership, before UnfinishedRuns,
-) (found UnfinishedRuns, begun bool, err error) {
-	key, value := s.Keys.Control(part.Group, record.ControlRunning, part.PartitionID), runOf(part)
+func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known Attempts) (Attempts, error) {
+	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
 	checkpoint := s.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
-	results, err := s.CommitEach(ctx, "runs", []txn.Cond{{
-		If:   []clientv3.Cmp{s.Fence(part), txn.Unchanged(key, before.revision)},
-		Then: []clientv3.Op{clientv3.OpPut(key, value)},
+	begun := Attempts{Count: known.Count + 1, Crashes: known.Crashes, OwnerID: part.OwnerID, Running: s.NewID()}
+
+	result, err := s.commitOne(ctx, txn.Cond{
+		If:   []clientv3.Cmp{s.Fence(part), txn.Unchanged(key, known.revision)},
+		Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(begun)))},
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(checkpoint)} },
-	}})
-	if err != nil || results[0].Succeeded {
-		return before, err == nil, err
+	})
+	if err != nil || result.Succeeded {
+		return begun, err
 	}
-	kv := results[0].Record(0)
-	switch {
-	case kv.GetModRevision() == before.revision:
-		return before, false, fmt.Errorf("%w: partition %.128q", tenure.ErrOwnershipLost, part.PartitionID)
-	case string(kv.GetValue()) == value:
-		return before, true, nil // An earlier copy of the request succeeded, and its response was lost.
-	case results[0].Record(1).GetModRevision() > kv.GetModRevision(): // The last run has made progress.
-		_, err := s.CommitEach(ctx, "runs", []txn.Cond{txn.DeleteIf(key, kv.ModRevision)})
-		return UnfinishedRuns{}, false, err
+
+	stored := result.Record(0)
+	if stored.GetModRevision() == known.revision {
+		return known, fmt.Errorf("%w: partition %.128q", tenure.ErrOwnershipLost, part.PartitionID)
 	}
-	return UnfinishedRuns{int(kv.GetVersion()), kv.GetModRevision()}, false, nil
+
+	found, err := record.Decode[Attempts](stored.GetValue())
+	if err != nil { // The record is missing, or corrupt.
+		return Attempts{revision: stored.GetModRevision()}, nil //nolint:nilerr // The next attempt replaces it.
+	}
+	found.revision = stored.ModRevision
+
+	switch found.Running {
+	case "":
+		return found, nil
+	case begun.Running: // An earlier copy of the request succeeded, and its response was lost.
+		return begun, nil
+	}
+
+	// The process died during a call. Steps do not rewrite the record, so a later checkpoint means that the attempts in
+	// it are over, and that only the call after that checkpoint counts.
+	if result.Record(1).GetModRevision() > stored.ModRevision {
+		found.Count = 1
+		found.Crashes = 0
+	}
+	found.Crashes++
+	found.Running = ""
+	return found, nil
 }
 
-// EndRun records that the handler of a part has returned. A part that is done needs no call.
-func (s *Store) EndRun(ctx context.Context, part tenure.Ownership) error {
-	key := s.Keys.Control(part.Group, record.ControlRunning, part.PartitionID)
-	_, err := s.CommitEach(ctx, "runs", []txn.Cond{{
-		If:   []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", runOf(part))},
-		Then: []clientv3.Op{clientv3.OpDelete(key)},
-	}})
-	return err
+// EndAttempt replaces the record that [Store.BeginAttempt] returned, and returns the argument for its next call. If the
+// record has changed, it writes nothing. A part that is done needs no call: its last checkpoint deletes the record.
+//
+// It does not compare the ownership, because a call that an etcd outage has canceled did not crash.
+//
+// Errors: ctx's error; [tenure.ErrPermissionDenied].
+func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, ended Attempts) (Attempts, error) {
+	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
+	ended.revision = 0
+
+	end := clientv3.OpDelete(key)
+	if ended != (Attempts{}) {
+		end = clientv3.OpPut(key, string(record.Encode(ended)))
+	}
+
+	result, err := s.commitOne(ctx, txn.Cond{
+		If:   []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", string(record.Encode(begun)))},
+		Then: []clientv3.Op{end},
+	})
+	if err != nil || !result.Succeeded || end.IsDelete() {
+		return Attempts{}, err // If there is a record, the next BeginAttempt reads it.
+	}
+
+	ended.revision = result.Revision
+	return ended, nil
 }
 
-// runOf returns the record of a run. Each run has a separate ownership.
-func runOf(part tenure.Ownership) string { return fmt.Sprintf(`{"etag":%q}`, part.ETag) }
+// commitOne commits a condition. With an error, the result is zero.
+func (s *Store) commitOne(ctx context.Context, cond txn.Cond) (txn.Result, error) {
+	results, err := s.CommitEach(ctx, "attempts", []txn.Cond{cond})
+	if err != nil {
+		return txn.Result{}, err
+	}
+	return results[0], nil
+}

@@ -11,8 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// Failure describes a partition whose handler keeps failing. While the record exists, members on which the partition
-// failed earlier stay excluded from it.
+// Failure describes a partition whose handler keeps failing. It is informational.
 type Failure struct {
 	PartitionID string `json:"-"`
 
@@ -102,35 +101,6 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 	}
 	_, err = s.CommitEach(ctx, "failures", conds)
 	return err
-}
-
-// FailingElsewhere returns the subset of partitions that keep failing on an owner other than ownerID.
-//
-// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
-func (s *Store) FailingElsewhere(
-	ctx context.Context, group tenure.Group, ownerID string, partitions []string,
-) (map[string]bool, error) {
-	ctx, leave, err := s.Enter(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-	reads := make([]txn.Cond, len(partitions))
-	for i, id := range partitions {
-		reads[i].Then = []clientv3.Op{clientv3.OpGet(s.Keys.Key(group, record.KindCondition, id))}
-	}
-	found, err := s.CommitEach(ctx, "failures", reads)
-	if err != nil {
-		return nil, err
-	}
-	failing := make(map[string]bool)
-	for i, id := range partitions {
-		kv := found[i].Record(0)
-		if f, err := decodeFailure(kv.GetValue()); err == nil && kv.Lease != 0 && f.Count > 0 && f.OwnerID != ownerID {
-			failing[id] = true
-		}
-	}
-	return failing, nil
 }
 
 // inheritSince copies Since from the previous owners' records into failures.

@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -41,22 +43,22 @@ func TestForeignKeysSurvive(t *testing.T) {
 		foreign["billing/checkpoint/"+strconv.Itoa(i)] = `{"sequence_number":1}`
 	}
 	records := map[string]string{
-		"aside/0/7":           `{"error":"x"}`,
-		"assignment/a":        `{"partitions":["0"]}`,
-		"checkpoint/0":        `{"sequence_number":1}`,
-		"checkpoint/1":        `{"sequence_number":1}`,
-		"condition/0":         `{"owner_id":"a","count":2}`,
-		"control/changes":     `{"write_id":"x"}`,
-		"control/consumer/x":  "{}",
-		"control/exclude/0/a": `{"reason":"x"}`,
-		"control/finished/0":  `{"failed":true}`,
-		"control/partitions":  `{"partitions":["0"]}`,
-		"control/pin/0":       `{"owner_id":"a"}`,
-		"control/running/0":   `{"etag":"1"}`,
-		"grace/a":             `{"seconds":40}`,
-		"member/a":            `{"owner_id":"a"}`,
-		"ownership/0":         `{"owner_id":"a"}`,
-		"planner/current":     `{"owner_id":"a"}`,
+		"aside/0/7":          `{"error":"x"}`,
+		"assignment/a":       `{"partitions":["0"]}`,
+		"checkpoint/0":       `{"sequence_number":1}`,
+		"checkpoint/1":       `{"sequence_number":1}`,
+		"condition/0":        `{"owner_id":"a","count":2}`,
+		"control/changes":    `{"write_id":"x"}`,
+		"control/consumer/x": "{}",
+		"control/failed/0/a": `{"reason":"x"}`,
+		"control/finished/0": `{"failed":true}`,
+		"control/partitions": `{"partitions":["0"]}`,
+		"control/pin/0":      `{"owner_id":"a"}`,
+		"control/attempts/0": `{"count":1}`,
+		"grace/a":            `{"seconds":40}`,
+		"member/a":           `{"owner_id":"a"}`,
+		"ownership/0":        `{"owner_id":"a"}`,
+		"planner/current":    `{"owner_id":"a"}`,
 	}
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	core, logs := observer.New(zap.InfoLevel)
@@ -93,8 +95,11 @@ func TestForeignKeysSurvive(t *testing.T) {
 		}
 	}
 
-	require.NoError(t, s.RetryFailed(ctx, group))
-	requireDeleted("control/finished/0", "control/running/0")
+	before := s.NewReader(group)
+	_, err = before.Read(ctx)
+	require.NoError(t, err)
+	require.NoError(t, s.RetryParts(ctx, before.Snapshot, slices.Collect(maps.Keys(before.Controls.Finished))))
+	requireDeleted("control/finished/0", "control/attempts/0")
 	requireLogged("control/finished/0")
 
 	reader := s.NewReader(group)
@@ -102,7 +107,7 @@ func TestForeignKeysSurvive(t *testing.T) {
 	require.NoError(t, err)
 	reader.RepairLeases(ctx)
 	unleased := []string{
-		"condition/0", "control/consumer/x", "control/exclude/0/a", "grace/a", "member/a", "ownership/0", "planner/current",
+		"condition/0", "control/consumer/x", "control/failed/0/a", "grace/a", "member/a", "ownership/0", "planner/current",
 	}
 	requireDeleted(unleased...)
 	requireLogged(unleased...)

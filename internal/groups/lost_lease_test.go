@@ -48,8 +48,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	claimAll(t, sdk, harness.Claims(group, "sdk", []string{"2"}))
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))
 	require.NoError(t, s.SetFailures(ctx, group, []Failure{{PartitionID: "1", OwnerID: "a", Count: 2}}, nil))
-	owned[1].Reason = "its handler fails"
-	_, err = s.Exclude(ctx, failed(owned[1:]))
+	_, err = s.RecordFailedOn(ctx, failed(owned[1:]))
 	require.NoError(t, err)
 	planner, err := s.BecomePlanner(ctx, group, "a", "")
 	require.NoError(t, err)
@@ -76,6 +75,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 		require.Empty(t, seen.Graces, name)
 		require.Empty(t, seen.Failures, name)
 		require.Empty(t, seen.Controls.Consumers, name)
+		require.Empty(t, seen.Controls.FailedOn, name)
 		require.Zero(t, seen.Planner, name)
 		require.Equal(t, []string{"3"}, slices.Collect(maps.Keys(seen.Controls.Excluded)), name)
 		require.Contains(t, seen.Controls.Paused, "3", name)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -16,7 +15,6 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -147,111 +145,6 @@ func TestAnUnreadableListIsNotReplaced(t *testing.T) {
 	require.ErrorAs(t, err, &stored)
 	require.Equal(t, key, stored.Key)
 	require.Equal(t, before, recordAt(t, client, key))
-}
-
-// TestAMemberIsExcludedForAsLongAsTheLeaseLasts excludes members and readmits them.
-func TestAMemberIsExcludedForAsLongAsTheLeaseLasts(t *testing.T) {
-	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	keeper := harness.StartKeeper(t, client, 10*time.Second)
-	s, looking := startStore(t, client, keeper, nil), startStore(t, client, nil, nil)
-	mirror, err := looking.Watch(harness.Context(t), group, nil)
-	require.NoError(t, err)
-	await := func(what map[string]map[string]Control) {
-		t.Helper()
-		awaitMirror(t, mirror, func(s *Snapshot) bool { return reflect.DeepEqual(what, s.Controls.Excluded) })
-	}
-	// More than fit in one transaction, including names that need escaping.
-	many := append(harness.Partitions(300), "a/b", "ü")
-	exclude := func(owned []tenure.Ownership, reason string) {
-		t.Helper()
-		for i := range owned {
-			owned[i].Reason = reason
-		}
-		excluded, err := s.Exclude(harness.Context(t), failed(owned))
-		require.NoError(t, err)
-		require.Equal(t, failed(owned), excluded)
-	}
-	owned := recordsOf(claimAll(t, s, harness.Claims(group, "pod/1", many)))
-	exclude(owned, "it fails")
-	renewed := recordsOf(claimAll(t, s, owned[300:301]))
-	excluded, err := s.Exclude(harness.Context(t), failed(owned[299:301]))
-	require.NoError(t, err)
-	require.Equal(t, failed(owned[299:300]), excluded, "the other has moved on")
-	renewed[0].OwnerID = "pod/2"
-	exclude(renewed, "")
-	all := map[string]map[string]Control{}
-	for _, id := range many {
-		all[id] = map[string]Control{"pod/1": {OwnerID: "pod/1", Reason: "it fails"}}
-	}
-	all["a/b"]["pod/2"] = Control{OwnerID: "pod/2"}
-	await(all)
-	key := s.Keys.Key(group, record.KindControl, "exclude/a%2Fb/pod%2F1")
-	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
-
-	require.NoError(t, looking.Readmit(harness.Context(t), group, "pod/1", many[1:]...), "anybody may")
-	await(map[string]map[string]Control{
-		"0": {"pod/1": {OwnerID: "pod/1", Reason: "it fails"}}, "a/b": {"pod/2": {OwnerID: "pod/2"}},
-	})
-	require.NoError(t, looking.Readmit(harness.Context(t), group, "pod/1", "0", "never excluded"))
-	require.NoError(t, looking.Readmit(harness.Context(t), group, "pod/1"))
-	await(map[string]map[string]Control{"a/b": {"pod/2": {OwnerID: "pod/2"}}})
-	require.NoError(t, keeper.Close(harness.Context(t)))
-	await(map[string]map[string]Control{})
-
-	_, err = looking.Exclude(harness.Context(t), failed(owned))
-	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
-	noHub := tenure.Group{Namespace: "ns", Name: "group"}
-	for field, err := range map[string]error{
-		"partitions[1].PartitionID": looking.Readmit(harness.Context(t), group, "a", "0", ""),
-		"ownerID.OwnerID":           looking.Readmit(harness.Context(t), group, "", "0"),
-		"group.Stream":              looking.Readmit(harness.Context(t), noHub, "a", "0"),
-	} {
-		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-		var argument *tenure.ArgumentError
-		require.ErrorAs(t, err, &argument)
-		require.Equal(t, field, argument.Field)
-	}
-}
-
-// failed returns ownerships whose handlers have failed with an empty error.
-func failed(owned []tenure.Ownership) (all []FailedOwnership) {
-	for _, o := range owned {
-		all = append(all, FailedOwnership{Ownership: o})
-	}
-	return all
-}
-
-func TestExcludeRefusesWhatNoRecordCanHold(t *testing.T) {
-	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s := startMember(t, client, 10*time.Second)
-	before := revisionNow(t, client)
-	long := strings.Repeat("x", record.MaxBytes)
-	_, err := s.Exclude(harness.Context(t), []FailedOwnership{
-		{tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "a\xff", ETag: "7", Reason: "\xff"}, "\xff"},
-		{tenure.Ownership{Group: group, OwnerID: "", ETag: "007", Reason: long}, ""},
-	})
-	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-	for _, field := range []string{
-		"[0].OwnerID", "[0].Reason", "[0].Error", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason",
-	} {
-		require.ErrorContains(t, err, "ownerships"+field)
-	}
-	require.Equal(t, before, revisionNow(t, client))
-}
-
-// TestExcludeUnderALostLease excludes a member after the lease is gone, but before the keeper has noticed.
-func TestExcludeUnderALostLease(t *testing.T) {
-	t.Parallel()
-	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s := startMember(t, client, 3*time.Second)
-	owned := recordsOf(claimAll(t, s, harness.Claims(group, "a", harness.Partitions(3))))
-	_, err := client.Revoke(harness.Context(t), leaseOf(t, s))
-	require.NoError(t, err)
-	excluded, err := s.Exclude(harness.Context(t), failed(owned))
-	require.NoError(t, err)
-	require.Empty(t, excluded, "the partitions have gone with it")
 }
 
 // TestPartitionsAreRemovedThatNobodyOwns removes partitions that the stream no longer has from the list.

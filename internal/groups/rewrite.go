@@ -205,6 +205,11 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 		r.Arrivals = since.Checkpoints[r.PartitionID].Arrivals // The planner still balances by it.
 		ops = append(ops, clientv3.OpPut(r.checkpoint, string(record.EncodeCheckpoint(r.Checkpoint, r.id))))
 	}
+	// A part of a job starts from the new checkpoint with fresh attempts. A running part may have got its record since
+	// the snapshot.
+	if _, attempted := since.Controls.Attempted[r.PartitionID]; attempted || since.IsJob() {
+		ops = append(ops, clientv3.OpDelete(s.Keys.Control(r.Group, record.ControlAttempts, r.PartitionID)))
+	}
 	// The planner does not read checkpoints. A control tells it which partitions are finished.
 	finished := s.Keys.Control(r.Group, string(Finished), r.PartitionID)
 	control, was := since.Controls.Finished[r.PartitionID]

@@ -63,7 +63,7 @@ func (s *Store) SetControl(
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
 		key := s.Keys.Control(group, string(kind), name)
 		if kind == Exclude {
-			key = s.exclusionKey(group, name, excluded)
+			key = s.Keys.Control(group, string(kind), name, excluded)
 		}
 		return clientv3.OpPut(key, value, options...)
 	})
@@ -85,6 +85,24 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 	defer leave()
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
 		return clientv3.OpDelete(s.Keys.Control(group, string(kind), name))
+	})
+}
+
+// Readmit removes a member's exclusions from partitions.
+//
+// Errors: the same as for [Store.SetControl].
+func (s *Store) Readmit(ctx context.Context, group tenure.Group, ownerID string, partitions ...string) error {
+	p := record.Validate(group)
+	p.At("ownerID").Name("OwnerID", ownerID)
+	p.Names("partitions", "PartitionID", partitions)
+	ctx, leave, err := s.Enter(ctx, p.Err())
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	return s.changeControls(ctx, group, partitions, func(id string) clientv3.Op {
+		return clientv3.OpDelete(s.Keys.Control(group, string(Exclude), id, ownerID))
 	})
 }
 

@@ -30,7 +30,14 @@ func TestVectorsOfMembers(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[Member],
-		func(v vectors.Member) Member { return Member(v) })
+		func(v vectors.Member) Member {
+			return Member{
+				OwnerID: v.OwnerID, Instance: v.Instance, Weight: v.Weight, Capacity: v.Capacity, StartedAt: v.StartedAt,
+				Leaving: v.Leaving, Health: Health(v.Health), Job: v.Job, Command: v.Command, Lacks: v.Lacks,
+				Overdue: v.Overdue, Lock: v.Lock, Replaced: v.Replaced, Process: v.Process, Host: v.Host,
+				ProcessID: v.ProcessID, Program: v.Program, TenureVersion: v.TenureVersion, ProgramVersion: v.ProgramVersion,
+			}
+		})
 	vectors.RequireBadValues(t, all.BadMembers, decodeMember)
 }
 

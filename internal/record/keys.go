@@ -35,8 +35,8 @@ const (
 // ControlFinished is the kind of control that marks finished partitions.
 const ControlFinished = "finished"
 
-// ControlRunning is the kind of control that marks a part of a job while its handler runs.
-const ControlRunning = "running"
+// ControlAttempts is the kind of control that counts the attempts of a part of a job.
+const ControlAttempts = "attempts"
 
 // ErrUnknownKind means that a key is well formed, but of a kind that this version does not know. Such records were
 // written by a later version, and readers ignore them.

@@ -13,17 +13,17 @@ func TestRestartDelays(t *testing.T) {
 	t.Parallel()
 	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute}
 	var h History
-	progress, excluded := true, false
+	progress, move := true, false
 	fail := func(lasted time.Duration) (delay time.Duration) {
 		now := time.Now()
-		delay, excluded = policy.Failed(&h, Run{Began: now.Add(-lasted), Progressed: progress}, Exclusion{}, now)
+		delay, move = policy.Failed(&h, Run{Began: now.Add(-lasted), Progressed: progress}, Hold{}, now)
 		return delay
 	}
 	for _, atLeast := range []float64{0, 1, 2, 4, 8, 16, 30, 30} {
 		wait := fail(time.Second)
 		require.Greater(t, wait.Seconds(), atLeast/2)
 		require.LessOrEqual(t, wait, policy.LastDelay)
-		require.False(t, excluded, "a member whose handler makes progress does not exclude itself")
+		require.False(t, move, "a member whose handler makes progress does not ask for a move")
 	}
 	require.Equal(t, 8, h.Count)
 	require.LessOrEqual(t, fail(policy.LastDelay/4), policy.FirstDelay)
@@ -34,27 +34,27 @@ func TestRestartDelays(t *testing.T) {
 		fail(policy.LastDelay / 4)
 	}
 	require.Equal(t, 5, h.Count)
-	require.True(t, excluded)
+	require.True(t, move)
 	require.LessOrEqual(t, fail(policy.LastDelay), policy.FirstDelay)
 	require.Equal(t, 1, h.Count)
 	fail(24 * time.Hour)
-	require.False(t, excluded, "it fails once a day")
+	require.False(t, move, "it fails once a day")
 }
 
-// A member that fails again as soon as it is assigned partitions is excluded for longer each time.
-func TestExclusionsGetLonger(t *testing.T) {
+// A member that fails again as soon as it is assigned partitions gets none for longer each time.
+func TestHold_Doubles(t *testing.T) {
 	t.Parallel()
-	e := Exclusion{Initial: time.Minute}
+	e := Hold{Initial: time.Minute}
 	now := time.Unix(0, 0)
 	for _, minutes := range []float64{1, 2, 4, 8, 16, 32, 60, 60} {
 		e.Extend(now)
 		until := e.Until
 		require.InDelta(t, minutes, until.Sub(now).Minutes(), 0)
 		e.Extend(now.Add(time.Second))
-		require.Equal(t, until, e.Until, "another exclusion does not extend the period")
+		require.Equal(t, until, e.Until, "another failure does not extend the period")
 		now = until.Add(10 * time.Second)
 	}
 	now = now.Add(3 * time.Hour)
 	e.Extend(now)
-	require.Equal(t, time.Minute, e.Until.Sub(now), "the member has worked since the last exclusion")
+	require.Equal(t, time.Minute, e.Until.Sub(now), "the member has worked since the last period")
 }

@@ -95,6 +95,7 @@ type Member struct {
 	Capacity  int       `json:"capacity"`
 	StartedAt time.Time `json:"started_at"`
 	Leaving   bool      `json:"leaving"`
+	Health    string    `json:"health"`
 	Job       bool      `json:"job"`
 	Command   string    `json:"command"`
 	Lacks     []string  `json:"lacks"`
@@ -115,6 +116,7 @@ type Control struct {
 	OwnerID   string    `json:"owner_id"`
 	Reason    string    `json:"reason"`
 	Failed    bool      `json:"failed"`
+	Seconds   int       `json:"seconds"`
 	Error     string    `json:"error"`
 	SetBy     string    `json:"set_by"`
 	SetAt     time.Time `json:"set_at"`

@@ -26,7 +26,7 @@ func TestAPartitionFailsAfterAMove(t *testing.T) {
 		Checkpoints: map[string]tenure.Checkpoint{"7": {OwnerID: "b", LastModifiedTime: claimed.Add(-time.Hour)}},
 	}
 	s.Controls.Partitions = []string{"7"}
-	s.Controls.Excluded = map[string]map[string]groups.Control{"7": {"a": {OwnerID: "a", Error: "no database"}}}
+	s.Controls.FailedOn = map[string]map[string]groups.Control{"7": {"a": {OwnerID: "a", Error: "no database"}}}
 	v := New(s)
 	require.Equal(t, 1, v.Summary.Failing)
 	require.True(t, v.Partitions[0].NeedsAttention)
@@ -252,7 +252,7 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		},
 		"removed": {
 			Members: map[string]groups.Member{"a": {Lacks: []string{"7"}}, "b": {Lacks: []string{"6", "7"}}},
-			Controls: groups.Controls{Excluded: map[string]map[string]groups.Control{
+			Controls: groups.Controls{FailedOn: map[string]map[string]groups.Control{
 				"7": {"a": {Error: "there is no such partition"}, "b": {Error: "there is no such partition"}},
 			}},
 		},

@@ -1,0 +1,177 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A login with a wrong password must not be tried more often because there are more processes, or because they are
+// replaced during the calls or between them.
+func TestMaxAttempts_HoldsForTheGroup(t *testing.T) {
+	t.Parallel()
+	for _, lifetime := range []time.Duration{1200 * time.Millisecond, 2500 * time.Millisecond, time.Hour} {
+		t.Run(lifetime.String(), func(t *testing.T) {
+			run(t, 1, func(t *testing.T, f *fleet) {
+				var logins tally
+				login := Whole(func(ctx context.Context, part Part) error {
+					logins.add(part.ID)
+					return errors.Join(work(ctx, time.Second), errBroken)
+				})
+
+				var failed *Error
+				for deploy := 0; failed == nil; deploy++ {
+					require.Less(t, deploy, 20)
+
+					var all []*process
+					for i := range 3 {
+						p := f.start(fmt.Sprint(deploy, "-", i), login, maxAttempts(3))
+						defer time.AfterFunc(lifetime, p.stop).Stop()
+						all = append(all, p)
+					}
+					for _, p := range all {
+						errors.As(p.result(), &failed)
+					}
+				}
+
+				require.Equal(t, map[string]string{"0": "broken"}, failed.Failed)
+				require.Equal(t, map[string]int{"0": 3}, logins.all())
+			})
+		})
+	}
+}
+
+func TestRetryAfter_SurvivesADeploy(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls []time.Time
+		do := Whole(func(context.Context, Part) error {
+			if calls = append(calls, time.Now()); len(calls) == 1 {
+				return tenure.RetryAfter(10*time.Minute, errBroken)
+			}
+			return nil
+		})
+
+		first := f.start("a", do)
+		f.await("the part has failed", func(s *groups.Snapshot) bool { return s.Controls.Attempted["0"].Error != "" })
+		first.stop()
+		require.ErrorIs(t, first.result(), context.Canceled)
+
+		require.NoError(t, f.start("b", do).result())
+		require.Len(t, calls, 2)
+		require.InDelta(t, 600, calls[1].Sub(calls[0]).Seconds(), 1)
+	})
+}
+
+// A part fails permanently while another is still running. A process that joins leaves it alone, but an operator can
+// retry it.
+func TestFailedPart_IsRetriedByAnOperatorButNotByAJoin(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		do := Whole(func(ctx context.Context, part Part) error {
+			if calls.add(part.ID) == 1 && part.ID == "0" {
+				return tenure.Permanent(errBroken)
+			}
+			return work(ctx, 5*time.Minute)
+		})
+
+		first := f.start("a", do)
+		f.await("the part has failed", func(s *groups.Snapshot) bool { return s.Controls.Finished["0"].Failed })
+		f.start("b", do)
+		<-time.After(time.Minute)
+		require.Equal(t, once("0", "1"), calls.all())
+
+		require.NoError(t, f.observer.RetryParts(t.Context(), f.mirror.Snapshot(), []string{"0"}))
+		require.NoError(t, first.result())
+		require.Equal(t, map[string]int{"0": 2, "1": 1}, calls.all())
+	})
+}
+
+// The retry can arrive before the planner has seen the failure, so that the part is never drained.
+func TestFailedPart_IsRetriedImmediately(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			if calls.add(part.ID) == 1 {
+				return tenure.Permanent(errBroken)
+			}
+			return nil
+		}))
+
+		failed := f.await("the part has failed", func(s *groups.Snapshot) bool { return s.Controls.Finished["0"].Failed })
+		require.NoError(t, f.observer.RetryParts(t.Context(), failed, f.ids))
+		require.NoError(t, p.result())
+	})
+}
+
+func TestReset_GivesAPartFreshAttempts(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		fail := Whole(func(context.Context, Part) error { return errBroken })
+		require.Len(t, f.start("a", fail, maxAttempts(2)).failed(), 1)
+
+		ended := f.await("the job has ended", func(s *groups.Snapshot) bool { return len(s.Members) == 0 })
+		reset := []tenure.Checkpoint{{Group: f.group, PartitionID: "0", Position: tenure.At(7)}}
+		require.NoError(t, f.observer.RewriteCheckpoints(t.Context(), ended, reset, nil))
+
+		var count tally
+		require.NoError(t, f.start("b", count.handler(), maxAttempts(2)).result())
+	})
+}
+
+// One process works, slowly. The others are broken, and fail quickly. They must not use up the attempts of any part,
+// even if the working process has had trouble of its own.
+func TestBrokenMachines_FailNoPart(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		broken  int
+		outage  time.Duration // of the working process, at its start
+		damaged string
+	}{
+		"one":                 {broken: 1},
+		"two":                 {broken: 2},
+		"after an outage":     {broken: 1, outage: 40 * time.Second},
+		"with a damaged part": {broken: 1, damaged: "3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 30, func(t *testing.T, f *fleet) {
+				var count tally
+				var isTried atomic.Bool
+				over := time.Now().Add(test.outage)
+				working := f.start("a", Whole(func(ctx context.Context, part Part) error {
+					switch {
+					case time.Now().Before(over):
+						return tenure.Transient(errBroken)
+					case part.ID == test.damaged:
+						isTried.Store(true)
+						return errBroken
+					}
+					count.add(part.ID)
+					return work(ctx, 10*time.Second)
+				}), parallelism(1), maxAttempts(3))
+
+				<-time.After(3 * time.Minute)
+				for i := range test.broken {
+					fail := Whole(func(context.Context, Part) error { return errBroken })
+					f.start("b"+strconv.Itoa(i), fail, maxAttempts(3), func(o *Options) { o.RetryDelay = time.Millisecond })
+				}
+
+				if test.damaged == "" {
+					require.NoError(t, working.result())
+					require.Equal(t, once(f.ids...), count.all())
+				} else {
+					require.Equal(t, map[string]string{test.damaged: "broken"}, working.failed())
+					require.True(t, isTried.Load())
+				}
+				f.await("no failure is left", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == 0 })
+			})
+		})
+	}
+}

@@ -1,0 +1,155 @@
+package groups
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+)
+
+// failed returns ownerships whose handlers have failed with an empty error.
+func failed(owned []tenure.Ownership) (all []FailedOwnership) {
+	for _, o := range owned {
+		all = append(all, FailedOwnership{Ownership: o, Control: Control{Reason: "it fails"}})
+	}
+	return all
+}
+
+func TestRecordFailedOn_LastsUntilClearedOrTheLeaseEnds(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	keeper := harness.StartKeeper(t, client, 10*time.Second)
+	s := startStore(t, client, keeper, nil)
+	looking := startStore(t, client, nil, nil)
+
+	mirror, err := looking.Watch(ctx, group, nil)
+	require.NoError(t, err)
+	await := func(want map[string]map[string]Control) {
+		t.Helper()
+		awaitMirror(t, mirror, func(s *Snapshot) bool { return reflect.DeepEqual(want, s.Controls.FailedOn) })
+	}
+
+	// More than fit in one transaction, including names that need escaping. One of them has been claimed again.
+	many := append(harness.Partitions(300), "a/b", "ü")
+	owned := recordsOf(claimAll(t, s, harness.Claims(group, "pod/1", many)))
+	claimAll(t, s, owned[301:])
+
+	recorded, err := s.RecordFailedOn(ctx, failed(owned))
+	require.NoError(t, err)
+	require.Equal(t, failed(owned[:301]), recorded)
+
+	want := make(map[string]map[string]Control)
+	recovered := make(map[string][]string)
+	for _, id := range many[:301] {
+		want[id] = map[string]Control{"pod/1": {OwnerID: "pod/1", Reason: "it fails"}}
+		recovered[id] = []string{"pod/1", "never failed"}
+	}
+	await(want)
+	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, s.Keys.Control(group, "failed", "a/b", "pod/1")).Lease)
+
+	delete(recovered, "0")
+	require.NoError(t, looking.ClearFailedOn(ctx, group, recovered))
+	await(map[string]map[string]Control{"0": want["0"]})
+
+	require.NoError(t, keeper.Close(ctx))
+	await(map[string]map[string]Control{})
+
+	_, err = looking.RecordFailedOn(ctx, failed(owned))
+	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
+}
+
+func TestRecordFailedOn_RefusesWhatNoRecordCanHold(t *testing.T) {
+	t.Parallel()
+	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
+	s := startMember(t, client, 10*time.Second)
+	before := revisionNow(t, client)
+
+	long := strings.Repeat("x", record.MaxBytes)
+	_, err := s.RecordFailedOn(harness.Context(t), []FailedOwnership{
+		{tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "a\xff", ETag: "7"}, Control{Error: "\xff"}},
+		{tenure.Ownership{Group: group, ETag: "007"}, Control{Reason: long}},
+	})
+
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	for _, field := range []string{"[0].OwnerID", "[0].Error", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason"} {
+		require.ErrorContains(t, err, "failed"+field)
+	}
+	require.Equal(t, before, revisionNow(t, client))
+}
+
+// The lease is gone, but the keeper has not noticed yet.
+func TestRecordFailedOn_UnderALostLease(t *testing.T) {
+	t.Parallel()
+	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
+	s := startMember(t, client, 3*time.Second)
+	owned := recordsOf(claimAll(t, s, harness.Claims(group, "a", harness.Partitions(3))))
+
+	_, err := client.Revoke(harness.Context(t), leaseOf(t, s))
+	require.NoError(t, err)
+
+	recorded, err := s.RecordFailedOn(harness.Context(t), failed(owned))
+	require.NoError(t, err)
+	require.Empty(t, recorded, "the partitions have gone with it")
+}
+
+// Two operators retry a part. The slower one must not reset the attempts that the part has used in between.
+func TestRetryParts_IgnoresAnOutdatedSnapshot(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	s := startMember(t, client, 10*time.Second)
+	owned := recordsOf(claimAll(t, s, harness.Claims(group, "a", []string{"0"})))
+	reader := s.NewReader(group)
+	read := func() *Snapshot {
+		_, err := reader.Read(ctx)
+		require.NoError(t, err)
+		return reader.Snapshot
+	}
+
+	_, err := s.MarkFailed(ctx, failed(owned))
+	require.NoError(t, err)
+	outdated := read()
+	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
+	require.Empty(t, read().Controls.Finished)
+
+	_, err = s.BeginAttempt(ctx, owned[0], Attempts{})
+	require.NoError(t, err)
+	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
+	require.Len(t, read().Controls.Attempted, 1)
+
+	_, err = s.MarkFailed(ctx, failed(owned))
+	require.NoError(t, err)
+	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
+	require.Len(t, read().Controls.Finished, 1)
+}
+
+// A delayed copy of the request that ended one attempt arrives during the next.
+func TestEndAttempt_EndsOnlyItsOwnAttempt(t *testing.T) {
+	t.Parallel()
+	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
+	s := startMember(t, client, 10*time.Second)
+	part := recordsOf(claimAll(t, s, harness.Claims(group, "a", []string{"0"})))[0]
+
+	first, err := s.BeginAttempt(ctx, part, Attempts{})
+	require.NoError(t, err)
+	known, err := s.EndAttempt(ctx, part, first, Attempts{Error: "transient"})
+	require.NoError(t, err)
+
+	second, err := s.BeginAttempt(ctx, part, known)
+	require.NoError(t, err)
+	require.NotEmpty(t, second.Running, "a retry needs no read")
+	_, err = s.EndAttempt(ctx, part, first, Attempts{Error: "transient"})
+	require.NoError(t, err)
+
+	found, err := s.BeginAttempt(ctx, part, Attempts{})
+	require.NoError(t, err)
+	require.Equal(t, 1, found.Count)
+	require.Equal(t, 1, found.Crashes)
+}
