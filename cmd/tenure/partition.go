@@ -22,7 +22,8 @@ const partitionHelp = `Show and control the partitions of a group. Members act o
 func (a *app) partitionCommand() *cobra.Command {
 	return commands("partition", "Show and control the partitions of a group", partitionHelp,
 		a.partitionListCommand(), a.partitionShowCommand(), a.partitionPinCommand(), a.partitionUnpinCommand(),
-		a.partitionPauseCommand(), a.partitionResumeCommand(), a.partitionReleaseCommand(), a.partitionRemoveCommand())
+		a.partitionPauseCommand(), a.partitionResumeCommand(), a.partitionReleaseCommand(), a.partitionRetryCommand(),
+		a.partitionRemoveCommand())
 }
 
 const partitionListHelp = `List a group's partitions with their owners, checkpoints, pins and pauses.

@@ -151,3 +151,24 @@ func TestAServiceManagerSignalsEveryProcess(t *testing.T) {
 		})
 	}
 }
+
+// A worker reports that retrying is pointless. An operator fixes the cause, and retries the part while the job runs.
+func TestPartitionRetry_RevivesAPartThatAWorkerHasGivenUp(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	const login = `
+if [ "$TENURE_WORKER_PARTITION" = 0 ] && mkdir "$BEATS/tried" 2>/dev/null; then
+	echo '{"failed":"permanent","error":"wrong password"}' >&3
+	exit
+fi`
+	r := f.runJob(login+payment, "--max-attempts", "3")
+	r.awaitPayment() // of part 1, so part 0 has failed
+	require.Contains(t, f.operate("partition list orders/billing").stdout, "the worker failed: wrong password")
+
+	require.Contains(t, f.operate("partition retry orders/billing 0 1").stderr, "have not failed permanently: 1")
+	require.Equal(t, "partition 0 is retried\n", f.operate("partition retry orders/billing 0").stdout)
+
+	f.proceed()
+	require.NoError(t, r.ended())
+	require.Equal(t, []string{"1", "0"}, f.paid())
+}
