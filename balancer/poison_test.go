@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
@@ -27,14 +28,18 @@ type poisoning struct {
 	tries  int
 }
 
+func (p *poisoning) noteOwner(id, member string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if owners := p.owners[id]; len(owners) == 0 || owners[len(owners)-1] != member {
+		p.owners[id] = append(owners, member)
+	}
+}
+
 func (p *poisoning) handler(member string, reports bool) Handler {
 	return func(ctx context.Context, partition *Partition) error {
 		id := partition.ID()
-		p.mu.Lock()
-		if owners := p.owners[id]; len(owners) == 0 || owners[len(owners)-1] != member {
-			p.owners[id] = append(owners, member)
-		}
-		p.mu.Unlock()
+		p.noteOwner(id, member)
 		select {
 		case <-p.begun:
 		case <-ctx.Done():
@@ -138,8 +143,6 @@ func TestPartitionsLeaveThreeBrokenMembers(t *testing.T) {
 
 // Two partitions fail everywhere. The members that have tried them are not broken, and get healthy partitions when the
 // others leave.
-//
-//nolint:tparallel // simulate makes the subtests parallel.
 func TestPoisonPartitions_IdleNoMember(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ members, partitions int }{{6, 6}, {8, 4}} {
@@ -271,5 +274,89 @@ func TestBrokenMember_IsProbedWithGrowingPauses(t *testing.T) {
 		f.await("it has its share", func(s *groups.Snapshot) bool {
 			return owners(s)["bad"] == share && s.Members["bad"].Health == groups.Healthy
 		})
+	})
+}
+
+// startTracked starts a member that notes its partitions in p.owners, and then calls the handler.
+func (p *poisoning) startTracked(f *fleet, member string, handler Handler) *testMember {
+	return f.start(member, func(ctx context.Context, partition *Partition) error {
+		p.noteOwner(partition.ID(), member)
+		return handler(ctx, partition)
+	})
+}
+
+// moves returns how often each partition has moved, if it has.
+func (p *poisoning) moves() map[string]int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	moves := make(map[string]int)
+	for id, owners := range p.owners {
+		if len(owners) > 1 {
+			moves[id] = len(owners) - 1
+		}
+	}
+	return moves
+}
+
+// The handler runs for longer than one that counts as working, and then fails.
+func TestSlowPoisonPartition_MovesOnlyTwice(t *testing.T) {
+	simulate(t, 9, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		p := &poisoning{owners: make(map[string][]string)}
+		for i := range 3 {
+			p.startTracked(f, memberName(i), func(ctx context.Context, partition *Partition) error {
+				if partition.ID() == "0" && backoff.Sleep(ctx, 90*time.Second) == nil {
+					return errBroken
+				}
+				return idleHandler(ctx, partition)
+			})
+		}
+
+		<-time.After(40 * time.Minute)
+		require.Equal(t, map[string]int{"0": 2}, p.moves())
+	})
+}
+
+// The pin brings the partition back only when the member's pause is over, and each pause is longer.
+func TestPin_ToABrokenMemberCausesFewMoves(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		f.put("control", "pin/0", `{"owner_id":"bad"}`)
+
+		p := &poisoning{owners: make(map[string][]string)}
+		p.startTracked(f, "bad", func(context.Context, *Partition) error { return errBroken })
+		p.startTracked(f, "good", idleHandler)
+
+		<-time.After(10 * time.Minute)
+		require.InDelta(t, 7, p.moves()["0"], 2)
+	})
+}
+
+// One handler of a broken member has nothing to do, so it does not fail. That is no reason to give it more partitions.
+func TestIdleHandler_DoesNotHideABrokenMember(t *testing.T) {
+	simulate(t, 9, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		broken := make(chan struct{})
+		f.start("bad", func(ctx context.Context, p *Partition) error {
+			if p.ID() == "0" {
+				return idleHandler(ctx, p)
+			}
+			select {
+			case <-broken:
+			case <-ctx.Done():
+			}
+			return errBroken
+		})
+		leaving := f.start("leaving", idleHandler)
+		f.start("staying", idleHandler)
+		require.Equal(t, "bad", f.awaitBalanced(3).Ownerships["0"].OwnerID)
+
+		<-time.After(time.Minute)
+		close(broken)
+		f.awaitOwned("bad", 1)
+
+		leaving.leave()
+		f.awaitOwned("staying", 8)
 	})
 }

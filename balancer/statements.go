@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure/balancer/internal/failure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // statements tells the planner two facts, from which it decides where failing partitions go:
@@ -30,6 +31,8 @@ type statements struct {
 	recovered map[string][]string       // records to delete: owner IDs by partition
 	waiting   map[*slot]chan<- struct{} // see memberctx.Trouble.Stays
 
+	known map[string]groups.FailedPartition // from the latest assignment
+
 	task task
 }
 
@@ -38,16 +41,30 @@ func newStatements(e *env, policy failure.Policy) *statements {
 		env:       e,
 		policy:    policy,
 		health:    failure.Health{Hold: failure.Hold{Initial: e.timing.hold}},
+		stated:    e.initialHealth(),
 		failed:    make(map[*slot]string),
 		recovered: make(map[string][]string),
 		waiting:   make(map[*slot]chan<- struct{}),
 	}
 }
 
+// initialHealth returns the health with which the member joins.
+func (e *env) initialHealth() groups.Health {
+	if e.isFinite() {
+		return groups.Untested
+	}
+	return groups.Healthy
+}
+
 // noteFailure is called after each failure that the machine may have caused. move means that another member should try.
 func (st *statements) noteFailure(s *slot, failures int, move bool) {
-	if move || failures >= failure.SuspectAfter {
+	// A poison partition keeps failing on its last member. That must not cast doubt on the member again and again.
+	isNews := !st.hasFailedHere(s.id)
+	if isNews && (move || failures >= failure.SuspectAfter) {
 		st.health.FailingSince(s.failures.Began)
+		if st.isFirstFailure(s) {
+			st.health.Suspect(time.Now())
+		}
 	}
 
 	if move {
@@ -58,25 +75,30 @@ func (st *statements) noteFailure(s *slot, failures int, move bool) {
 	}
 }
 
+// isFirstFailure reports whether a partition is not yet known to fail. Otherwise its failure is no reason to keep
+// healthy partitions away from this member.
+func (st *statements) isFirstFailure(s *slot) bool { return len(st.known[s.id].On) == 0 }
+
 // noteEnd is called when a handler has returned. A part of a job can be done before any step has seen it work.
-func (st *statements) noteEnd(s *slot, a *assigned) {
+func (st *statements) noteEnd(s *slot) {
 	delete(st.waiting, s)
 
 	if at, progressed := s.run.Progress(); progressed {
 		st.health.Succeeded(at)
 	}
-	if failed, exists := a.Failed[s.id]; exists && s.run.Finished() {
+	if failed, exists := st.known[s.id]; exists && s.run.Finished() {
 		st.recovered[s.id] = failed.On
 	}
 }
 
 // step writes the statements that have changed.
 func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all *slots, member *membership) {
+	st.known = a.Failed
 	st.findSuccess(now, all)
-	st.findRecovered(now, a, all)
+	st.findRecovered(now, all)
 
 	for s, stays := range st.waiting {
-		if st.hasFailedHere(a, s.id) {
+		if st.hasFailedHere(s.id) {
 			close(stays)
 			delete(st.waiting, s)
 		}
@@ -84,7 +106,7 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 
 	for s := range st.failed {
 		stillFails := s.phase == resting || (s.phase == handling && s.failures.trouble.Move)
-		if !stillFails || st.hasFailedHere(a, s.id) {
+		if !stillFails || st.hasFailedHere(s.id) {
 			delete(st.failed, s)
 		}
 	}
@@ -92,19 +114,19 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 	health := st.currentHealth(now)
 	isCurrent := health == st.stated && len(st.failed) == 0 && len(st.recovered) == 0
 	if !isCurrent && st.isDue(&st.task, now) {
-		st.write(ctx, now, a, member)
+		st.write(ctx, now, member)
 	}
 }
 
 // hasFailedHere reports whether the planner knows that an assigned partition has failed on this member.
-func (st *statements) hasFailedHere(a *assigned, id string) bool {
-	return slices.Contains(a.Failed[id].On, st.options.OwnerID)
+func (st *statements) hasFailedHere(id string) bool {
+	return slices.Contains(st.known[id].On, st.options.OwnerID)
 }
 
 // findSuccess looks for a handler that works, if the member's health is in doubt. Successes are too frequent to wake
 // the loop, so it polls.
 func (st *statements) findSuccess(now time.Time, all *slots) {
-	if st.health.Succeeds() {
+	if st.currentHealth(now) == groups.Healthy {
 		return
 	}
 
@@ -118,18 +140,22 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 			st.health.Succeeded(at)
 		}
 
-		// A plain handler need not write checkpoints, so it works if it keeps running. A consumer or a job that keeps
-		// running may just be waiting for an event or for a call.
-		keepsRunning := s.failures.Count == 0 && now.Sub(s.run.Began()) >= st.timing.worksAfter
-		if keepsRunning && !st.client.ReportsTrouble {
+		// A plain handler need not write checkpoints, so it works if it keeps running. But it may also just be idle, so
+		// one that was already running does not end the member's pause. A consumer or a job reports its successes.
+		provenAt := s.run.Began().Add(st.timing.worksAfter)
+		if st.client.ReportsTrouble || s.failures.Count > 0 || now.Before(provenAt) {
+			continue
+		}
+		st.health.Succeeded(provenAt)
+		if !now.Before(st.health.PausedUntil()) {
 			st.health.Succeeded(now)
 		}
 	}
 }
 
 // findRecovered looks for partitions that have failed before, and work on this member.
-func (st *statements) findRecovered(now time.Time, a *assigned, all *slots) {
-	for id, failed := range a.Failed {
+func (st *statements) findRecovered(now time.Time, all *slots) {
+	for id, failed := range st.known {
 		s := all.byID[id]
 		if s == nil || s.phase != handling {
 			continue
@@ -139,11 +165,15 @@ func (st *statements) findRecovered(now time.Time, a *assigned, all *slots) {
 		hasProgressed := run.Progressed && !s.failures.trouble.Move
 		keepsRunning := s.failures.Count == 0 && st.policy.Works(run, now)
 
-		// If the partition fails only on the other members, it must not return to them too soon for the sake of
-		// balance. If it has failed here too, the cause was not theirs.
-		isHeld := !st.hasFailedHere(a, id) && now.Sub(run.Began) < time.Duration(failed.Seconds)*time.Second
+		// If the partition fails only on the other members, it must not return to them too soon for the sake of balance
+		// or a pin. A part of a job never should. If it has failed here too, the cause was not theirs.
+		hasLasted := now.Sub(run.Began) >= time.Duration(failed.Seconds)*time.Second
+		hasRecovered := (hasProgressed || keepsRunning) && hasLasted && !st.isFinite()
+		if st.hasFailedHere(id) {
+			hasRecovered = hasProgressed || (keepsRunning && hasLasted)
+		}
 
-		if (hasProgressed || keepsRunning) && !isHeld {
+		if hasRecovered {
 			st.recovered[id] = failed.On
 		} else {
 			st.wakeBy(now.Add(st.timing.worksAfter))
@@ -154,35 +184,30 @@ func (st *statements) findRecovered(now time.Time, a *assigned, all *slots) {
 // currentHealth returns what the member's record should state.
 func (st *statements) currentHealth(now time.Time) groups.Health {
 	switch {
+	case !st.health.IsTested():
+		return st.initialHealth()
 	case st.health.Succeeds():
 		return groups.Healthy
-	case now.Before(st.health.Hold.Until):
-		st.wakeBy(st.health.Hold.Until)
+	case now.Before(st.health.PausedUntil()):
+		st.wakeBy(st.health.PausedUntil())
 		return groups.Failing
 	}
 	return groups.Probing
 }
 
 // write sends all pending statements. The health goes first, so that the planner knows it when it moves a partition.
-func (st *statements) write(ctx context.Context, now time.Time, a *assigned, member *membership) {
+func (st *statements) write(ctx context.Context, now time.Time, member *membership) {
 	slots := make(map[string]*slot, len(st.failed))
 	for s := range st.failed {
 		slots[s.id] = s
-
-		// A partition that has already failed elsewhere is no reason to keep healthy ones away from this member.
-		if len(a.Failed[s.id].On) == 0 {
+		if st.isFirstFailure(s) {
 			st.health.Hold.Extend(now)
 		}
 	}
 
-	var failed []groups.FailedOwnership
+	failed := make([]groups.FailedOwnership, 0, len(st.failed))
 	for s, reason := range st.failed {
-		firstLine, _, _ := strings.Cut(recordText(s.failures.last), "\n")
-		seconds := int(math.Ceil(st.health.Hold.Duration().Seconds()))
-		failed = append(failed, groups.FailedOwnership{
-			Ownership: s.ownership(),
-			Control:   groups.Control{Reason: reason, Error: firstLine, Seconds: seconds},
-		})
+		failed = append(failed, groups.FailedOwnership{Ownership: s.ownership(), Control: st.control(s, reason)})
 	}
 	slices.SortFunc(failed, func(a, b groups.FailedOwnership) int {
 		return strings.Compare(a.Ownership.PartitionID, b.Ownership.PartitionID)
@@ -218,13 +243,31 @@ func (st *statements) write(ctx context.Context, now time.Time, a *assigned, mem
 	})
 }
 
+// control returns the record of a partition that has failed on this member.
+func (st *statements) control(s *slot, reason string) groups.Control {
+	firstLine, _, _ := strings.Cut(recordText(s.failures.last), "\n")
+	class, _ := retry.ClassOf(s.failures.last)
+
+	// A handler that is slow to fail must not count as working on the next member before it has had time to fail there.
+	hold := max(st.health.Hold.Duration(), min(2*s.failures.Took, time.Hour))
+
+	return groups.Control{
+		Reason:    reason,
+		Seconds:   int(math.Ceil(hold.Seconds())),
+		Transient: class == retry.Transient,
+		Error:     firstLine,
+	}
+}
+
 // unknownHealth differs from every health, so that the member writes its record again.
 const unknownHealth groups.Health = "unknown"
 
 func (st *statements) logHealth(health groups.Health) {
 	switch health {
-	case groups.Healthy:
-		st.log.Info("calls succeed again")
+	case groups.Healthy, groups.Untested:
+		if st.stated.Fails() {
+			st.log.Info("calls succeed again")
+		}
 	case groups.Failing:
 		st.log.Warn("no call succeeds, asking for no further partitions", zap.Duration("for", st.health.Hold.Duration()))
 	case groups.Probing:

@@ -175,3 +175,98 @@ func TestBrokenMachines_FailNoPart(t *testing.T) {
 		})
 	}
 }
+
+// A broken process has used half of the attempts of most parts, which wait for the one process that works.
+func TestWaitingParts_KeepTheirLastAttempts(t *testing.T) {
+	t.Parallel()
+	fail := Whole(func(context.Context, Part) error { return errBroken })
+	slowly := Whole(func(ctx context.Context, _ Part) error { return work(ctx, time.Minute) })
+	options := func(o *Options) {
+		o.MaxAttempts = 3
+		o.Parallelism = 1
+		o.Grace = 2 * time.Minute
+	}
+
+	for name, disturb := range map[string]func(f *fleet, working, broken *process) *process{
+		"another broken process joins": func(f *fleet, working, _ *process) *process {
+			f.start("c", fail, options)
+			return working
+		},
+		"the broken process restarts": func(f *fleet, working, broken *process) *process {
+			broken.stop()
+			<-broken.done
+			f.start("b", fail, options)
+			return working
+		},
+		"the working process restarts within its grace": func(f *fleet, working, _ *process) *process {
+			working.stop()
+			<-working.done
+			<-time.After(30 * time.Second)
+			return f.start("a", slowly, options)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 12, func(t *testing.T, f *fleet) {
+				working := f.start("a", slowly, options)
+				broken := f.start("b", fail, options)
+				<-time.After(3 * time.Minute)
+				require.NoError(t, disturb(f, working, broken).result())
+			})
+		})
+	}
+}
+
+// No process's calls succeed for a while. The parts must wait in the one whose errors use no attempts.
+func TestBrokenMachine_FailsNoPartDuringAnOutage(t *testing.T) {
+	run(t, 30, func(t *testing.T, f *fleet) {
+		over := time.Now().Add(2 * time.Minute)
+		working := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			if time.Now().Before(over) {
+				return tenure.Transient(errBroken)
+			}
+			return work(ctx, 10*time.Second)
+		}), maxAttempts(3))
+		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(3))
+
+		require.NoError(t, working.result())
+	})
+}
+
+func TestPin_DoesNotPullAPartBackToABrokenProcess(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.put("control/pin/0", `{"owner_id":"b"}`)
+
+		var calls tally
+		working := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			calls.add(part.ID)
+			return work(ctx, 5*time.Minute)
+		}))
+		f.start("b", Whole(func(context.Context, Part) error { return tenure.Transient(errBroken) }))
+
+		require.NoError(t, working.result())
+		require.Equal(t, once("0"), calls.all())
+	})
+}
+
+// Three processes start together. The job has ended by the time that the slower ones have listed its parts.
+func TestRun_WithASlowSourceRetriesNothing(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var logins tally
+		login := Whole(func(_ context.Context, part Part) error {
+			logins.add(part.ID)
+			return errBroken
+		})
+
+		var all []*process
+		for i := range 3 {
+			listed := time.Now().Add(time.Duration(i) * 9 * time.Second)
+			source := func(ctx context.Context) ([]string, error) { return f.ids, work(ctx, time.Until(listed)) }
+			all = append(all, f.startWith(f.connect(), strconv.Itoa(i), source, login, maxAttempts(3)))
+		}
+
+		for _, p := range all {
+			require.Len(t, p.failed(), 1)
+		}
+		require.Equal(t, 3, logins.all()["0"])
+	})
+}

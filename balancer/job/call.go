@@ -112,13 +112,29 @@ func (r *partRun) succeeded(at tenure.Position) {
 
 // Checkpoint implements [memberctx.Call].
 func (r *partRun) Checkpoint(at tenure.Position) error {
+	// After a crash, a newer checkpoint counts as progress. So a worker that repeats its position must not rewrite it.
+	if at == r.Position() && r.run.Owned().Err() == nil {
+		r.restartTimers()
+		return nil
+	}
+
 	r.Mark(at)
+	return r.store(at)
+}
+
+// store writes a checkpoint.
+func (r *partRun) store(at tenure.Position) error {
 	if err := r.run.Checkpoint(func() memberctx.Progress { return memberctx.Progress{Position: at} }); err != nil {
 		return err
 	}
+	r.restartTimers()
+	return nil
+}
+
+// restartTimers makes watch time the current call from now.
+func (r *partRun) restartTimers() {
 	select {
 	case r.progressed <- struct{}{}:
 	default:
 	}
-	return nil
 }

@@ -10,8 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -141,5 +143,27 @@ func TestRun_StepsResetTheCrashes(t *testing.T) {
 			last = f.startCrashing("p"+strconv.Itoa(i), handler, maxAttempts(2))
 		}
 		require.NoError(t, last.result())
+	})
+}
+
+// A worker reports the position that it has started from, and then crashes the process.
+func TestRun_RepeatedPositionDoesNotResetTheCrashes(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		handler := func(crash func()) Handler {
+			return Whole(func(ctx context.Context, _ Part) error {
+				if err := memberctx.CallOf(ctx).Checkpoint(tenure.At(7)); err != nil {
+					return err
+				}
+				crash()
+				return work(ctx, time.Hour)
+			})
+		}
+
+		var last *process
+		for crashes := 0; last == nil; crashes++ {
+			require.LessOrEqual(t, crashes, 3)
+			last = f.startCrashing("p"+strconv.Itoa(crashes), handler, maxAttempts(3))
+		}
+		require.Len(t, last.failed(), 1)
 	})
 }

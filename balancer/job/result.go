@@ -76,7 +76,7 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	if _, err := group.Read(ctx); err != nil {
 		return status{}, fmt.Errorf("read which parts are done: %w", err)
 	}
-	parts, _ := j.addParts(group.Controls.Partitions)
+	parts := j.addParts(group.Controls.Partitions)
 	s := status{group: group.Snapshot, parts: parts, failed: make(map[string]string)}
 	for _, id := range s.parts {
 		switch control, finished := group.Controls.Finished[id]; {

@@ -23,7 +23,7 @@ func jobs() []Defect {
 			edit(job, "part.go", `errors.Is(err, memberctx.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
 		}, Finder{job, "TestMaxAttempts_HoldsForTheGroup"}},
 		{"Each restart retries the failed parts", []build.Edit{
-			edit(job, "job.go", `slices.ContainsFunc(controls.Partitions, isOpen)`, `isOpen == nil`),
+			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),
 		}, Finder{job, "TestRun_EndsAlthoughPartsCrashTheProcess"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{
 			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),

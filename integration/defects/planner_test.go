@@ -16,8 +16,7 @@ func planning() []Defect {
 			edit("internal/plan", "standby.go", `return !in.lacksMember(Assign(in))`, `return true`),
 		}, Finder{simulated, "TestWhichNewcomersWait"}},
 		{"A partition's failures are forgotten although it still fails", []build.Edit{
-			edit("balancer", "statements.go", `(hasProgressed || keepsRunning) && !isHeld`,
-				`(hasProgressed || keepsRunning || true) && !isHeld`),
+			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
 		}, Finder{"balancer", "TestAPoisonPartitionMovesNoOtherOne"}},
 		{"The first member that recovers from an outage gets all partitions", []build.Edit{
 			edit(planner, "failures.go", `(in.job || keeps || !c.recovering)`, `true`),
@@ -26,7 +25,7 @@ func planning() []Defect {
 			edit("balancer", "statements.go", `move || failures >= failure.SuspectAfter`, `move`),
 		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
 		{"A poison partition keeps healthy ones away from each member that tries it", []build.Edit{
-			edit("balancer", "statements.go", `len(a.Failed[s.id].On) == 0`, `true`),
+			edit("balancer", "statements.go", `len(st.known[s.id].On) == 0`, `true`),
 		}, Finder{"balancer", "TestPoisonPartitions_IdleNoMember"}},
 		{"A member is assigned a partition that it cannot claim", []build.Edit{
 			edit(planner, "input.go", `in.Barred = append(in.Barred, pair)`, `in.Excluded = append(in.Excluded, pair)`),

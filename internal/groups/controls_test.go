@@ -43,7 +43,7 @@ func TestControlsAreSetAndTakenBack(t *testing.T) {
 				passed[id] = by["pod/1"]
 			}
 			return passed
-		case Pause, controlConsumer, Finished:
+		case Pause, controlConsumer, Finished, FailedOn:
 		}
 		return c.Paused
 	}

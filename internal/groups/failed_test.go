@@ -79,7 +79,8 @@ func TestRecordFailedOn_RefusesWhatNoRecordCanHold(t *testing.T) {
 	})
 
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-	for _, field := range []string{"[0].OwnerID", "[0].Error", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason"} {
+	fields := []string{"[0].OwnerID", "[0].Error", "[1].PartitionID", "[1].OwnerID", "[1].ETag", "[1].Reason"}
+	for _, field := range fields {
 		require.ErrorContains(t, err, "failed"+field)
 	}
 	require.Equal(t, before, revisionNow(t, client))

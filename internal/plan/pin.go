@@ -15,7 +15,7 @@ func (a *assignment) bindPins() {
 			if m == None || there != (a.from[p] == m) || to == restricted && a.isExcluded(p, m) {
 				continue
 			}
-			if s := &a.seats[m]; s.bound < s.capacity && (there || s.takes()) {
+			if s := &a.seats[m]; s.bound < s.capacity && (there || a.Members[m].Accepts()) {
 				a.bind(p, m)
 			}
 		}

@@ -22,7 +22,9 @@ type prospect int
 const (
 	healthyUntried prospect = iota // its calls succeed, and the partition has not failed on it
 	healthyTried                   // its calls succeed, except for this partition
-	worthATry                      // the partition has not failed on it, and has not failed on any healthy member
+	untested                       // it has made no calls yet
+	worthATry                      // the partition has not failed on it
+	outage                         // a part has failed on it, but only with errors that use no attempts
 	noBetter                       // a move to it would not help
 	unable                         // it cannot get the partition
 )
@@ -34,8 +36,8 @@ type candidate struct {
 	// recovering means that its calls failed until recently.
 	recovering bool
 
-	partitions int // assigned to it
-	working    int // those that have not failed
+	// The partitions that are assigned to it.
+	failing, working int
 }
 
 // recordHealth remembers the members whose calls fail, until they have been healthy for the recovery delay.
@@ -45,8 +47,18 @@ func (p *planner) recordHealth(now time.Time) {
 		return !present || now.Sub(at) >= p.RecoveryDelay
 	})
 
+	hasFailedPartition := make(map[string]bool)
+	for _, members := range p.view.Controls.FailedOn {
+		for id := range members {
+			hasFailedPartition[id] = true
+		}
+	}
+
+	// Brief failures start the delay, but do not extend it. Otherwise a member that has a few every minute would never
+	// take over from a broken one.
 	for id, m := range p.view.Members {
-		if m.Health != groups.Healthy {
+		_, isRecovering := p.unhealthyAt[id]
+		if m.Health.Fails() && (!isRecovering || hasFailedPartition[id]) {
 			p.unhealthyAt[id] = now
 		}
 	}
@@ -59,23 +71,9 @@ func (p *planner) addFailures(in *input, members roster) {
 		in.Members[in.memberAt[id]].Failing = m.Health == groups.Failing
 	}
 
-	// An operator who pins a partition to a failing member wants to find out whether it works.
-	for _, m := range in.Pin {
-		if m != plan.None {
-			in.Members[m].Failing = false
-		}
-	}
-
-	failedOn := p.view.Controls.FailedOn
-	if len(failedOn) == 0 {
+	failing := in.failingPartitions(&p.view.Controls)
+	if failing == nil {
 		return
-	}
-
-	failing := make([]bool, len(in.Partitions))
-	for id := range failedOn {
-		if place, exists := slices.BinarySearch(in.Partitions, id); exists {
-			failing[place] = true
-		}
 	}
 	if !in.job { // Parts do not move for balance anyway.
 		in.Failing = failing
@@ -85,6 +83,7 @@ func (p *planner) addFailures(in *input, members roster) {
 	for _, pair := range in.Barred {
 		s.barred[pair] = true
 	}
+	s.awaitsMember = len(members.absent) > 0
 	for id, m := range p.view.Members {
 		_, counts := members.present[id]
 		s.awaitsMember = s.awaitsMember || (!counts && !m.Leaving)
@@ -92,9 +91,35 @@ func (p *planner) addFailures(in *input, members roster) {
 
 	for place, fails := range failing {
 		if fails {
-			s.steer(int32(place), failedOn[in.Partitions[place]]) //nolint:gosec // There are fewer than 2^31.
+			s.steer(int32(place), p.view.Controls.FailedOn[in.Partitions[place]])
 		}
 	}
+}
+
+// failingPartitions reports for each partition whether it has failed. It returns nil if none has.
+func (in *input) failingPartitions(c *groups.Controls) (failing []bool) {
+	add := func(id string) {
+		place, exists := slices.BinarySearch(in.Partitions, id)
+		if !exists {
+			return
+		}
+		if failing == nil {
+			failing = make([]bool, len(in.Partitions))
+		}
+		failing[place] = true
+	}
+
+	for id := range c.FailedOn {
+		add(id)
+	}
+
+	// If a broken process restarts, its records are gone, but the parts still have fewer attempts.
+	for id, attempts := range c.Attempted {
+		if attempts.Error != "" {
+			add(id)
+		}
+	}
+	return failing
 }
 
 // candidates describes the members, in the order of in.Members.
@@ -109,8 +134,9 @@ func (p *planner) candidates(in *input, failing []bool) []candidate {
 		if m == plan.None {
 			continue
 		}
-		all[m].partitions++
-		if !failing[place] {
+		if failing[place] {
+			all[m].failing++
+		} else {
 			all[m].working++
 		}
 	}
@@ -123,7 +149,7 @@ type steering struct {
 	candidates []candidate
 	barred     map[[2]int32]bool // the members that cannot claim a partition
 
-	// awaitsMember means that a member has joined, but gets no partitions until the group is steady.
+	// awaitsMember means that a member is expected back, or has joined but gets nothing until the group is steady.
 	awaitsMember bool
 }
 
@@ -137,8 +163,16 @@ func (s *steering) steer(place int32, failedOn map[string]groups.Control) {
 	}
 
 	best := slices.Min(prospects)
-	if in.job && s.awaitsMember && len(failedOn) < maxFailedMembers {
-		best = healthyUntried // Otherwise a broken process that started first would use up the attempts.
+	if in.job && s.awaitsMember {
+		best = min(best, healthyTried) // Otherwise a broken process would use up the attempts in the meantime.
+	}
+
+	// A pin must not pull a partition back to the member that it has just left.
+	if in.Pin != nil && in.Pin[place] != plan.None {
+		pin := in.Pin[place]
+		if _, hasFailed := failedOn[in.Members[pin].ID]; hasFailed && prospects[pin] != best {
+			in.Pin[place] = plan.None
+		}
 	}
 
 	// A partition stays on a new owner until it has failed there too.
@@ -152,10 +186,9 @@ func (s *steering) steer(place int32, failedOn map[string]groups.Control) {
 	for m, prospect := range prospects {
 		pair := [2]int32{place, int32(m)}
 		isPinned := in.Pin != nil && in.Pin[place] == pair[1]
-		_, hasFailed := failedOn[in.Members[m].ID]
 
 		switch {
-		case prospect == best, isPinned && !hasFailed:
+		case prospect == best, isPinned:
 		case in.job:
 			// A part has limited attempts, so it waits for a better member even if that one is busy.
 			in.Barred = append(in.Barred, pair)
@@ -180,23 +213,28 @@ func (s *steering) prospectOf(place, m int32, failedOn map[string]groups.Control
 	// for their next retry. In a job, its capacity prevents that.
 	isHealthy := c.health == groups.Healthy && (in.job || keeps || !c.recovering)
 
-	_, isTried := failedOn[member.ID]
+	failure, isTried := failedOn[member.ID]
 	switch {
 	case isTried && isHealthy:
 		return healthyTried
+	case isTried && in.job && failure.Transient:
+		return outage
 	case isTried:
 		return noBetter
 	case len(failedOn) >= maxFailedMembers:
 		// The three members may all be broken, for example in a zone that cannot reach a database. A spare member has
 		// not shown that it is any better, but a new process may include a fix.
-		if isHealthy && (in.job || member.New || c.working > 0) {
+		hasChance := isHealthy && (member.New || c.working > 0)
+		if hasChance || (in.job && !c.health.Fails()) {
 			return worthATry
 		}
 		return noBetter
 	case isHealthy:
 		return healthyUntried
-	case in.job, c.health == groups.Probing && c.partitions == 0:
-		// A member without work cannot find out that it has recovered. And in a job, a member may seem to fail only
+	case c.health == groups.Untested:
+		return untested
+	case in.job, c.health == groups.Probing && c.failing == 0:
+		// A member without events cannot find out that it has recovered. And in a job, a member may seem to fail only
 		// because its other calls are long.
 		return worthATry
 	}
@@ -252,7 +290,7 @@ func (in *input) addRoom(group *groups.Snapshot) {
 	hasRoom := false
 	for i, m := range in.Members {
 		isFull := m.Capacity > 0 && owned[i] >= m.Capacity
-		if m.Accepts() && !isFull && group.Members[m.ID].Health == groups.Healthy {
+		if m.Accepts() && !isFull && !group.Members[m.ID].Health.Fails() {
 			hasRoom = true
 		}
 	}

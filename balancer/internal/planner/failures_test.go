@@ -96,15 +96,15 @@ func TestPlan_AfterFailures(t *testing.T) {
 	pinned := map[string]groups.Control{"1": {OwnerID: "a"}}
 
 	for name, test := range map[string]struct {
-		scene
-		want string
+		scene scene
+		want  string
 	}{
 		"a partition moves alone to a healthy member": {
 			scene{members: "ab", owners: "aabb", failedOn: on{"0": "a"}}, "babb"},
 		"it stays on a new owner until it has failed there": {
 			scene{members: "abc", owners: "babc", failedOn: on{"0": "a"}, probing: "b"}, "babc"},
 		"nothing moves in a common outage": {
-			scene{members: "ab", owners: "aabb", failedOn: on{"0": "a", "1": "a"}, failing: "a", probing: "b"}, "aabb"},
+			scene{members: "ab", owners: "aabb", failedOn: on{"0": "a", "1": "a"}, failing: "ab"}, "aabb"},
 		"nor to the first member that recovers": {
 			scene{members: "ab", owners: "aabb", failedOn: on{"0": "a", "1": "a"}, probing: "a", recovering: "b"}, "aabb"},
 		"an idle member gets a chance": {
@@ -119,6 +119,13 @@ func TestPlan_AfterFailures(t *testing.T) {
 			scene{members: "ab", owners: "bb", failing: "a", controls: groups.Controls{Pinned: pinned}}, "ba"},
 		"or has released from the only other member": {
 			scene{members: "ab", owners: "bb", failing: "a", controls: groups.Controls{Excluded: excluded}}, "ba"},
+		"a pin does not pull a partition back to where it has failed": {
+			scene{members: "ab", owners: "bb", failedOn: on{"1": "a"}, failing: "a", controls: groups.Controls{Pinned: pinned}},
+			"bb"},
+		"nor bring other partitions with it": {
+			scene{members: "ab", owners: "bbbb", failing: "a", controls: groups.Controls{Pinned: pinned}}, "babb"},
+		"a probing member with quiet partitions gets a chance too": {
+			scene{members: "ab", owners: "ab", failedOn: on{"0": "a"}, failing: "a", probing: "b"}, "bb"},
 		"a probing member gets its share": {
 			scene{members: "ab", owners: "bbbb", probing: "a"}, "bbaa"},
 		"a partition stays on its third member": {
@@ -140,7 +147,7 @@ func TestPlan_AfterFailures(t *testing.T) {
 		"nor return to a broken one while the other is in trouble": {
 			scene{job: true, members: "ab", owners: "-b", capacity: 1, failedOn: on{"0": "a"}, failing: "ab"}, "-b"},
 	} {
-		require.Equal(t, test.want, test.plan(), name)
+		require.Equal(t, test.want, test.scene.plan(), name)
 	}
 }
 

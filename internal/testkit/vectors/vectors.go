@@ -117,6 +117,7 @@ type Control struct {
 	Reason    string    `json:"reason"`
 	Failed    bool      `json:"failed"`
 	Seconds   int       `json:"seconds"`
+	Transient bool      `json:"transient"`
 	Error     string    `json:"error"`
 	SetBy     string    `json:"set_by"`
 	SetAt     time.Time `json:"set_at"`

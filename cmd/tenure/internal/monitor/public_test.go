@@ -25,7 +25,7 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 		"Failure.Replaces", "Member.Lock", "Member.Replaced", "Member.Process", "PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.Mixed", "Assignment.Finished", "Checkpoint.EmptyOffset", "Member.Command",
-		"Snapshot.GraceCommands", "Assignment.Failed", "Control.Seconds", "Controls.Attempted",
+		"Snapshot.GraceCommands", "Assignment.Failed", "Control.Seconds", "Control.Transient", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)
 	compare = func(field string, all, public reflect.Value) {

@@ -1,0 +1,74 @@
+package consumer_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/backoff"
+)
+
+// trickle returns a stream with the partitions "0" and "1". An event arrives in each of them every ten seconds, but "1"
+// has only the given number.
+func trickle(inSecond int64) stream {
+	began := time.Now()
+	return stream{ids: []string{"0", "1"}, open: func(_ context.Context, id string, after tenure.Position) (reader, error) {
+		return func(ctx context.Context, _ int) (page, error) {
+			n := after.SequenceNumber() + 1
+			arrives := began.Add(time.Minute + time.Duration(n)*10*time.Second)
+			if id == "1" && n >= inSecond {
+				arrives = began.Add(1000 * time.Hour)
+			}
+			if err := backoff.Sleep(ctx, time.Until(arrives)); err != nil {
+				return page{}, err
+			}
+
+			after = tenure.At(n)
+			return page{Events: []event{{Value: n, Position: after}}}, nil
+		}, nil
+	}}
+}
+
+// A member breaks for good. The only other one works, but has reason to be suspected.
+func TestBrokenMember_LosesItsPartitionToASuspectedOne(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		events int64
+		fails  func(call int64, since time.Duration) bool
+	}{
+		"it had an outage, and no event since": {1, func(_ int64, since time.Duration) bool { return since < 2*time.Minute }},
+		"one event in ten needs four calls":    {1 << 20, func(call int64, _ time.Duration) bool { return call%13 < 3 }},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			began := time.Now()
+			s := trickle(test.events)
+
+			var isBroken atomic.Bool
+			w.start(s, w.each(func(int64) error {
+				if isBroken.Load() {
+					return errBroken
+				}
+				return nil
+			}), options{})
+			pass(10 * time.Second)
+
+			var calls atomic.Int64
+			w.start(s, w.each(func(int64) error {
+				if test.fails(calls.Add(1), time.Since(began)) {
+					return errBroken
+				}
+				return nil
+			}), options{})
+			pass(10 * time.Minute)
+
+			isBroken.Store(true)
+			before := w.checkpoint().SequenceNumber
+			pass(5 * time.Minute)
+			require.Greater(t, w.checkpoint().SequenceNumber, before+10)
+		})
+	}
+}
