@@ -212,6 +212,22 @@ func TestPoll_DigestCoversTheList(t *testing.T) {
 	})
 }
 
+// Event 1 is delayed for an hour, and then deleted. Event 2 takes its place, but must not inherit its delay.
+func TestPoll_DigestCoversTheRetries(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		source := &inbox{sizes: []int{3}, items: upTo(3)}
+		p := w.start(source.stream(), w.each(failsAt(tenure.RetryAfter(time.Hour, errBroken), 1)), options{})
+		pass(10 * time.Second)
+		w.drain(p)
+
+		source.remove(1)
+		w.start(source.stream(), w.each(nil), options{})
+		pass(time.Minute)
+
+		require.Equal(t, []int64{0, 2}, w.distinct())
+	})
+}
+
 // The checkpoint lists far more handled events than it takes for the consumer to jump over them by number, and the
 // source allows only five fetches in a row.
 func TestPoll_LongListIsComparedDespiteRateLimit(t *testing.T) {
