@@ -65,9 +65,34 @@ func TestRetryAfter_SurvivesADeploy(t *testing.T) {
 		first.stop()
 		require.ErrorIs(t, first.result(), context.Canceled)
 
-		require.NoError(t, f.start("b", do).result())
+		second := f.start("b", do)
+		shown := f.await("the delay is shown", func(s *groups.Snapshot) bool { return s.Failures["0"].OwnerID == "b" })
+		require.WithinDuration(t, calls[0].Add(10*time.Minute), shown.Failures["0"].RetryAt, time.Second)
+
+		require.NoError(t, second.result())
 		require.Len(t, calls, 2)
 		require.InDelta(t, 600, calls[1].Sub(calls[0]).Seconds(), 1)
+	})
+}
+
+func TestRetryAfter_IsEndedByAnOperator(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
+			if calls.add(part.ID) == 1 {
+				return tenure.RetryAfter(24*time.Hour, errBroken)
+			}
+			return nil
+		}))
+
+		waiting := f.await("the delay is shown", func(s *groups.Snapshot) bool { return !s.Failures["0"].RetryAt.IsZero() })
+		ended, err := f.observer.EndDelay(t.Context(), waiting, "0")
+		require.NoError(t, err)
+		require.True(t, ended)
+
+		began := time.Now()
+		require.NoError(t, p.result())
+		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }
 

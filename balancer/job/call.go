@@ -75,10 +75,19 @@ func (r *partRun) stallTimer() <-chan time.Time {
 func (r *partRun) report(trouble memberctx.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.trouble.Failures > 0 || trouble.Failures > 0 {
+	if hasTrouble(r.trouble) || hasTrouble(trouble) {
 		r.run.Report(trouble)
 	}
 	r.trouble = trouble
+}
+
+func hasTrouble(t memberctx.Trouble) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
+
+// reported returns the latest report.
+func (r *partRun) reported() memberctx.Trouble {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.trouble
 }
 
 // Draining implements [memberctx.Call].

@@ -165,7 +165,7 @@ fi`
 	r.awaitPayment() // of part 1, so part 0 has failed
 	require.Contains(t, f.operate("partition list orders/billing").stdout, "the worker failed: wrong password")
 
-	require.Contains(t, f.operate("partition retry orders/billing 0 1").stderr, "have not failed permanently: 1")
+	require.Contains(t, f.operate("partition retry orders/billing 1").stderr, "are not delayed: 1")
 	require.Equal(t, "partition 0 is retried\n", f.operate("partition retry orders/billing 0").stdout)
 
 	f.proceed()

@@ -117,6 +117,42 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 	return ended, nil
 }
 
+// EndDelay lets a part's next attempt begin now, although its handler has asked for a delay. The part keeps its
+// attempts. EndDelay reports false if the part is not waiting for a delay.
+//
+// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (ended bool, err error) {
+	ctx, leave, err := s.Enter(ctx, nil)
+	if err != nil {
+		return false, err
+	}
+	defer leave()
+
+	key := s.Keys.Control(since.Group, record.ControlAttempts, part)
+	stored, err := s.Txn.Record(ctx, key)
+	if err != nil {
+		return false, err
+	}
+
+	attempts, _ := record.Decode[Attempts](stored.GetValue()) // A record that is missing or corrupt has no delay.
+	if attempts.RetryAt.IsZero() {
+		return false, nil
+	}
+	attempts.RetryAt = time.Time{}
+
+	// The owner is asleep, and reads the record again with its next claim. Taking the part away interrupts no call,
+	// because each call first changes the record.
+	ops := []clientv3.Op{
+		clientv3.OpPut(key, string(record.Encode(attempts))),
+		clientv3.OpDelete(s.Keys.Key(since.Group, record.KindOwnership, part)),
+	}
+	_, err = s.commitOne(ctx, txn.Cond{
+		If:   []clientv3.Cmp{txn.Unchanged(key, stored.ModRevision)},
+		Then: append(ops, s.alertOwners([]tenure.Ownership{since.Ownerships[part]})...),
+	})
+	return err == nil, err // If the record has changed, an attempt has begun.
+}
+
 // commitOne commits a condition. With an error, the result is zero.
 func (s *Store) commitOne(ctx context.Context, cond txn.Cond) (txn.Result, error) {
 	results, err := s.CommitEach(ctx, "attempts", []txn.Cond{cond})
