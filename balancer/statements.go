@@ -3,6 +3,7 @@ package balancer
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -27,9 +28,9 @@ type statements struct {
 	health failure.Health
 	stated groups.Health // the health in the member's record
 
-	failed    map[*slot]string          // partitions to record as failed here, with the public reason
-	recovered map[string][]string       // records to delete: owner IDs by partition
-	waiting   map[*slot]chan<- struct{} // see memberctx.Trouble.Stays
+	failed   map[*slot]string          // partitions to record as failed here, with the public reason
+	finished map[string][]string       // parts that are done, with the members that they had failed on
+	waiting  map[*slot]chan<- struct{} // see memberctx.Trouble.Stays
 
 	known map[string]groups.FailedPartition // from the latest assignment
 
@@ -38,13 +39,13 @@ type statements struct {
 
 func newStatements(e *env, policy failure.Policy) *statements {
 	return &statements{
-		env:       e,
-		policy:    policy,
-		health:    failure.Health{Hold: failure.Hold{Initial: e.timing.hold}},
-		stated:    e.initialHealth(),
-		failed:    make(map[*slot]string),
-		recovered: make(map[string][]string),
-		waiting:   make(map[*slot]chan<- struct{}),
+		env:      e,
+		policy:   policy,
+		health:   failure.Health{Hold: failure.Hold{Initial: e.timing.hold}},
+		stated:   e.initialHealth(),
+		failed:   make(map[*slot]string),
+		finished: make(map[string][]string),
+		waiting:  make(map[*slot]chan<- struct{}),
 	}
 }
 
@@ -62,6 +63,12 @@ func (st *statements) noteFailure(s *slot, failures int, move bool) {
 	isNews := !st.hasFailedHere(s.id)
 	if isNews && (move || failures >= failure.SuspectAfter) {
 		st.health.FailingSince(s.failures.Began)
+
+		// With concurrent calls, some may have succeeded after the first failure. A move means that none has since.
+		if at, progressed := s.run.Progress(); move && progressed {
+			st.health.FailingSince(at.Add(time.Nanosecond))
+		}
+
 		if st.isFirstFailure(s) {
 			st.health.Suspect(time.Now())
 		}
@@ -87,7 +94,7 @@ func (st *statements) noteEnd(s *slot) {
 		st.health.Succeeded(at)
 	}
 	if failed, exists := st.known[s.id]; exists && s.run.Finished() {
-		st.recovered[s.id] = failed.On
+		st.finished[s.id] = failed.On
 	}
 }
 
@@ -95,7 +102,7 @@ func (st *statements) noteEnd(s *slot) {
 func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all *slots, member *membership) {
 	st.known = a.Failed
 	st.findSuccess(now, all)
-	st.findRecovered(now, all)
+	recovered := st.findRecovered(now, all)
 
 	for s, stays := range st.waiting {
 		if st.hasFailedHere(s.id) {
@@ -112,9 +119,9 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 	}
 
 	health := st.currentHealth(now)
-	isCurrent := health == st.stated && len(st.failed) == 0 && len(st.recovered) == 0
+	isCurrent := health == st.stated && len(st.failed) == 0 && len(recovered) == 0
 	if !isCurrent && st.isDue(&st.task, now) {
-		st.write(ctx, now, member)
+		st.write(ctx, now, recovered, member)
 	}
 }
 
@@ -153,8 +160,9 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 	}
 }
 
-// findRecovered looks for partitions that have failed before, and work on this member.
-func (st *statements) findRecovered(now time.Time, all *slots) {
+// findRecovered returns the partitions that have worked on this member, with the members that they had failed on.
+func (st *statements) findRecovered(now time.Time, all *slots) map[string][]string {
+	recovered := maps.Clone(st.finished)
 	for id, failed := range st.known {
 		s := all.byID[id]
 		if s == nil || s.phase != handling {
@@ -174,11 +182,12 @@ func (st *statements) findRecovered(now time.Time, all *slots) {
 		}
 
 		if hasRecovered {
-			st.recovered[id] = failed.On
+			recovered[id] = failed.On
 		} else {
 			st.wakeBy(now.Add(st.timing.worksAfter))
 		}
 	}
+	return recovered
 }
 
 // currentHealth returns what the member's record should state.
@@ -196,7 +205,7 @@ func (st *statements) currentHealth(now time.Time) groups.Health {
 }
 
 // write sends all pending statements. The health goes first, so that the planner knows it when it moves a partition.
-func (st *statements) write(ctx context.Context, now time.Time, member *membership) {
+func (st *statements) write(ctx context.Context, now time.Time, recovered map[string][]string, member *membership) {
 	slots := make(map[string]*slot, len(st.failed))
 	for s := range st.failed {
 		slots[s.id] = s
@@ -215,8 +224,7 @@ func (st *statements) write(ctx context.Context, now time.Time, member *membersh
 
 	health := st.currentHealth(now)
 	isChanged := health != st.stated
-	recovered := st.recovered
-	st.recovered = make(map[string][]string)
+	clear(st.finished)
 	clear(st.failed)
 
 	var recorded []groups.FailedOwnership
@@ -231,7 +239,13 @@ func (st *statements) write(ctx context.Context, now time.Time, member *membersh
 		}
 		recorded, err = st.records.RecordFailedOn(ctx, failed)
 		return err
-	}, func(err error) { // What is missing after an error is written after the next failure.
+	}, func(err error) {
+		if err != nil { // The next failure may be a long time away.
+			for _, f := range failed {
+				st.failed[slots[f.Ownership.PartitionID]] = f.Control.Reason
+			}
+		}
+
 		switch {
 		case err != nil && isChanged:
 			st.stated = unknownHealth
