@@ -278,8 +278,8 @@ func TestBrokenMember_IsProbedWithGrowingPauses(t *testing.T) {
 }
 
 // startTracked starts a member that notes its partitions in p.owners, and then calls the handler.
-func (p *poisoning) startTracked(f *fleet, member string, handler Handler) *testMember {
-	return f.start(member, func(ctx context.Context, partition *Partition) error {
+func (p *poisoning) startTracked(f *fleet, member string, handler Handler) {
+	f.start(member, func(ctx context.Context, partition *Partition) error {
 		p.noteOwner(partition.ID(), member)
 		return handler(ctx, partition)
 	})

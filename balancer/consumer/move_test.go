@@ -16,7 +16,7 @@ import (
 // has only the given number.
 func trickle(inSecond int64) stream {
 	began := time.Now()
-	return stream{ids: []string{"0", "1"}, open: func(_ context.Context, id string, after tenure.Position) (reader, error) {
+	open := func(_ context.Context, id string, after tenure.Position) (reader, error) {
 		return func(ctx context.Context, _ int) (page, error) {
 			n := after.SequenceNumber() + 1
 			arrives := began.Add(time.Minute + time.Duration(n)*10*time.Second)
@@ -30,7 +30,8 @@ func trickle(inSecond int64) stream {
 			after = tenure.At(n)
 			return page{Events: []event{{Value: n, Position: after}}}, nil
 		}, nil
-	}}
+	}
+	return stream{ids: []string{"0", "1"}, open: open}
 }
 
 // A member breaks for good. The only other one works, but has reason to be suspected.
