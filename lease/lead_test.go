@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -196,7 +197,7 @@ func TestLead_CanceledCandidateReturnsNil(t *testing.T) {
 func TestLead_CanceledLeaderReturnsOnlyOtherErrors(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
-		errSignal := errors.New("terminated")
+		errSignal := fmt.Errorf("read commands: %w", io.EOF)
 
 		for _, test := range []struct{ returned, want error }{
 			{nil, nil},
@@ -205,6 +206,7 @@ func TestLead_CanceledLeaderReturnsOnlyOtherErrors(t *testing.T) {
 			{fmt.Errorf("print: %w", context.Canceled), nil},
 			{errors.Join(context.Canceled, errSignal), nil},
 			{errTest, errTest},
+			{fmt.Errorf("flush: %w", io.EOF), io.EOF},
 			{errors.Join(context.Canceled, errTest), errTest},
 			{context.DeadlineExceeded, context.DeadlineExceeded},
 		} {

@@ -165,7 +165,9 @@ func Lead(
 
 // isOnlyCancellation reports whether the result of a leader's function says no more than that ctx was canceled.
 func isOnlyCancellation(ctx context.Context, err error) bool {
-	if err == nil || errors.Is(context.Cause(ctx), err) {
+	// The function may return the cause itself. It is not enough that both wrap the same error, such as io.EOF.
+	cause := context.Cause(ctx)
+	if err == nil || (errors.Is(err, cause) && errors.Is(cause, err)) {
 		return true
 	}
 
