@@ -213,7 +213,7 @@ func TestPoll_DigestCoversTheList(t *testing.T) {
 }
 
 // Event 1 is delayed for an hour, and then deleted. Event 2 takes its place, but must not inherit its delay.
-func TestPoll_DigestCoversTheRetries(t *testing.T) {
+func TestPoll_DelayDoesNotPassToAnotherEvent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		source := &inbox{sizes: []int{3}, items: upTo(3)}
 		p := w.start(source.stream(), w.each(failsAt(tenure.RetryAfter(time.Hour, errBroken), 1)), options{})
@@ -225,6 +225,70 @@ func TestPoll_DigestCoversTheRetries(t *testing.T) {
 		pass(time.Minute)
 
 		require.Equal(t, []int64{0, 2}, w.distinct())
+	})
+}
+
+// The source deletes the items that are handled, so each owner finds the failing one under another number.
+func TestPoll_AttemptsFollowTheID(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		err   error
+		calls int64
+	}{
+		"RetryAfter": {tenure.RetryAfter(time.Hour, errBroken), 1},
+		"SkipAfter":  {errBroken, 6},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			source := &inbox{sizes: []int{25}, items: upTo(5)}
+			var calls atomic.Int64
+			h := w.each(func(n int64) error {
+				if n == 2 {
+					calls.Add(1)
+					return test.err
+				}
+				source.remove(n)
+				return nil
+			})
+
+			for deploy := range int64(5) {
+				source.add(7 * (deploy + 1))
+				p := w.start(source.stream(), h, options{Concurrency: 4, SkipAfter: 6})
+				pass(14 * time.Second)
+				w.drain(p)
+
+				if len(w.skipped()) > 0 {
+					break
+				}
+			}
+			require.Equal(t, test.calls, calls.Load())
+		})
+	}
+}
+
+// The source has a single page without a cursor, deletes the items that are handled, and rejects every third fetch.
+func TestPoll_FailedFetchRepeatsNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		source := &inbox{sizes: []int{100}, endsOpen: true}
+		var fetches atomic.Int64
+		fetch := func(ctx context.Context, partition string, after tenure.Position) (page, error) {
+			if fetches.Add(1)%3 == 0 {
+				return page{}, tenure.RetryAfter(time.Second, errBroken)
+			}
+			return source.fetch(ctx, partition, after)
+		}
+
+		w.start(consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch), w.each(func(n int64) error {
+			pass(700 * time.Millisecond)
+			source.remove(n)
+			return nil
+		}), options{})
+		for items := range slices.Chunk(upTo(60), 5) {
+			source.add(items...)
+			pass(2 * time.Second)
+		}
+
+		pass(5 * time.Minute)
+		require.Equal(t, upTo(60), w.handled())
 	})
 }
 

@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -9,7 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/groups"
 )
 
 // trickle returns a stream with the partitions "0" and "1". An event arrives in each of them every ten seconds, but "1"
@@ -72,4 +76,23 @@ func TestBrokenMember_LosesItsPartitionToASuspectedOne(t *testing.T) {
 			require.Greater(t, w.checkpoint().SequenceNumber, before+10)
 		})
 	}
+}
+
+// No call succeeds, but the member's other partition gets a new token with each empty page.
+func TestHealth_IgnoresEmptyPages(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var tokens atomic.Int64
+		fetch := func(_ context.Context, id string, after tenure.Position) (p page, _ error) {
+			if id == "0" && after.Offset() == "" {
+				p.Events = []event{{ID: "a"}}
+			}
+			p.End = tenure.AtOffset(strconv.FormatInt(tokens.Add(1), 10))
+			return p, nil
+		}
+
+		s := consumer.Poll(group, balancer.Fixed("0", "1"), time.Second, fetch)
+		w.start(s, w.each(failsAt(errBroken, 0)), options{})
+		pass(30 * time.Second)
+		require.Equal(t, groups.Failing, w.snapshot(w.operator()).Members["p1"].Health)
+	})
 }

@@ -222,9 +222,8 @@ func All() []Defect {
 			all[owner] = a`, `		case true:
 			all[owner] = a`),
 		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
-		{"The reason of an exclusion quotes the handler's error", []build.Edit{
-			edit("balancer", "failure.go", `excludeReason(f.WithoutProgress)`,
-				`excludeReason(f.WithoutProgress) + ": " + err.Error()`),
+		{"The reason for a move quotes the handler's error", []build.Edit{
+			edit("balancer", "statements.go", `Reason:    reason,`, `Reason: reason + ": " + firstLine,`),
 		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
 		{"Anonymous clients get the whole history of a partition", []build.Edit{
 			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),

@@ -7,6 +7,8 @@
 package attempts
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +18,10 @@ import (
 type Entry struct {
 	SequenceNumber int64
 
+	// ID is the [HashID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even if
+	// its number changes.
+	ID uint64
+
 	// Attempts is the number of failed calls that count toward skipping the event.
 	Attempts int
 
@@ -24,6 +30,12 @@ type Entry struct {
 
 	// Stalled reports whether the latest call with the event exceeded the stall limit.
 	Stalled bool
+}
+
+// HashID returns the value of [Entry].ID for an event's ID. The ID itself may be long or confidential.
+func HashID(id string) uint64 {
+	sum := sha256.Sum256([]byte(id))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // IsEmpty reports whether the entry says nothing about its event.
@@ -42,6 +54,9 @@ func Encode(entries []Entry) string {
 		}
 		text = strconv.AppendInt(text, e.SequenceNumber, 10)
 
+		if e.ID != 0 {
+			text = strconv.AppendUint(append(text, ",id="...), e.ID, 16)
+		}
 		if e.Attempts > 0 {
 			text = strconv.AppendInt(append(text, ",attempts="...), int64(e.Attempts), 10)
 		}
@@ -89,6 +104,8 @@ func decodeEntry(text string) (e Entry, ok bool) {
 
 	for field := range strings.SplitSeq(fields, ",") {
 		switch name, value, _ := strings.Cut(field, "="); name {
+		case "id":
+			e.ID, err = strconv.ParseUint(value, 16, 64)
 		case "attempts":
 			var count uint64
 			count, err = strconv.ParseUint(value, 10, 31)
