@@ -112,6 +112,15 @@ func TestHandle_WorkerAnnouncesItsFailure(t *testing.T) {
 	}
 }
 
+func TestHandle_InvalidFailureIsNotSuccess(t *testing.T) {
+	t.Parallel()
+	err := runScript(t, newFakePartition("0"), `echo '{"failed":"permanent","error":"no "x""}' >&3`).result()
+	require.ErrorContains(t, err, "in an invalid line")
+
+	class, _ := retry.ClassOf(err)
+	require.Equal(t, retry.Counted, class)
+}
+
 func TestParseReport_RejectsContradictoryFailures(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{

@@ -125,9 +125,11 @@ func (r *relay) readLines(from io.Reader) {
 			parsed, err = parseReport(bytes.TrimSuffix(line, []byte("\n")))
 		}
 		if parsed.done && !r.acceptsDone {
+			parsed = report{}
 			err = errUnexpectedDone
 		}
 		if parsed.failure != nil && !r.acceptsFailure {
+			parsed = report{}
 			err = errUnexpectedFailure
 		}
 		if err != nil {
@@ -168,7 +170,7 @@ func (r *relay) addLine(line report, err error) {
 	}
 
 	// The last statement about the worker's end counts.
-	if err == nil && (line.done || line.failure != nil) {
+	if line.done || line.failure != nil {
 		r.done = line.done
 		r.failure = line.failure
 	}

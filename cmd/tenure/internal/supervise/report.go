@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -33,14 +34,23 @@ type reportFields struct {
 	RetryAfter     float64        `json:"retry_after"` // seconds
 }
 
-// parseReport parses a line from descriptor 3.
+// parseReport parses a line from descriptor 3. An invalid line that is about a failure still yields one. Otherwise an
+// unescaped quote in its text would make a worker that exits with status 0 count as done.
 func parseReport(line []byte) (report, error) {
 	r, err := decodeReport(line)
-	if err != nil { // The text ends up in logs and answers.
-		return report{}, fmt.Errorf(`%.250s; write an object such as {"sequence_number":7,"offset":"1234"}`,
-			screen.Printable(err.Error()))
+	if err == nil {
+		return r, nil
 	}
-	return r, nil
+
+	r = report{}
+	example := `{"sequence_number":7,"offset":"1234"}`
+	if bytes.Contains(line, []byte(`"failed"`)) {
+		r.failure = &failure{text: "it has reported a failure in an invalid line"}
+		example = `{"failed":"permanent","error":"why"} or {"failed":"transient","retry_after":60}`
+	}
+
+	// The text ends up in logs and answers.
+	return r, fmt.Errorf("%.250s; write an object such as %s", screen.Printable(err.Error()), example)
 }
 
 func decodeReport(line []byte) (r report, _ error) {
@@ -110,16 +120,12 @@ func (f *reportFields) failure() *failure {
 	if f.Failed == "" {
 		return nil
 	}
-	return &failure{
-		permanent:  f.Failed == failedPermanent,
-		text:       f.Error,
-		retryAfter: time.Duration(f.RetryAfter * float64(time.Second)),
-	}
+	return &failure{kind: f.Failed, text: f.Error, retryAfter: time.Duration(f.RetryAfter * float64(time.Second))}
 }
 
 // failure is a failure that the worker of a job announces before it exits.
 type failure struct {
-	permanent  bool
+	kind       string // the field "failed", or empty if the line was invalid
 	text       string // may be empty
 	retryAfter time.Duration
 }
@@ -127,10 +133,12 @@ type failure struct {
 // mark returns err with the class of the failure.
 func (f *failure) mark(err error) error {
 	switch {
-	case f.permanent:
+	case f.kind == failedPermanent:
 		return tenure.Permanent(err)
 	case f.retryAfter > 0:
 		return tenure.RetryAfter(f.retryAfter, err)
+	case f.kind == failedTransient:
+		return tenure.Transient(err)
 	}
-	return tenure.Transient(err)
+	return err
 }
