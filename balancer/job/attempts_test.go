@@ -75,6 +75,21 @@ func TestRetryAfter_SurvivesADeploy(t *testing.T) {
 	})
 }
 
+func TestRetryAfter_DoesNotBlockOtherParts(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		began := time.Now()
+		f.start("a", Whole(func(_ context.Context, part Part) error {
+			if part.ID < "2" {
+				return tenure.RetryAfter(2*time.Hour, errBroken)
+			}
+			return nil
+		}), parallelism(1))
+
+		f.await("the other parts are done", func(s *groups.Snapshot) bool { return len(s.Controls.Finished) == 2 })
+		require.Less(t, time.Since(began), 5*time.Second)
+	})
+}
+
 func TestRetryAfter_IsEndedByAnOperator(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls tally

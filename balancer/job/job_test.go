@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -104,6 +105,9 @@ func TestJobWithoutPartsIsDone(t *testing.T) {
 		err := f.startWith(f.connect(), "b", split, count.handler()).result()
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 		require.ErrorContains(t, err, `partitions[0] is ""`)
+
+		err = f.startWith(f.connect(), "c", balancer.Fixed("a.csv", "M\xe4rz.csv"), count.handler()).result()
+		require.ErrorContains(t, err, "valid UTF-8")
 	})
 }
 

@@ -186,7 +186,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 // concludeAfterStop repeats the checks that the member makes before a job ends.
 func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
 	ids, err := j.list(memberctx.WithRecords(ctx, records))
-	if err != nil || slices.Contains(ids, "") {
+	if err != nil || slices.ContainsFunc(ids, isInvalidID) {
 		return err
 	}
 	_, err = j.exhausted(ctx, records)

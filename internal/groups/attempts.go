@@ -33,6 +33,9 @@ type Attempts struct {
 	// RetryAt is the time before which the handler does not want to be called again, by the clock of its machine.
 	RetryAt time.Time `json:"retry_at,omitzero"`
 
+	// Parked means that this is so far away that the part should not count toward its owner's capacity.
+	Parked bool `json:"parked,omitzero"`
+
 	// Running is a nonce that is set only while a call runs. Count includes that call.
 	Running string `json:"running,omitzero"`
 
@@ -50,7 +53,9 @@ type Attempts struct {
 func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known Attempts) (Attempts, error) {
 	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
 	checkpoint := s.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
-	begun := Attempts{Count: known.Count + 1, Crashes: known.Crashes, OwnerID: part.OwnerID, Running: s.NewID()}
+	begun := Attempts{
+		Count: known.Count + 1, Crashes: known.Crashes, OwnerID: part.OwnerID, Error: known.Error, Running: s.NewID(),
+	}
 
 	result, err := s.commitOne(ctx, txn.Cond{
 		If:   []clientv3.Cmp{s.Fence(part), txn.Unchanged(key, known.revision)},
@@ -82,8 +87,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	// The process died during a call. Steps do not rewrite the record, so a later checkpoint means that the attempts in
 	// it are over, and that only the call after that checkpoint counts.
 	if result.Record(1).GetModRevision() > stored.ModRevision {
-		found.Count = 1
-		found.Crashes = 0
+		found = Attempts{Count: 1, OwnerID: found.OwnerID, revision: found.revision}
 	}
 	found.Crashes++
 	found.Running = ""
@@ -139,6 +143,7 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 		return false, nil
 	}
 	attempts.RetryAt = time.Time{}
+	attempts.Parked = false
 
 	// The owner is asleep, and reads the record again with its next claim. Taking the part away interrupts no call,
 	// because each call first changes the record.

@@ -281,7 +281,9 @@ func (in *input) addRoom(group *groups.Snapshot) {
 			continue
 		}
 		owned[m]++
-		if _, fails := group.Controls.FailedOn[in.Partitions[place]][in.Members[m].ID]; fails {
+
+		id := in.Partitions[place]
+		if _, fails := group.Controls.FailedOn[id][in.Members[m].ID]; fails || group.Controls.Attempted[id].Parked {
 			failing[m]++
 		}
 	}
