@@ -83,7 +83,7 @@ func TestConsumeEndsWhileNobodyReadsItsOutput(t *testing.T) {
 	first, ended := startUnread(t, f, consume...)
 	require.Eventually(t, func() bool {
 		r := f.operate("partition list orders/billing -o json")
-		return r.status == exitOK && !strings.Contains(r.stdout, `"owner_id": ""`)
+		return r.status == exitOK && strings.Contains(r.stdout, `"revision":`) // of the claim
 	}, time.Minute, 100*time.Millisecond)
 	require.NoError(t, first.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, requireEnd(t, f, time.Second, ended))

@@ -143,6 +143,11 @@ func (p *printer) handled() filestream.Place {
 
 // awaitRead waits until the pipe's reader has read all written lines. It fails if ctx is canceled first.
 func (p *printer) awaitRead(ctx context.Context) error {
+	// The pipe may be full of other output, such as the log. That must not keep an idle partition from draining.
+	if p.unread == 0 {
+		return p.out.check()
+	}
+
 	isRead, err := p.out.awaitRead(ctx, p.end)
 	switch {
 	case err != nil:
