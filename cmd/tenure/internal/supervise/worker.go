@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,6 +27,8 @@ const (
 	// A worker that exits up to stopLag before its partition starts to drain still counts as drained. systemd sends
 	// SIGTERM to all processes of a service simultaneously, so the worker may exit first.
 	stopLag = 300 * time.Millisecond
+
+	exitBySIGTERM = 128 + int(syscall.SIGTERM)
 )
 
 var (
@@ -232,6 +235,10 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		case <-time.After(stopLag):
 		}
 	}
+
+	// A service manager may send SIGTERM to the workers too. Such a worker has not used up an attempt.
+	wasStopped := !w.waitedFor || w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM
+
 	var result error
 	switch {
 	case ctx.Err() != nil:
@@ -242,7 +249,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		return context.Cause(ctx)
 	case done:
 		w.log.Info("worker finished")
-	case drained && !announced && (!w.waitedFor || w.process.Pid() == 0): // It was asked to stop, or has not started.
+	case drained && wasStopped && !announced:
 		w.log.Debug("worker drained", zap.NamedError("status", ended))
 		result = memberctx.ErrStopped
 	default:
