@@ -276,6 +276,7 @@ func failedAmong(partitions []string, failedOn map[string]map[string]groups.Cont
 func (in *input) addRoom(group *groups.Snapshot) {
 	owned := make([]int, len(in.Members))
 	failing := make([]int, len(in.Members))
+	parked := make([]int, len(in.Members))
 	for place, m := range in.Owner {
 		if m == plan.None {
 			continue
@@ -283,7 +284,10 @@ func (in *input) addRoom(group *groups.Snapshot) {
 		owned[m]++
 
 		id := in.Partitions[place]
-		if _, fails := group.Controls.FailedOn[id][in.Members[m].ID]; fails || group.Controls.Attempted[id].Parked {
+		_, fails := group.Controls.FailedOn[id][in.Members[m].ID]
+		if group.Controls.Attempted[id].Parked {
+			parked[m]++
+		} else if fails {
 			failing[m]++
 		}
 	}
@@ -302,6 +306,9 @@ func (in *input) addRoom(group *groups.Snapshot) {
 		if m.Capacity == 0 {
 			continue
 		}
+
+		// A parked part may wait for hours, and the member with room may be barred from the parts that are left.
+		m.Capacity += parked[i]
 		if !hasRoom {
 			m.Capacity += failing[i]
 		}
