@@ -48,7 +48,7 @@ func concurrency() []Defect {
 			`	if s.isDown() && len(s.suspended) > 1 {`, `	if false {`,
 		), Finder{schedule, "TestOutage"}},
 		{"In an outage, each event counts its own failures", scheduler("failure.go",
-			`!s.isDown() || e == s.first`, `true`,
+			`	if !s.isDown() {`, `	if true {`,
 		), Finder{schedule, "TestOutage"}},
 		{"Events behind a failing key count against ReadAhead", delivery("read.go",
 			`events - d.schedule.Held()`, `events`,
