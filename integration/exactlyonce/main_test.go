@@ -33,6 +33,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
@@ -139,8 +140,17 @@ func consumeWith[Tx any](
 	steps := exactlyonce.Steps(db, "rows", func(ctx context.Context, tx Tx, part job.Part, next *int) (bool, error) {
 		return insertRows(ctx, in(tx), part, next, rows)
 	})
-	j, err := job.New(etcd, tenure.NewGroup("rows", "insert"), balancer.Fixed(ids...), steps,
-		&job.Options{Options: member, MaxAttempts: 1, Parallelism: parts})
+
+	// Each kill uses an attempt, so MaxAttempts cannot be 1. The test looks for this key, as for a skipped event.
+	options := &job.Options{Options: member, MaxAttempts: 100, Parallelism: parts}
+	options.OnEvent = func(e balancer.Event) {
+		isCallError := e.Kind == balancer.EventFailed && e.Reason == "retrying"
+		if class, _ := retry.ClassOf(e.Err); isCallError && class != retry.Transient {
+			_, _ = etcd.Put(ctx, "/job/aside/"+e.Partition, e.Err.Error())
+		}
+	}
+
+	j, err := job.New(etcd, tenure.NewGroup("rows", "insert"), balancer.Fixed(ids...), steps, options)
 	if err != nil {
 		return err
 	}
