@@ -172,7 +172,7 @@ func isOnlyCancellation(ctx context.Context, err error) bool {
 	}
 
 	// errors.Is would also accept errors.Join(ctx.Err(), flush()), and the failure of the flush would be dropped.
-	switch wrapper := err.(type) { //nolint:errorlint // This walks the tree.
+	switch wrapper := err.(type) { //nolint:errorlint // errors.As would skip levels of the tree.
 	case interface{ Unwrap() []error }:
 		isOther := func(part error) bool { return !isOnlyCancellation(ctx, part) }
 		return !slices.ContainsFunc(wrapper.Unwrap(), isOther)

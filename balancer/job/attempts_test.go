@@ -152,6 +152,17 @@ func TestFailedPart_IsRetriedImmediately(t *testing.T) {
 	})
 }
 
+func TestCorruptAttempts_AreReplacedWithAWarning(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.put("control/attempts/0", `{"count":"many"}`)
+
+		var count tally
+		p := f.start("a", count.handler())
+		require.NoError(t, p.result())
+		require.Equal(t, 1, p.logged("replacing a corrupt record"))
+	})
+}
+
 func TestReset_GivesAPartFreshAttempts(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		fail := Whole(func(context.Context, Part) error { return errBroken })

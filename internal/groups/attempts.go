@@ -71,11 +71,13 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 		return known, fmt.Errorf("%w: partition %.128q", tenure.ErrOwnershipLost, part.PartitionID)
 	}
 
-	found, err := record.Decode[Attempts](stored.GetValue())
-	if err != nil { // The record is missing, or corrupt.
-		return Attempts{revision: stored.GetModRevision()}, nil //nolint:nilerr // The next attempt replaces it.
+	// A corrupt record counts as no attempts, or the part could never run. The count starts again, so that is logged.
+	s.logReplacing(stored)
+	var found Attempts
+	if decoded, err := record.Decode[Attempts](stored.GetValue()); err == nil {
+		found = decoded
 	}
-	found.revision = stored.ModRevision
+	found.revision = stored.GetModRevision()
 
 	switch found.Running {
 	case "":
