@@ -10,8 +10,9 @@ import (
 // ErrTooLong means that a line exceeds the limit. The caller can continue with the next line.
 var ErrTooLong = errors.New("the line is too long")
 
-// Read returns the next line, including its newline, or [ErrTooLong] if the line is longer than limit bytes. If the
-// input ends without a newline, Read returns the remaining bytes and the reader's error.
+// Read returns the next line, including its newline. If the line is longer than limit bytes, it returns a prefix, which
+// may be empty, and [ErrTooLong]. If the input ends without a newline, Read returns the remaining bytes and the
+// reader's error.
 func Read(from *bufio.Reader, limit int) ([]byte, error) {
 	var line []byte
 	for isLong := false; ; {
@@ -22,7 +23,7 @@ func Read(from *bufio.Reader, limit int) ([]byte, error) {
 		switch {
 		case errors.Is(err, bufio.ErrBufferFull):
 		case err == nil && isLong:
-			return nil, fmt.Errorf("%w: it has more than %d bytes", ErrTooLong, limit)
+			return line, fmt.Errorf("%w: it has more than %d bytes", ErrTooLong, limit)
 		default:
 			return line, err //nolint:wrapcheck // It is the reader's.
 		}

@@ -114,11 +114,17 @@ func TestHandle_WorkerAnnouncesItsFailure(t *testing.T) {
 
 func TestHandle_InvalidFailureIsNotSuccess(t *testing.T) {
 	t.Parallel()
-	err := runScript(t, newFakePartition("0"), `echo '{"failed":"permanent","error":"no "x""}' >&3`).result()
-	require.ErrorContains(t, err, "in an invalid line")
+	for name, script := range map[string]string{
+		"a stray quote": `echo '{"failed":"permanent","error":"no "x""}' >&3`,
+		"no newline":    `printf '{"failed":"permanent"}' >&3`,
+		"too long":      `printf '{"failed":"permanent","error":"%040000d"}\n' 0 >&3`,
+	} {
+		err := runScript(t, newFakePartition("0"), script).result()
+		require.ErrorContains(t, err, "in an invalid line", name)
 
-	class, _ := retry.ClassOf(err)
-	require.Equal(t, retry.Counted, class)
+		class, _ := retry.ClassOf(err)
+		require.Equal(t, retry.Counted, class, name)
+	}
 }
 
 func TestParseReport_RejectsContradictoryFailures(t *testing.T) {

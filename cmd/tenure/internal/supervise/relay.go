@@ -116,6 +116,7 @@ func (r *relay) readLines(from io.Reader) {
 			if len(line) > 0 {
 				r.log.Warn("ignored worker's last line on descriptor 3, which has no newline",
 					zap.String("line", r.shown(string(line))))
+				r.noteInvalid(line)
 			}
 			r.end(&r.ended)
 			return
@@ -125,19 +126,31 @@ func (r *relay) readLines(from io.Reader) {
 			parsed, err = parseReport(bytes.TrimSuffix(line, []byte("\n")))
 		}
 		if parsed.done && !r.acceptsDone {
-			parsed = report{}
 			err = errUnexpectedDone
 		}
 		if parsed.failure != nil && !r.acceptsFailure {
-			parsed = report{}
 			err = errUnexpectedFailure
 		}
 		if err != nil {
 			r.log.Warn("worker wrote an invalid checkpoint to descriptor 3",
 				zap.String("line", r.shown(string(line))), zap.String("error", r.shown(err.Error())))
+			r.noteInvalid(line)
 		}
 		r.addLine(parsed, err)
 	}
+}
+
+// noteInvalid counts a line that is rejected or ignored as an ordinary failure, if it is about one. Otherwise a stray
+// quote, a long stack trace or a missing newline would make a worker that exits with status 0 count as done.
+func (r *relay) noteInvalid(line []byte) {
+	if !r.acceptsFailure || !mentionsFailure(line) {
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.done = false
+	r.failure = &failure{text: "it has reported a failure in an invalid line"}
 }
 
 // shown redacts and truncates a worker's text for logging. The worker may have written its own log to descriptor 3.
@@ -170,7 +183,7 @@ func (r *relay) addLine(line report, err error) {
 	}
 
 	// The last statement about the worker's end counts.
-	if line.done || line.failure != nil {
+	if err == nil && (line.done || line.failure != nil) {
 		r.done = line.done
 		r.failure = line.failure
 	}

@@ -34,24 +34,23 @@ type reportFields struct {
 	RetryAfter     float64        `json:"retry_after"` // seconds
 }
 
-// parseReport parses a line from descriptor 3. An invalid line that is about a failure still yields one. Otherwise an
-// unescaped quote in its text would make a worker that exits with status 0 count as done.
+// parseReport parses a line from descriptor 3.
 func parseReport(line []byte) (report, error) {
 	r, err := decodeReport(line)
 	if err == nil {
 		return r, nil
 	}
 
-	r = report{}
 	example := `{"sequence_number":7,"offset":"1234"}`
-	if bytes.Contains(line, []byte(`"failed"`)) {
-		r.failure = &failure{text: "it has reported a failure in an invalid line"}
+	if mentionsFailure(line) {
 		example = `{"failed":"permanent","error":"why"} or {"failed":"transient","retry_after":60}`
 	}
 
 	// The text ends up in logs and answers.
-	return r, fmt.Errorf("%.250s; write an object such as %s", screen.Printable(err.Error()), example)
+	return report{}, fmt.Errorf("%.250s; write an object such as %s", screen.Printable(err.Error()), example)
 }
+
+func mentionsFailure(line []byte) bool { return bytes.Contains(line, []byte(`"failed"`)) }
 
 func decodeReport(line []byte) (r report, _ error) {
 	// A misspelled name would otherwise store a checkpoint without that field.
