@@ -221,7 +221,6 @@ func TestBrokenMachines_FailNoPart(t *testing.T) {
 					require.Equal(t, map[string]string{test.damaged: "broken"}, working.failed())
 					require.True(t, isTried.Load())
 				}
-				f.await("no failure is left", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == 0 })
 			})
 		})
 	}
@@ -280,6 +279,24 @@ func TestBrokenMachine_FailsNoPartDuringAnOutage(t *testing.T) {
 		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(3))
 
 		require.NoError(t, working.result())
+	})
+}
+
+// The records would also end with the broken process's lease, so a long part keeps the job running.
+func TestDonePart_LeavesNoRecordOfItsFailures(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		f.start("a", Whole(func(ctx context.Context, part Part) error {
+			if part.ID == "0" {
+				return work(ctx, 24*time.Hour)
+			}
+			return work(ctx, 10*time.Second)
+		}))
+		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(4))
+
+		f.await("part 1 has failed on b", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn["1"]) == 1 })
+		after := f.await("its record is deleted", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == 0 })
+		require.Contains(t, after.Controls.Finished, "1")
+		require.Contains(t, after.Members, "b")
 	})
 }
 
