@@ -5,6 +5,8 @@
 // Among connections of equal size, it evicts the one that has had that size longest, because its client may have
 // stopped reading. A single machine can therefore only displace its own connections, and health checks still get
 // through.
+//
+// A server whose clients must all authenticate uses [NewGate], so that the others never reach it.
 package connlimit
 
 import (
@@ -106,11 +108,7 @@ func (l *Limit) Attach(server *http.Server) {
 		if secure, ok := conn.(*tls.Conn); ok {
 			raw = secure.NetConn() // Closing it does not wait for the client.
 		}
-		if tcp, ok := raw.(*net.TCPConn); ok {
-			// By default, the kernel buffers megabytes for a client that does not read, and charges them to the
-			// container.
-			_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer)) // It may be closed already.
-		}
+		setBuffers(raw)
 		added := l.add(Network(conn.RemoteAddr()), func() { _ = raw.Close() })
 		open.Store(conn, added)
 		return context.WithValue(ctx, connectionKey{}, added)
@@ -120,6 +118,14 @@ func (l *Limit) Attach(server *http.Server) {
 			open.Delete(conn)
 			ended.(*connection).remove() //nolint:forcetypeassert // It has only connections.
 		}
+	}
+}
+
+// setBuffers sets the size of a connection's kernel buffers. By default, the kernel buffers megabytes for a client that
+// does not read, and charges them to the container.
+func setBuffers(conn net.Conn) {
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer)) // It may be closed already.
 	}
 }
 
