@@ -39,9 +39,10 @@ type gatewayFlags struct {
 	drainTimeout time.Duration
 
 	// Set by open:
-	path     string // of the program
-	key      []byte
-	listener net.Listener
+	path      string // of the program
+	key       []byte
+	listener  net.Listener
+	notBefore time.Time // the earliest date of a request to a sidecar
 }
 
 func (f *gatewayFlags) define(flags *pflag.FlagSet) {
@@ -92,6 +93,12 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 		return &problem.Error{Kind: problem.Usage, What: "cannot start the Blob gateway", Err: err,
 			Do: "Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000."}
 	}
+
+	// Another process may have had a sidecar's port, and recorded requests. A program's key is new, so none exist.
+	if f.listen != "" {
+		f.notBefore = serve.AwaitNextSecond(ctx)
+	}
+
 	return nil
 }
 

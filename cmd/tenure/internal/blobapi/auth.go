@@ -49,12 +49,34 @@ func CheckSignature(r *http.Request, key []byte) error {
 
 // CheckDate returns an [*Error] unless the request was signed recently. This limits how long it can be replayed.
 func CheckDate(r *http.Request, now time.Time) error {
-	text := cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date")) // The Java SDK sends Date.
-	if date, err := http.ParseTime(text); err != nil || now.Sub(date).Abs() > maxSkew {
+	if date, err := http.ParseTime(dateOf(r)); err != nil || now.Sub(date).Abs() > maxSkew {
 		return unauthenticated("x-ms-date is %.40q, want a time within %v of %s",
-			text, maxSkew, now.UTC().Format(http.TimeFormat))
+			dateOf(r), maxSkew, now.UTC().Format(http.TimeFormat))
 	}
 	return nil
+}
+
+// CheckSignedSince returns an [*Error] if the request is dated before start, which is a whole second. Such a request
+// may have been recorded by a process that had the port before the server. The SDKs retry it with a new date.
+func CheckSignedSince(r *http.Request, start, now time.Time) error {
+	// If the clock has been set back to before the start, new requests look like recorded ones. Refusing them would stop
+	// the program until the clock has caught up.
+	if now.Before(start) {
+		return nil
+	}
+
+	// CheckDate reports a malformed date.
+	if date, err := http.ParseTime(dateOf(r)); err == nil && date.Before(start) {
+		return &Error{http.StatusServiceUnavailable, "ServerBusy", fmt.Sprintf(
+			"x-ms-date is %.40q, want %s or later, when the gateway started; sign the request again",
+			dateOf(r), start.UTC().Format(http.TimeFormat))}
+	}
+
+	return nil
+}
+
+func dateOf(r *http.Request) string {
+	return cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date")) // The Java SDK sends Date.
 }
 
 // stringToSign returns the canonical form of a request. It covers everything that [Parse] reads. Of a repeated header,

@@ -1,6 +1,7 @@
 package blobapi
 
 import (
+	"bytes"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -111,6 +112,20 @@ func (q *Request) RespondList(w http.ResponseWriter, blobs []Blob) {
 func (e *Error) Respond(w http.ResponseWriter) {
 	w.Header().Set("X-Ms-Error-Code", e.Code)
 	writeXML(w, e.Status, errorBody{Code: e.Code, Message: e.Message})
+}
+
+// Response returns what [Error.Respond] writes, for a request that no [http.Server] handles.
+func (e *Error) Response(method string) *http.Response {
+	body := bytes.NewBufferString(xml.Header)
+	_ = xml.NewEncoder(body).Encode(errorBody{Code: e.Code, Message: e.Message}) // Strings can always be encoded.
+
+	return &http.Response{
+		StatusCode:    e.Status,
+		Header:        http.Header{"Content-Type": {"application/xml"}, "X-Ms-Error-Code": {e.Code}},
+		ContentLength: int64(body.Len()),
+		Body:          io.NopCloser(body),
+		Request:       &http.Request{Method: method}, // The response to HEAD omits the body.
+	}
 }
 
 func writeXML(w http.ResponseWriter, status int, body any) {

@@ -25,8 +25,14 @@ import (
 )
 
 const (
+	// maxGatewayConnections limits the connections that have carried an authenticated request.
 	maxGatewayConnections = 1024
-	maxHeaderBytes        = 16 << 10
+
+	// maxWaitingConnections limits the others. Each takes at most maxHeaderBytes and a goroutine, for at most
+	// helloTimeout.
+	maxWaitingConnections = 128
+
+	maxHeaderBytes = 16 << 10
 
 	// transferTimeout is how long a client may take to send a request's headers, and to read a response. Nothing else
 	// times out: requests wait while etcd is unavailable, because the first error ends Go's Processor for good.
@@ -47,6 +53,10 @@ type GatewayOptions struct {
 	// Key is the account key, with which clients sign their requests. It is required.
 	Key []byte
 
+	// NotBefore is the earliest date of a request that is served. Set it with [AwaitNextSecond] if the key is older than
+	// the listener. Defaults to no limit.
+	NotBefore time.Time
+
 	// ProcessID is the client's PID, for ownership records. Defaults to unknown.
 	ProcessID int
 
@@ -61,9 +71,6 @@ type gateway struct {
 	server  *Server
 	options GatewayOptions
 
-	// Separate limits keep a local user without the key from evicting the client's connections.
-	unauthenticated, authenticated *connlimit.Limit
-
 	connections sync.Map     // of *connection, by net.Conn
 	requests    sync.RWMutex // held for reading by each request
 	closed      bool         // guarded by requests
@@ -73,11 +80,9 @@ type gateway struct {
 	clients map[sdk]*blobClient // A process normally uses one SDK. A tool that uses another must not set its profile.
 }
 
-// connection is the state of a client's connection.
+// connection is the state of a connection that has carried an authenticated request.
 type connection struct {
-	authenticated, closed atomic.Bool
-
-	evict   func() // closes the connection
+	closed  atomic.Bool
 	uncount func() // removes it from the limit that counts it
 }
 
@@ -96,13 +101,30 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 		return nil, errors.Join(fmt.Errorf("%s is not a loopback address: a gateway that several processes share cannot "+
 			"fence their checkpoints, because a checkpoint does not name its writer", listener.Addr()), listener.Close())
 	}
+
+	tcp, _ := listener.(*net.TCPListener)
+	if err := connlimit.LimitQueue(tcp); err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+
 	return listener, nil
+}
+
+// AwaitNextSecond waits until the next whole second, or until ctx is canceled, and returns that second. Call it after
+// [ListenLoopback], and before reporting that the gateway is ready.
+//
+// Dates have no fractions, so a request from the second in which the listener was opened may be older than the listener,
+// and must be refused. After the wait, neither its retry nor a program that starts after the gateway has such a date.
+func AwaitNextSecond(ctx context.Context) time.Time {
+	next := time.Now().Truncate(time.Second).Add(time.Second)
+	background.Pause(ctx, time.Until(next))
+
+	return next
 }
 
 // ServeBlobs runs the Blob gateway until ctx is canceled. It then releases the client's partitions and returns nil.
 func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options GatewayOptions) error {
 	g := &gateway{server: s, options: options, opening: semaphore.NewWeighted(1), clients: make(map[sdk]*blobClient)}
-	g.unauthenticated, g.authenticated = connlimit.New(maxGatewayConnections), connlimit.New(maxGatewayConnections)
 	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelRequests()
 	server := g.newHTTPServer(serving)
@@ -116,7 +138,9 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 		}
 		_ = server.Close() // Serve reports the listener's errors.
 	})
-	err := server.Serve(listener)
+	err := server.Serve(connlimit.NewGate(serving, listener, connlimit.GateConfig{
+		Refuse: g.refuseStranger, MaxWaiting: maxWaitingConnections, MaxHeaderBytes: maxHeaderBytes, Timeout: helloTimeout,
+	}))
 	stopDraining()
 	cancelRequests()
 	stopReleasing()
@@ -138,9 +162,10 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 		Handler: g, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: transferTimeout, ErrorLog: errorLog,
 		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
 	}
+
+	limit := connlimit.New(maxGatewayConnections)
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		state := &connection{evict: func() { _ = conn.Close() }}
-		state.uncount = g.unauthenticated.Add(netip.Prefix{}, state.evict)
+		state := &connection{uncount: limit.Add(netip.Prefix{}, func() { _ = conn.Close() })}
 		g.connections.Store(conn, state)
 		return context.WithValue(ctx, connectionKey{}, state)
 	}
@@ -173,10 +198,8 @@ func (g *gateway) drain(ctx context.Context) {
 }
 
 func (g *gateway) isConnected() bool {
-	for _, state := range g.connections.Range {
-		if state.(*connection).authenticated.Load() { //nolint:forcetypeassert // It holds only connections.
-			return true
-		}
+	for range g.connections.Range {
+		return true
 	}
 	return false
 }
@@ -243,22 +266,25 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if g.closed {
 		panic(http.ErrAbortHandler) // The connection is already closed.
 	}
-	var q blobapi.Request
-	var blobs []blobapi.Blob
-	err := blobapi.CheckSignature(r, g.options.Key)
-	if err == nil {
-		q, err = blobapi.Parse(r)
-		if stale := blobapi.CheckDate(r, time.Now()); stale != nil {
-			err = stale
-		}
+
+	control := http.NewResponseController(w)
+	if refusal := g.authenticate(r); refusal != nil {
+		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
+		_ = control.SetReadDeadline(time.Now().Add(transferTimeout))  // net/http reads a part of the refused body.
+		w.Header().Set("Connection", "close")
+		refusal.Respond(w)
+		return
 	}
+
+	var blobs []blobapi.Blob
+	q, err := blobapi.Parse(r)
 	if err == nil {
 		err = background.Contain(g.server.log, func() (err error) {
 			blobs, err = g.perform(r, &q)
 			return err
 		})
 	}
-	control := http.NewResponseController(w)
+
 	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
 	if r.ContentLength != 0 {
 		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
@@ -267,7 +293,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Ms-Version", r.Header.Get("X-Ms-Version"))
 	switch {
 	case err != nil:
-		g.fail(w, r, &q, err)
+		g.fail(r, &q, err).Respond(w)
 	case q.Operation == blobapi.ListNothing, q.Operation == blobapi.ListOwnership, q.Operation == blobapi.ListCheckpoints:
 		q.RespondList(w, blobs)
 	default:
@@ -275,14 +301,46 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// authenticate returns the response to a request that does not prove that its sender has the key, or nil.
+func (g *gateway) authenticate(r *http.Request) *blobapi.Error {
+	if err := blobapi.CheckSignature(r, g.options.Key); err != nil {
+		return g.fail(r, &blobapi.Request{}, err)
+	}
+
+	// Even a claim gets the status that the SDKs retry. With 412, a program whose sidecar has restarted would take its
+	// partition for lost.
+	now := time.Now()
+	if err := blobapi.CheckSignedSince(r, g.options.NotBefore, now); err != nil {
+		return g.fail(r, &blobapi.Request{}, err)
+	}
+
+	if err := blobapi.CheckDate(r, now); err != nil {
+		q, _ := blobapi.Parse(r) // It only matters whether the request is a claim.
+		return g.fail(r, &q, err)
+	}
+
+	return nil
+}
+
+// refuseStranger returns the response to a connection's first request unless it is authenticated.
+func (g *gateway) refuseStranger(r *http.Request) *http.Response {
+	err := background.Contain(g.server.log, func() error {
+		if refusal := g.authenticate(r); refusal != nil {
+			return refusal
+		}
+		return nil
+	})
+	if err != nil {
+		return blobapi.ErrorOf(err).Response(r.Method)
+	}
+
+	return nil
+}
+
 // perform performs an authenticated request. Except for listings, it returns one blob.
 func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, error) {
 	ctx := r.Context()
 	from, _ := ctx.Value(connectionKey{}).(*connection)
-	if !from.authenticated.Swap(true) {
-		from.uncount()
-		from.uncount = g.authenticated.Add(netip.Prefix{}, from.evict)
-	}
 	if q.Operation == blobapi.ListNothing {
 		return nil, nil
 	}
@@ -315,8 +373,8 @@ func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, 
 	}
 }
 
-// fail logs why a request failed, and responds.
-func (g *gateway) fail(w http.ResponseWriter, r *http.Request, q *blobapi.Request, err error) {
+// fail logs why a request failed, and returns the response.
+func (g *gateway) fail(r *http.Request, q *blobapi.Request, err error) *blobapi.Error {
 	response, level := blobapi.ErrorOf(err), zap.WarnLevel
 	isLostClaim := q.Operation == blobapi.Claim && response.Status == http.StatusPreconditionFailed
 	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
@@ -328,5 +386,5 @@ func (g *gateway) fail(w http.ResponseWriter, r *http.Request, q *blobapi.Reques
 		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.
 		response = blobapi.Rejected("%s", response.Message)
 	}
-	response.Respond(w)
+	return response
 }
