@@ -92,8 +92,13 @@ func (a *app) complete(
 		}
 		return err
 	})
-	return slices.DeleteFunc(offered, func(name string) bool { return slices.Contains(args[min(1, len(args)):], name) }),
-		directiveNone | cobra.ShellCompDirectiveKeepOrder
+
+	// The shell prints the names as they are, and an escaped one would name something else.
+	isOmitted := func(name string) bool {
+		return slices.Contains(args[min(1, len(args)):], name) || screen.Printable(name) != name
+	}
+
+	return slices.DeleteFunc(offered, isOmitted), directiveNone | cobra.ShellCompDirectiveKeepOrder
 }
 
 // nextArgument returns the name of the argument after the given ones, or "" if the command takes no more.

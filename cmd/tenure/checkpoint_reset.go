@@ -324,7 +324,7 @@ func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenu
 	}
 	options := &groups.RewriteOptions{TakeAway: f.force, Progress: func(n int) {
 		if len(changes) > n {
-			_, _ = fmt.Fprintf(s.stderr, "%d of %d checkpoints %s\n", n, len(changes), done)
+			s.notef("%d of %d checkpoints %s", n, len(changes), done)
 		}
 	}}
 	if err := s.store.RewriteCheckpoints(bounded, since, changes, options); err != nil {

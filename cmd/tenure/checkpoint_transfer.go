@@ -108,7 +108,7 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	for n := 1; err == nil && former != nil; n++ {
 		kept := fmt.Sprintf("%s.%d", name, n)
 		if _, free := os.Lstat(kept); free != nil {
-			_, _ = fmt.Fprintf(s.stderr, "the earlier %s is now %s\n", name, kept)
+			s.notef("the earlier %s is now %s", name, kept)
 			former, err = nil, os.Rename(name, kept)
 		}
 	}
@@ -118,7 +118,7 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", name, err), os.Remove(file.Name()))
 	}
-	_, _ = fmt.Fprintf(s.stderr, "%s written to %s, from revision %d\n",
+	s.notef("%s written to %s, from revision %d",
 		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"), name, snapshot.Revision)
 	return nil
 }
@@ -248,7 +248,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
 				"Nothing was changed. To import them anyway, add --any-group.")
 		}
-		_, _ = fmt.Fprintf(a.stderr, "using group %s of %s for %s\n", called, file, args[0])
+		a.notef("using group %s of %s for %s", called, file, args[0])
 	}
 	if only := args[2:]; len(only) > 0 {
 		in := lists.Map(wanted, func(c tenure.Checkpoint) string { return c.PartitionID })

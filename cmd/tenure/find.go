@@ -86,7 +86,7 @@ func (s *session) find(work func(*session) error, otherwise func(all []*groups.S
 	case 0:
 		return otherwise(all)
 	case 1:
-		_, _ = fmt.Fprintf(s.stderr, "using group %v for %s\n", fitting[0].Group, s.called)
+		s.notef("using group %v for %s", fitting[0].Group, s.called)
 		s.group = fitting[0].Group
 		return s.follow(work)
 	}

@@ -43,12 +43,13 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 	default:
 		return nil, problem.Misuse(fmt.Sprintf("--log-format must be console or json, not %q", format), "")
 	}
-	sink := zapcore.Lock(zapcore.AddSync(sanitizer{w, hide}))
+
+	// Zap escapes only what JSON requires, but names from etcd and from clients may contain other controls.
+	sink := zapcore.Lock(zapcore.AddSync(sanitizer{screen.Escaping(w), hide}))
 	return loglimit.New(zap.New(zapcore.NewCore(encoder, sink, threshold))), nil
 }
 
-// sanitizer removes secrets and bidirectional control characters, which names from etcd may contain. Zap already
-// escapes other control characters.
+// sanitizer removes secrets.
 type sanitizer struct {
 	io.Writer
 
@@ -56,7 +57,7 @@ type sanitizer struct {
 }
 
 func (s sanitizer) Write(line []byte) (int, error) {
-	if _, err := io.WriteString(s.Writer, screen.LeftToRight(s.hide(string(line)))); err != nil {
+	if _, err := io.WriteString(s.Writer, s.hide(string(line))); err != nil {
 		return 0, err //nolint:wrapcheck // It is an io.Writer.
 	}
 	return len(line), nil

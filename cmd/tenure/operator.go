@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -166,7 +167,7 @@ func (s *operation) await(names []string, left remaining) error {
 }
 
 func (a *app) sayf(format string, values ...any) error {
-	return a.print(fmt.Sprintf(format+"\n", values...))
+	return a.print(screen.Printable(fmt.Sprintf(format, values...)) + "\n")
 }
 
 // sayEach prints a line for each member or partition.

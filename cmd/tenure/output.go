@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -106,10 +107,15 @@ func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 }
 
 func (a *app) print(text string) error {
-	if _, err := io.WriteString(a.stdout, text); err != nil {
+	if _, err := io.WriteString(screen.Escaping(a.stdout), text); err != nil {
 		return fmt.Errorf("write to standard output: %w", err)
 	}
 	return nil
+}
+
+// notef prints a line to standard error.
+func (a *app) notef(format string, values ...any) {
+	_, _ = fmt.Fprintln(a.stderr, screen.Printable(fmt.Sprintf(format, values...)))
 }
 
 // showChanges prints the changes of a group until the command is stopped.

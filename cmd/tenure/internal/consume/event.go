@@ -12,6 +12,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
 
 // event is the printed form of an event: a JSON object on one line.
@@ -41,10 +43,11 @@ func (e *event) setBody(body []byte) {
 	}
 }
 
-// newEncoder returns an encoder that writes one event per line.
+// newEncoder returns an encoder that writes one event per line. It escapes controls even for a pipe, because that often
+// ends at a terminal.
 func newEncoder(lines *bytes.Buffer) *jsontext.Encoder {
 	// Some programs, such as Node's readline, treat U+2028 and U+2029 as line breaks.
-	return jsontext.NewEncoder(lines, json.Deterministic(true), jsontext.AllowInvalidUTF8(true),
+	return jsontext.NewEncoder(screen.Escaping(lines), json.Deterministic(true), jsontext.AllowInvalidUTF8(true),
 		jsontext.EscapeForJS(true), jsontext.AllowDuplicateNames(true)) // Names can differ only in invalid bytes.
 }
 

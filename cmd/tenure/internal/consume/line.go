@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
 
 // lineEncoder encodes a file's lines as events. Its output matches [event.encode], which a test verifies. Reflection
@@ -44,10 +45,10 @@ func appendString(to, text []byte) []byte {
 		escaped := bytes.ReplaceAll(to[begin:], []byte("\u2028"), []byte(`\u2028`))
 		to = append(to[:begin], bytes.ReplaceAll(escaped, []byte("\u2029"), []byte(`\u2029`))...)
 	}
-	return to
+	return append(to[:begin], screen.Escape(to[begin:])...)
 }
 
-// isPlain reports whether text needs no escaping in JSON: it is ASCII without control characters, quotes or
+// isPlain reports whether text needs no escaping: it is ASCII without control characters, quotes or
 // backslashes. It checks eight bytes at a time.
 func isPlain(text []byte) bool {
 	const (
@@ -59,12 +60,13 @@ func isPlain(text []byte) bool {
 		quote, backslash := word^'"'*each, word^'\\'*each
 		// A subtraction sets a byte's high bit if the byte is less than the subtrahend. A borrow from such a byte may set
 		// other high bits too, which does not change the result.
-		if (word|(word-' '*each)|(quote-each)|(backslash-each))&high != 0 {
+		// The addition sets the high bit of DEL.
+		if (word|(word+each)|(word-' '*each)|(quote-each)|(backslash-each))&high != 0 {
 			return false
 		}
 	}
 	for _, c := range text {
-		if c < ' ' || c >= utf8.RuneSelf || c == '"' || c == '\\' {
+		if c < ' ' || c > '~' || c == '"' || c == '\\' {
 			return false
 		}
 	}

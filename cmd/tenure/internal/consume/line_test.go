@@ -16,6 +16,7 @@ func TestLinesAsEvents(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		text := rapid.OneOf(
 			rapid.StringMatching(`[ -~]{0,40}`),
+			rapid.StringMatching(`[a-z]{0,20}[\x{7f}\x{9b}\x{202e}][a-z]{0,20}`),
 			rapid.StringOf(rapid.RuneFrom([]rune("abcdefgh<>&\"\\\b\f\n\r\t\x00\x1f\x7f\u2027\u2028\u2029\ufffd\U0001f600é"))),
 			rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) }),
 		)

@@ -38,17 +38,7 @@ func Printable(text string) string {
 		switch {
 		case r == '\n', r == '\t':
 			return ' '
-		case unicode.IsControl(r):
-			return unicode.ReplacementChar
-		}
-		return r
-	}, LeftToRight(text))
-}
-
-// LeftToRight replaces bidirectional control characters. It keeps newlines and colors.
-func LeftToRight(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.Is(unicode.Bidi_Control, r) {
+		case isUnsafe(r):
 			return unicode.ReplacementChar
 		}
 		return r
@@ -185,7 +175,7 @@ func Show(ctx context.Context, terminal Terminal, model tea.Model) error {
 
 // View returns a view that fills the terminal with a text.
 func View(title, text string) tea.View {
-	v := tea.NewView(LeftToRight(text))
+	v := tea.NewView(string(Escape([]byte(text))))
 	v.AltScreen = true
 	v.WindowTitle = Printable(title)
 	return v

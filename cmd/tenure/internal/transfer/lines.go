@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
@@ -35,7 +36,7 @@ type line struct {
 // Write writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
 func Write(w io.Writer, s *groups.Snapshot) error {
 	out := bufio.NewWriter(w)
-	encoder := jsontext.NewEncoder(out)
+	encoder := jsontext.NewEncoder(screen.Escaping(out))
 	for _, id := range inspect.Sorted(s.Checkpoints) {
 		c := s.Checkpoints[id]
 		if err := json.MarshalEncode(encoder, line{

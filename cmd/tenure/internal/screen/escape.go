@@ -1,0 +1,60 @@
+package screen
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"unicode"
+	"unicode/utf8"
+)
+
+// color matches a sequence that sets the color or style of the text that follows.
+var color = regexp.MustCompile(`^\x1b\[[0-9;:]*m`)
+
+// isUnsafe reports whether a character can move a terminal's cursor, send it a command, or reorder the text around it.
+func isUnsafe(r rune) bool {
+	return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
+}
+
+// Escape makes finished output safe for a terminal. It writes control characters, bidirectional controls and invalid
+// bytes as \uXXXX, which does not change the value of JSON. It keeps newlines, tabs and colors, so use [Printable] for
+// text that must stay on its line. If there is nothing to escape, it returns text itself.
+func Escape(text []byte) []byte {
+	var escaped []byte
+	copied := 0
+
+	for i := 0; i < len(text); {
+		if c := text[i]; (' ' <= c && c <= '~') || c == '\n' || c == '\t' {
+			i++
+			continue
+		}
+
+		r, size := utf8.DecodeRune(text[i:])
+		isInvalid := r == utf8.RuneError && size == 1
+		isColor := r == '\x1b' && color.Match(text[i:])
+		if isInvalid || (isUnsafe(r) && !isColor) {
+			escaped = fmt.Appendf(append(escaped, text[copied:i]...), `\u%04x`, r)
+			copied = i + size
+		}
+		i += size
+	}
+
+	if escaped == nil {
+		return text
+	}
+
+	return append(escaped, text[copied:]...)
+}
+
+// Escaping returns a writer that applies [Escape] to each write. A write must not end within a character.
+func Escaping(w io.Writer) io.Writer { return escaping{w} }
+
+type escaping struct{ w io.Writer }
+
+func (e escaping) Write(text []byte) (int, error) {
+	if _, err := e.w.Write(Escape(text)); err != nil {
+		return 0, err //nolint:wrapcheck // It is an io.Writer.
+	}
+
+	return len(text), nil
+}
