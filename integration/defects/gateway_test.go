@@ -34,6 +34,13 @@ func gateway() []Defect {
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && e.Processor && `, `excess > 0 && `),
 		}, Finder{serve, "TestOnlyTheExcessOfOtherSDKClientsExpires"}},
+		{"A sidecar serves a request that was recorded in the second of its start", []build.Edit{
+			edit(serve, "gateway.go", `Truncate(time.Second).Add(time.Second)`, `Truncate(time.Second)`),
+		}, Finder{serve, "TestGateway_RefusesRequestsSignedBeforeItsStart"}},
+		{"Strangers evict a request that has already arrived", []build.Edit{
+			edit("cmd/tenure/internal/connlimit", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
+				`socket, ok := any(nil).(syscall.Conn)`),
+		}, Finder{"cmd/tenure/internal/connlimit", "TestGate_NeverEvictsARequestThatHasArrived"}},
 		{"The signature does not cover a request's metadata", []build.Edit{
 			edit("cmd/tenure/internal/blobapi", "auth.go", `strings.HasPrefix(name, "x-ms-") {`,
 				`strings.HasPrefix(name, "x-ms-") && !strings.HasPrefix(name, "x-ms-meta-") {`),
