@@ -23,7 +23,7 @@ type signedAt time.Time
 
 func (at signedAt) Do(r *policy.Request) (*http.Response, error) {
 	date := time.Time(at).UTC().Format(http.TimeFormat)
-	r.Raw().Header["x-ms-date"] = []string{date} //nolint:staticcheck // The SDK looks it up in lower case.
+	r.Raw().Header["x-ms-date"] = []string{date} // The SDK looks it up in lower case.
 
 	return r.Next()
 }

@@ -158,7 +158,7 @@ func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
 	var refusal *http.Response
 	switch {
 	case err == nil:
-		refusal = g.check(header)
+		refusal = g.check(header) //nolint:bodyclose // Write closes it.
 	case errors.Is(err, errHeaderTooLong):
 		refusal = &http.Response{StatusCode: http.StatusRequestHeaderFieldsTooLarge}
 	default:

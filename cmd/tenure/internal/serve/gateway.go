@@ -113,7 +113,7 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 // AwaitNextSecond waits until the next whole second, or until ctx is canceled, and returns that second. Call it after
 // [ListenLoopback], and before reporting that the gateway is ready.
 //
-// Dates have no fractions, so a request from the second in which the listener was opened may be older than the listener,
+// Dates have no fractions, so a request from the second in which the listener was opened may be older than it,
 // and must be refused. After the wait, neither its retry nor a program that starts after the gateway has such a date.
 func AwaitNextSecond(ctx context.Context) time.Time {
 	next := time.Now().Truncate(time.Second).Add(time.Second)
