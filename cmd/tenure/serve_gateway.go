@@ -20,6 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
@@ -30,10 +31,18 @@ import (
 // minKeyBytes is the shortest account key that the gateway accepts.
 const minKeyBytes = 16
 
+// The values that --storage-env can put into a variable.
+const (
+	storageConnectionString = "connection-string"
+	storageAccountName      = "account-name"
+	storageAccountKey       = "account-key"
+	storageEndpoint         = "endpoint"
+)
+
 // gatewayFlags are the flags and arguments of the Blob gateway.
 type gatewayFlags struct {
 	program      []string
-	variable     string
+	variables    []string // each NAME or NAME=VALUE, see parseStorageEnv
 	listen       string
 	keyFile      string
 	drainTimeout time.Duration
@@ -46,8 +55,11 @@ type gatewayFlags struct {
 }
 
 func (f *gatewayFlags) define(flags *pflag.FlagSet) {
-	flags.StringVar(&f.variable, "storage-env", "AZURE_STORAGE_CONNECTION_STRING",
-		"`name` of the environment variable in which the program gets the storage connection string")
+	f.variables = []string{"AZURE_STORAGE_CONNECTION_STRING"}
+	flags.Var(&listValue{all: &f.variables}, "storage-env",
+		"set the program's variable `NAME[=VALUE]` to the gateway's connection-string (if VALUE is omitted), "+
+			"account-name, account-key or endpoint; repeatable")
+
 	flags.StringVar(&f.listen, "blob-listen", "", "run the Blob gateway on this loopback `address`, as a sidecar")
 	flags.StringVar(&f.keyFile, "account-key-file", "",
 		"--blob-listen: `file` with the key of the storage account \""+blobapi.Account+"\", in base64")
@@ -70,9 +82,34 @@ func (f *gatewayFlags) check(p *problems) {
 		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
 		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: openssl rand -base64 32 > key")
 	}
-	p.wantf(f.variable != "" && !strings.Contains(f.variable, "="),
-		"--storage-env must be the name of an environment variable, without a value")
+	f.checkVariables(p)
 	p.wantf(f.drainTimeout >= 0, "--drain-timeout must not be negative, but is %v", f.drainTimeout)
+}
+
+// checkVariables checks --storage-env. It does not quote a wrong value, which may be a real account's key.
+func (f *gatewayFlags) checkVariables(p *problems) {
+	p.wantf(len(f.variables) > 0, "--storage-env must not be empty; omit it for AZURE_STORAGE_CONNECTION_STRING")
+
+	values := []string{storageConnectionString, storageAccountName, storageAccountKey, storageEndpoint}
+	seen := make(map[string]bool)
+	for _, variable := range f.variables {
+		name, value := parseStorageEnv(variable)
+		p.wantf(name != "" && slices.Contains(values, value),
+			"--storage-env must be the name of an environment variable, alone or followed by one of =%s",
+			strings.Join(values, ", ="))
+		p.wantf(!seen[name], "--storage-env names %q twice; give each variable once", name)
+		seen[name] = true
+	}
+}
+
+// parseStorageEnv splits an entry of --storage-env into the variable's name and the kind of its value.
+func parseStorageEnv(variable string) (name, value string) {
+	name, value, found := strings.Cut(variable, "=")
+	if !found {
+		return name, storageConnectionString
+	}
+
+	return name, value
 }
 
 // open finds the program, gets the account key and opens the listener. It does nothing unless the gateway is used.
@@ -198,6 +235,8 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 
 // environment derives the program's environment from the inherited one.
 func (f *gatewayFlags) environment(inherited []string) []string {
+	storage := f.storageVariables()
+
 	// Some SDKs send even requests for 127.0.0.1 to HTTP_PROXY.
 	exempt := make(map[string]string)
 	variables := slices.DeleteFunc(withoutDeployment(withoutPasswords(inherited)), func(variable string) bool {
@@ -206,7 +245,7 @@ func (f *gatewayFlags) environment(inherited []string) []string {
 			exempt[name] = value
 			return true
 		}
-		return name == f.variable
+		return slices.ContainsFunc(storage, func(set string) bool { return strings.HasPrefix(set, name+"=") })
 	})
 	for _, name := range []string{"NO_PROXY", "no_proxy"} {
 		hosts := cmp.Or(exempt[name], exempt["NO_PROXY"], exempt["no_proxy"])
@@ -215,5 +254,23 @@ func (f *gatewayFlags) environment(inherited []string) []string {
 		}
 		variables = append(variables, name+"="+hosts)
 	}
-	return append(variables, f.variable+"="+blobapi.ConnectionString(f.listener.Addr().String(), f.key))
+
+	return append(variables, storage...)
+}
+
+// storageVariables returns the variables of --storage-env with their values. The program gets no others, because a
+// well-known one such as AZURE_STORAGE_ACCOUNT would also redirect the clients for its own blobs.
+func (f *gatewayFlags) storageVariables() []string {
+	address := f.listener.Addr().String()
+	values := map[string]string{
+		storageConnectionString: blobapi.ConnectionString(address, f.key),
+		storageAccountName:      blobapi.Account,
+		storageAccountKey:       base64.StdEncoding.EncodeToString(f.key),
+		storageEndpoint:         "http://" + address + "/" + blobapi.Account,
+	}
+
+	return lists.Map(f.variables, func(variable string) string {
+		name, value := parseStorageEnv(variable)
+		return name + "=" + values[value]
+	})
 }

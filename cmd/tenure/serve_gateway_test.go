@@ -135,6 +135,19 @@ func TestServeRunsAProgram(t *testing.T) {
 	p.requireExit(t, -1) // The program and its child are killed too.
 }
 
+func TestStorageEnv_SetsOnlyTheNamedVariables(t *testing.T) {
+	t.Parallel()
+	p := startGateway(t, etcdtest.Start(t).Endpoints()[0], "--storage-env", "NAME=account-name",
+		"--storage-env", "KEY=account-key,URL=endpoint", "--storage-env", "WHOLE=connection-string", "--", "sh", "-c",
+		`echo "DefaultEndpointsProtocol=http;AccountName=$NAME;AccountKey=$KEY;BlobEndpoint=$URL"; echo "$WHOLE"
+		echo "$AZURE_STORAGE_CONNECTION_STRING"; exec sleep 600`)
+
+	fromParts := p.line(t)
+	consumeThrough(t, fromParts)
+	require.Equal(t, fromParts, p.line(t))
+	require.Equal(t, os.Getenv("AZURE_STORAGE_CONNECTION_STRING"), p.line(t))
+}
+
 func TestToolsWorkForAGatewaysGroup(t *testing.T) {
 	t.Parallel()
 	const group = "ns/orders/billing"
@@ -205,6 +218,9 @@ func TestWrongUseOfTheGateway(t *testing.T) {
 		"--listen cannot be combined":         {"--listen", "localhost:0", "--", "true"},
 		"--storage-env is only for a program": {"--storage-env", "X"},
 		"--storage-env must be the name":      {"--storage-env", "X=1", "--", "true"},
+		"one of =connection-string, =account": {"--storage-env", "=endpoint", "--", "true"},
+		"--storage-env must not be empty":     {"--storage-env", "", "--", "true"},
+		`--storage-env names "X" twice`:       {"--storage-env", "X", "--storage-env", "X=endpoint", "--", "true"},
 		"--start must be earliest or latest":  {"--start", "now", "--", "true"},
 		"--start latest needs the connection": {"--start", "latest", "--", "true"},
 		"--partitions must be from 1":         {"--partitions", "0", "--", "true"},
@@ -218,7 +234,7 @@ func TestTheProgramsEnvironment(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	f := gatewayFlags{variable: "STORAGE", listener: listener, key: []byte("key")}
+	f := gatewayFlags{variables: []string{"STORAGE"}, listener: listener, key: []byte("key")}
 	defer f.close()
 	storage := "STORAGE=" + blobapi.ConnectionString(listener.Addr().String(), f.key)
 	require.Equal(t, []string{"A=1", "NO_PROXY=.svc,127.0.0.1", "no_proxy=.svc,127.0.0.1", storage},
