@@ -76,13 +76,8 @@ func (h *hubClients) generation(ctx context.Context, group tenure.Group) string 
 	return client.Generation()
 }
 
-// latest returns the position of a partition's last event.
-func (h *hubClients) latest(ctx context.Context, group tenure.Group, id string) (tenure.Position, error) {
-	client := h.client(group)
-	if client == nil {
-		return tenure.Position{}, fmt.Errorf("--start latest needs a connection string for %s/%s",
-			group.Namespace, group.Stream)
-	}
+// latestPosition returns the position of a partition's last event.
+func latestPosition(ctx context.Context, client *consume.Client, id string) (tenure.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	end, err := client.GetPartitionProperties(ctx, id, nil)
