@@ -56,6 +56,9 @@ docs/blob-storage.md for the steps.
 The .NET, Java, JavaScript and Python clients look for blobs with lowercase names, while the Go
 client uses the names exactly as configured. The command writes the lowercase names and every other
 spelling that already exists in the container. --exact-names also writes the spelling used in GROUP.
+
+A checkpoint without an offset, as Java writes it, is exported with a warning. The Java and .NET
+clients continue at its sequence number, but the Go, JavaScript and Python clients cannot use it.
 ` + blobHelp
 
 func (a *app) checkpointExportCommand() *cobra.Command {
@@ -153,12 +156,19 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 		return err
 	}
 	wanted := sorted(snapshot.Checkpoints)
-	if err := blobs.Check(wanted); err != nil {
+	withoutOffset, err := blobs.Check(wanted)
+	if err != nil {
 		return &problem.Error{
-			What: "Event Hubs clients need a sequence number and an offset in each checkpoint; nothing was written", Err: err,
+			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
 			Do: "Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
 				"Workers of tenure run must report both sequence_number and offset."}
 	}
+	if len(withoutOffset) > 0 {
+		s.log.Warn("checkpoints have no offset: Java and .NET can continue there, but Go, Python and JavaScript cannot",
+			zap.Strings("partition_ids", withoutOffset),
+			zap.String("remedy", "export to a file, import that with --source eventhubs, and export again"))
+	}
+
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
 	if dryRun {

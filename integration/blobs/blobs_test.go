@@ -94,11 +94,16 @@ func goCheckpoint(partition string, sequence int64, offset string) azeventhubs.C
 	}
 }
 
+func (s *blobContainer) javascriptCommand(args ...string) *exec.Cmd {
+	command := exec.Command(s.test.Node, append([]string{"store.js", s.test.ConnectionString(), s.name}, args...)...)
+	command.Dir = s.test.Clients
+	return command
+}
+
 // javascript runs the client for JavaScript.
 func (s *blobContainer) javascript(args ...string) []byte {
 	s.test.t.Helper()
-	command := exec.Command(s.test.Node, append([]string{"store.js", s.test.ConnectionString(), s.name}, args...)...)
-	command.Dir = s.test.Clients
+	command := s.javascriptCommand(args...)
 	var stderr bytes.Buffer
 	command.Stderr = &stderr
 	out, err := command.Output()
@@ -191,11 +196,10 @@ func TestCheckpointsComeFromBlobStorageAndGoBack(t *testing.T) {
 	require.Equal(t, wanted, s.positions())
 	require.Contains(t, s.mustRun(true, "checkpoint", "import", group, s.URL()), "8 unchanged")
 
-	// An export fails for checkpoints that clients could not read.
+	// An export fails for a checkpoint without a sequence number.
 	refused := s.run(true, "checkpoint", "export", group, s.URL())
 	require.True(t, refused.failed)
 	require.Contains(t, refused.log, `the checkpoint of partition "4" has no sequence number`)
-	require.Contains(t, refused.log, `the checkpoint of partition "5" has no offset`)
 	s.mustRun(false, "checkpoint", "delete", group, "4", "5", "7")
 	for _, partition := range []string{"4", "5", "7"} {
 		delete(wanted, partition)
@@ -226,6 +230,46 @@ func TestCheckpointsComeFromBlobStorageAndGoBack(t *testing.T) {
 	require.Equal(t, wanted, back.read(lower[0], lower[1], lower[2]), "client for Go, lower case")
 	back.mustRun(true, "checkpoint", "export", group, back.URL(), "--exact-names")
 	require.Equal(t, wanted, back.read(namespace, hub, consumers), "client for Go, exact names")
+}
+
+// Java's handler of single events writes no offset. A fleet with such checkpoints can move back to Blob storage.
+func TestExport_WritesCheckpointsWithoutOffset(t *testing.T) {
+	t.Parallel()
+	w := newStorageTest(t)
+	s := w.newContainer()
+	s.put(folded+"/checkpoint/0", map[string]string{"sequencenumber": "19"})
+	s.put(folded+"/checkpoint/1", map[string]string{"sequencenumber": "7", "offset": "700"})
+	s.put(folded+"/checkpoint/2", map[string]string{"sequencenumber": "-1"})
+	s.mustRun(true, "checkpoint", "import", group, s.URL())
+
+	// The container has an older checkpoint. If its offset remained, Java would prefer it to the new sequence number.
+	back := w.newContainer()
+	back.put(folded+"/checkpoint/0", map[string]string{"sequencenumber": "9", "offset": "900"})
+
+	const warning = `checkpoints have no offset.*Go, Python and JavaScript.*\["0"\].*--source eventhubs`
+	dry := back.run(true, "checkpoint", "export", group, back.URL(), "--dry-run")
+	require.False(t, dry.failed, dry.log)
+	require.Regexp(t, warning, dry.log)
+
+	written := back.run(true, "checkpoint", "export", group, back.URL())
+	require.False(t, written.failed, written.log)
+	require.Regexp(t, warning, written.log)
+	for partition, want := range map[string]map[string]*string{
+		"0": {"Sequencenumber": new("19")},
+		"1": {"Sequencenumber": new("7"), "Offset": new("700")},
+		"2": {"Sequencenumber": new("-1"), "Offset": new("-1")},
+	} {
+		require.Equal(t, want, back.metadata(folded+"/checkpoint/"+partition), "partition %s", partition)
+	}
+
+	// The warning is true: the other clients fail, and do not start at a wrong position.
+	lower := strings.Split(folded, "/")
+	_, err := back.goStore.ListCheckpoints(t.Context(), lower[0], lower[1], lower[2], nil)
+	require.ErrorContains(t, err, "offset is missing")
+
+	out, err := back.javascriptCommand("read", namespace, hub, consumers).CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "Missing metadata property 'offset'")
 }
 
 // read reads checkpoints with the client for Go.

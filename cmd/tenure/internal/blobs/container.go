@@ -91,18 +91,33 @@ func (c *Container) explain(ctx context.Context, err error) error {
 // parallelWrites is how many blobs Write writes at a time.
 const parallelWrites = 16
 
-// Check returns an error that lists all checkpoints that Event Hubs clients would be unable to read.
-func Check(all []tenure.Checkpoint) error {
+// Check returns an error that lists all checkpoints without a sequence number. It also returns the partitions whose
+// blobs would have no offset, which only the clients for Java and .NET can read.
+func Check(all []tenure.Checkpoint) (withoutOffset []string, err error) {
 	var problems []error
 	for _, c := range all {
 		switch {
 		case !c.Position.HasSequenceNumber():
 			problems = append(problems, fmt.Errorf("the checkpoint of partition %q has no sequence number", c.PartitionID))
-		case c.Position.Offset() == "":
-			problems = append(problems, fmt.Errorf("the checkpoint of partition %q has no offset", c.PartitionID))
+		case offsetOf(c.Position) == nil:
+			withoutOffset = append(withoutOffset, c.PartitionID)
 		}
 	}
-	return errors.Join(problems...)
+
+	return withoutOffset, errors.Join(problems...)
+}
+
+// offsetOf returns the offset for a blob's metadata, or nil to omit it, as Java does. A placeholder would be worse,
+// because the other clients would take it for a position.
+func offsetOf(at tenure.Position) *string {
+	switch {
+	case at.Offset() != "":
+		return new(at.Offset())
+	case at.WithGeneration("") == tenure.Earliest():
+		return new(hubrules.BeforeFirst().Offset())
+	}
+
+	return nil
 }
 
 // Write writes checkpoints in the format of the Event Hubs clients. Most clients read lowercase names, but the Go
@@ -129,7 +144,7 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 					ConsumerGroup:           names.Name,
 					PartitionID:             checkpoint.PartitionID,
 					SequenceNumber:          record.NullableNumber(checkpoint.Position),
-					Offset:                  record.NullableOffset(checkpoint),
+					Offset:                  offsetOf(checkpoint.Position),
 				}, nil)
 				if err != nil {
 					return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))

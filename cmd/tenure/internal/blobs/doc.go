@@ -10,7 +10,8 @@
 // The metadata keys are sequencenumber, a decimal number, and offset, a string (a number before Event Hubs had
 // geo-replication). Keys are case-insensitive: older Java clients write SequenceNumber and Offset, and HTTP does not
 // preserve case. A value can be absent, empty, or None, which the Python client writes for a missing value. The clients
-// only read checkpoints that have both values, so this package only writes such checkpoints.
+// for Java and .NET read and write checkpoints without an offset. The others need both values. This package always
+// writes a sequence number.
 //
 // EventProcessorHost, Azure Functions up to version 4 of the extension, and Logstash (plugin 1.5.8) use a legacy
 // layout, in which the blob's content is the position as JSON. Its name is consumer group/partition, which Functions
