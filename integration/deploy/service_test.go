@@ -154,8 +154,8 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 // once the program has used the store.
 func TestTheChartRunsTheBlobGateway(t *testing.T) {
 	c := fleetOf(t, "--set=etcd.tlsSecret=,etcd.endpoints={"+etcdtest.Start(t).Endpoints()[0]+"}",
-		"--set=fleet.connectionStringSecret=,fleet.args={serve}",
-		`--set-json=fleet.program=["sh", "-c", "echo $AZURE_STORAGE_CONNECTION_STRING; exec sleep 600"]`)
+		"--set=fleet.connectionStringSecret=,fleet.args={serve,--storage-env=STORAGE=connection-string}",
+		`--set-json=fleet.program=["sh", "-c", "echo $STORAGE; exec sleep 600"]`)
 	address := "127.0.0.1:" + freePort(t)
 	variables := variablesOf(c)
 	variables["TENURE_METRICS_ADDR"], variables["PATH"] = address, os.Getenv("PATH")

@@ -18,4 +18,6 @@
 //	{"kind": "holding", "partition": "0", "n": 7}
 //	{"kind": "checkpointed", "partition": "0", "n": 7}
 //	{"kind": "rejected", "partition": "0", "n": 7, "status": 412}
+//
+// The Spring application differs: it is started with the command in docs/blob-gateway.md, and ignores START and HOLD.
 package gateway

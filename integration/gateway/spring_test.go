@@ -1,0 +1,110 @@
+//go:build sdks
+
+package gateway
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// The application's properties still name a former storage account, which cannot be reached.
+func TestSpring_StartJoinKillAndStop(t *testing.T) {
+	t.Parallel()
+	command := springCommand(t, readPage(t))
+	f := newFleet(t, 4)
+	hub := "EVENTHUB_NAME=" + f.hub.Hub()
+
+	a := f.launch("a", command, hub)
+	f.awaitBalanced(a)
+
+	// A deployment may also have set the former account in a variable, with the other spelling that Spring accepts.
+	b := f.launch("b", command, hub,
+		"SPRING_CLOUD_AZURE_EVENTHUBS_PROCESSOR_CHECKPOINT_STORE_ENDPOINT=https://former.blob.invalid")
+	f.awaitBalanced(a, b)
+
+	a.signalClient(syscall.SIGKILL)
+	require.NotZero(t, a.awaitExit())
+	f.awaitBalanced(b)
+
+	f.verify()
+	b.stop()
+	require.Zero(t, f.count(record.KindOwnership), "ownerships after the last consumer has stopped")
+}
+
+// A binder's own environment takes precedence over the usual variables, so the page repeats them with a prefix.
+func TestSpring_OverridesBinderEnvironment(t *testing.T) {
+	t.Parallel()
+	page := readPage(t)
+	prefix := regexp.MustCompile(`SPRING_CLOUD_STREAM_BINDERS_HUB_\w+`).FindString(page)
+	require.NotEmpty(t, prefix, "the page has no prefix for the binder hub")
+	page = regexp.MustCompile(`--storage-env (SPRING_\S+)`).ReplaceAllString(page, "$0 --storage-env "+prefix+"$1")
+	command := springCommand(t, page)
+	f := newFleet(t, 1)
+
+	a := f.launch("a", command, "EVENTHUB_NAME="+f.hub.Hub(), "SPRING_PROFILES_ACTIVE=binder")
+	f.awaitBalanced(a)
+	f.verify()
+}
+
+func readPage(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/blob-gateway.md")
+	require.NoError(t, err)
+	return string(page)
+}
+
+// springCommand returns the page's command for Spring, with the test's application as the program. The address of etcd
+// comes from the environment instead.
+func springCommand(t *testing.T, page string) []string {
+	t.Helper()
+	recipe := regexp.MustCompile(`(?s)### Spring Cloud Azure\n.*?tenure serve --endpoints \S+(.*?) -- java `).
+		FindStringSubmatch(page)
+	require.NotNil(t, recipe, "the page has no command for Spring")
+	flags := strings.Fields(strings.ReplaceAll(recipe[1], "\\\n", ""))
+
+	program, err := installSpring()
+	require.NoError(t, err, "install the Spring application")
+
+	return slices.Concat([]string{tenuretest.Command(t), "serve"}, flags, []string{"--"}, program)
+}
+
+var installSpring = sync.OnceValues(func() ([]string, error) {
+	dir, err := build.InBin("spring-consumer", func(_, dir string) error {
+		libraries := filepath.Join(dir, "lib")
+		err := unlessUnchanged("testdata/spring/pom.xml", dir, func(pom string) error {
+			if err := os.RemoveAll(dir); err != nil {
+				return err
+			}
+			return run("mvn", "--batch-mode", "--quiet", "--file", pom, "dependency:copy-dependencies",
+				"-DoutputDirectory="+libraries)
+		})
+		if err != nil {
+			return err
+		}
+
+		return unlessUnchanged("testdata/spring/Application.java", dir, func(source string) error {
+			return run("javac", "-proc:none", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"), source)
+		})
+	})
+
+	// Spring finds the properties files on the class path.
+	classPath := strings.Join([]string{filepath.Join(dir, "classes"), "testdata/spring", filepath.Join(dir, "lib", "*")},
+		string(os.PathListSeparator))
+
+	// The flags minimize the CPU time of a short run.
+	return []string{
+		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", classPath, "billing.Application",
+	}, err
+})
