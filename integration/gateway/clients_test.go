@@ -30,13 +30,33 @@ type client struct {
 }
 
 var (
-	java          = client{"java", installJava, []string{"event"}}
-	javaBatches   = client{"java-batches", installJava, []string{"batch"}}
+	java          = client{"java", installJava, []string{"Consumer", "event"}}
+	javaBatches   = client{"java-batches", installJava, []string{"Consumer", "batch"}}
 	golang        = client{"go", installGo, nil}
-	python        = client{"python", installPython, []string{"sync"}}
-	pythonAsyncio = client{"python-asyncio", installPython, []string{"asyncio"}}
-	javascript    = client{"javascript", installJavaScript, nil}
+	python        = client{"python", installPython, []string{"testdata/python/consumer.py", "sync"}}
+	pythonAsyncio = client{"python-asyncio", installPython, []string{"testdata/python/consumer.py", "asyncio"}}
+	javascript    = client{"javascript", installJavaScript, []string{"testdata/javascript/consumer.js"}}
 )
+
+// These return the variations of the consumers, which are in each language's file of usages.
+
+func goUsage(name string) client { return client{"go", installGo, []string{name}} }
+
+func javaUsage(name string) client { return client{"java", installJava, []string{"Usages", name}} }
+
+func pythonUsage(name string) client {
+	return client{"python", installPython, []string{"testdata/python/usages.py", name}}
+}
+
+func javascriptUsage(name string) client {
+	return client{"javascript", installJavaScript, []string{"testdata/javascript/usages.js", name}}
+}
+
+// named returns the client with another name for its subtests.
+func (c client) named(name string) client {
+	c.name = name
+	return c
+}
 
 // command installs the client if necessary, and returns its command line.
 func (c client) command(t *testing.T) []string {
@@ -53,7 +73,7 @@ var installGo = sync.OnceValues(func() ([]string, error) {
 
 var installPython = sync.OnceValues(func() ([]string, error) {
 	interpreter, err := venv.Install("blob-consumer", "testdata/python/requirements.txt")
-	return []string{interpreter, "testdata/python/consumer.py"}, err
+	return []string{interpreter, "-B"}, err // Without the flag, an import writes to testdata.
 })
 
 var installJavaScript = sync.OnceValues(func() ([]string, error) {
@@ -61,7 +81,7 @@ var installJavaScript = sync.OnceValues(func() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []string{program, "testdata/javascript/consumer.js"}, node.Install("testdata/javascript")
+	return []string{program}, node.Install("testdata/javascript")
 })
 
 var installJava = sync.OnceValues(func() ([]string, error) {
@@ -77,13 +97,19 @@ var installJava = sync.OnceValues(func() ([]string, error) {
 		if err != nil {
 			return err
 		}
-		return unlessUnchanged("testdata/java/Consumer.java", dir, func(source string) error {
-			return run("javac", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"), source)
-		})
+
+		const consumer, usages = "testdata/java/Consumer.java", "testdata/java/Usages.java"
+		compile := func(string) error {
+			return run("javac", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"), consumer, usages)
+		}
+		if err := unlessUnchanged(consumer, dir, compile); err != nil {
+			return err
+		}
+		return unlessUnchanged(usages, dir, compile)
 	})
 	classPath := filepath.Join(dir, "classes") + string(os.PathListSeparator) + filepath.Join(dir, "lib", "*")
 	// The flags minimize the CPU time of a short run.
-	return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", classPath, "Consumer"}, err
+	return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", classPath}, err
 })
 
 // unlessUnchanged builds from a file unless dir has a copy of it, which it writes after a successful build.

@@ -4,11 +4,12 @@ package gateway
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -32,9 +33,12 @@ type consumer struct {
 type report struct {
 	event
 
-	Kind   string `json:"kind"`
-	PID    int    `json:"pid"`
-	Status int    `json:"status"`
+	Kind   string    `json:"kind"`
+	PID    int       `json:"pid"`
+	Status int       `json:"status"`
+	Client int       `json:"client"`
+	Ages   []float64 `json:"ages"`
+	Lag    int64     `json:"lag"`
 
 	SequenceNumber int64 `json:"sequence_number"` // of "tenure consume", whose lines have no kind
 
@@ -43,10 +47,13 @@ type report struct {
 
 func (c *consumer) String() string { return c.name }
 
-// serve starts a client as the child of a gateway.
-func (f *fleet) serve(name string, of client) *consumer {
+// serve starts a client as the child of a gateway, or by itself in a fleet on Azurite.
+func (f *fleet) serve(name string, of client, env ...string) *consumer {
 	f.t.Helper()
-	return f.launch(name, append([]string{tenuretest.Command(f.t), "serve", "--"}, of.command(f.t)...))
+	if f.store == onAzurite {
+		return f.launch(name, of.command(f.t), env...)
+	}
+	return f.launch(name, append([]string{tenuretest.Command(f.t), "serve", "--"}, of.command(f.t)...), env...)
 }
 
 // member starts "tenure consume".
@@ -62,8 +69,8 @@ func (f *fleet) launch(name string, command []string, env ...string) *consumer {
 	f.t.Helper()
 	c := &consumer{fleet: f, name: name, hold: filepath.Join(f.t.TempDir(), "hold")}
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Env = slices.Concat(os.Environ(), env, []string{
-		"TENURE_ENDPOINTS=" + strings.Join(f.etcd.Endpoints(), ","), "TENURE_TTL=10s",
+	cmd.Env = slices.Concat(os.Environ(), f.storeEnv, env, []string{
+		fmt.Sprint("INTERVAL=", f.interval.Seconds()), fmt.Sprint("EXPIRATION=", f.expiration.Seconds()),
 		"EVENTHUB_CONNECTION_STRING=" + f.hub.HubConnectionString(), "START=" + f.start, "HOLD=" + c.hold,
 	})
 	stdout, err := cmd.StdoutPipe()
@@ -100,8 +107,13 @@ func (c *consumer) record(line []byte) {
 			f.readers[r.Partition] = c
 		case "handled":
 			f.handled[r.event]++
+			f.order[r.Partition] = append(f.order[r.Partition], r.N)
 		case "checkpointed":
 			f.readers[r.Partition] = c
+		case "rejected":
+			c.log(line)
+			f.rejected = append(f.rejected, fmt.Sprintf("%s: %s", c.name, line))
+		case "health", "lag": // too frequent for the log
 		default:
 			c.log(line)
 		}
@@ -128,6 +140,41 @@ func (c *consumer) awaitReport(what string, skip int, matches func(report) bool)
 	return found
 }
 
+// matching returns the reports of one kind so far. The caller must hold the fleet's mutex.
+func (c *consumer) matching(kind string) []report {
+	return slices.DeleteFunc(slices.Clone(c.reports), func(r report) bool { return r.Kind != kind })
+}
+
+// count returns the number of reports of one kind so far.
+func (c *consumer) count(kind string) (n int) {
+	c.fleet.update(func() { n = len(c.matching(kind)) })
+	return n
+}
+
+// awaitCount waits until there are n reports of one kind.
+func (c *consumer) awaitCount(kind string, n int) {
+	c.fleet.t.Helper()
+	c.fleet.await(fmt.Sprintf("%s reports %q %d times", c.name, kind, n), func() bool {
+		return len(c.matching(kind)) >= n
+	})
+}
+
+// awaitEvent waits for a report of one kind about event n in each of the partitions, which default to all.
+func (c *consumer) awaitEvent(kind string, n int64, partitions ...string) {
+	c.fleet.t.Helper()
+	if len(partitions) == 0 {
+		for id := range c.fleet.partitions {
+			partitions = append(partitions, strconv.Itoa(id))
+		}
+	}
+
+	for _, id := range partitions {
+		c.awaitReport(fmt.Sprintf("%q for event %d of partition %s", kind, n, id), 0, func(r report) bool {
+			return r.Kind == kind && r.event == event{id, n}
+		})
+	}
+}
+
 // awaitCheckpointAfter waits until the consumer has written the checkpoint of a later event in the same partition.
 func (c *consumer) awaitCheckpointAfter(e event) {
 	c.fleet.t.Helper()
@@ -143,11 +190,17 @@ func (c *consumer) signalClient(signal syscall.Signal) {
 	require.NoError(c.fleet.t, syscall.Kill(started.PID, signal))
 }
 
+// holdHandlers makes the handlers wait before their checkpoints.
+func (c *consumer) holdHandlers() {
+	c.fleet.t.Helper()
+	require.NoError(c.fleet.t, os.WriteFile(c.hold, nil, 0o600))
+}
+
 // holdEvent makes the handlers wait before their checkpoints, and returns the event at which the first one waits.
 func (c *consumer) holdEvent() event {
 	c.fleet.t.Helper()
 	skip := c.reported()
-	require.NoError(c.fleet.t, os.WriteFile(c.hold, nil, 0o600))
+	c.holdHandlers()
 	return c.awaitReport("that it holds an event", skip, func(r report) bool { return r.Kind == "holding" }).event
 }
 
@@ -166,6 +219,13 @@ func (c *consumer) stop() {
 	c.fleet.t.Helper()
 	require.NoError(c.fleet.t, c.process.Signal(syscall.SIGTERM))
 	require.Zero(c.fleet.t, c.awaitExit(), "exit status of %s", c.name)
+}
+
+// kill sends SIGKILL to the client, and waits until its gateway has exited too.
+func (c *consumer) kill() {
+	c.fleet.t.Helper()
+	c.signalClient(syscall.SIGKILL)
+	require.NotZero(c.fleet.t, c.awaitExit(), "exit status of %s", c.name)
 }
 
 // awaitExit returns the exit status.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -25,21 +26,38 @@ const (
 	awaitTimeout = 5 * time.Minute
 
 	pollInterval = 100 * time.Millisecond
+
+	// shortExpiration is for tests that wait until an ownership expires. Besides a takeover on Azurite, that is how Java
+	// and JavaScript reopen a partition whose reader has failed, such as after a rejected checkpoint.
+	shortExpiration = 15 * time.Second
 )
 
-// fleet is a consumer group with its own simulated hub and etcd. It records what the consumers report.
+// fleet is a consumer group with its own simulated hub and store. It records what the consumers report.
 type fleet struct {
 	t          *testing.T
 	partitions int
 	hub        *hubsim.Server
-	etcd       *etcdtest.Cluster
-	client     *clientv3.Client
-	start      string // the consumers' variable START
 
-	mu      sync.Mutex
-	changed *sync.Cond
-	handled map[event]int        // how often
-	readers map[string]*consumer // by partition: the consumer that wrote the latest checkpoint
+	store    store
+	storeEnv []string          // leads the consumers or their gateways to the store
+	etcd     *etcdtest.Cluster // only on the gateway
+	client   *clientv3.Client  // only on the gateway
+	blobs    *container.Client // only on Azurite
+
+	// The variables START, INTERVAL and EXPIRATION of the consumers that start from now on.
+	start      string
+	interval   time.Duration
+	expiration time.Duration
+
+	// forbidsRejections makes every wait fail once a checkpoint has been rejected.
+	forbidsRejections bool
+
+	mu       sync.Mutex
+	changed  *sync.Cond
+	handled  map[event]int        // how often
+	order    map[string][]int64   // by partition: the events that clients have handled, including repeats
+	readers  map[string]*consumer // by partition: the consumer that wrote the latest checkpoint
+	rejected []string             // the reports of rejected checkpoints
 }
 
 type event struct {
@@ -55,11 +73,18 @@ func newFleet(t *testing.T, partitions int) *fleet {
 
 func newFleetAt(t *testing.T, hub hubsim.Options) *fleet {
 	t.Helper()
+	return newFleetOn(t, onGateway, hub)
+}
+
+func newFleetOn(t *testing.T, store store, hub hubsim.Options) *fleet {
+	t.Helper()
 	f := &fleet{
-		t: t, partitions: hub.Partitions, hub: hubsim.Start(t, hub), etcd: etcdtest.Start(t), start: "earliest",
-		handled: make(map[event]int), readers: make(map[string]*consumer),
+		t: t, partitions: hub.Partitions, hub: hubsim.Start(t, hub), store: store,
+		start: "earliest", interval: 2 * time.Second, expiration: time.Hour,
+		handled: make(map[event]int), order: make(map[string][]int64), readers: make(map[string]*consumer),
 	}
-	f.client, f.changed = f.etcd.Client(t), sync.NewCond(&f.mu)
+	f.changed = sync.NewCond(&f.mu)
+	f.startStore()
 	return f
 }
 
@@ -75,14 +100,23 @@ func (f *fleet) prefix(kind record.Kind) string {
 // await waits until a condition is true. It holds the mutex while it evaluates the condition.
 func (f *fleet) await(what string, condition func() bool) {
 	f.t.Helper()
+	f.awaitWithin(awaitTimeout, what, condition)
+}
+
+// awaitWithin is await with a time limit that belongs to the test.
+func (f *fleet) awaitWithin(limit time.Duration, what string, condition func() bool) {
+	f.t.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(f.t.Context(), awaitTimeout)
+	ctx, cancel := context.WithTimeout(f.t.Context(), limit)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { f.update(func() {}) })()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for !condition() {
 		require.NoError(f.t, ctx.Err(), "waiting until %s; readers: %v", what, f.readers)
+		if f.forbidsRejections {
+			require.Empty(f.t, f.rejected, "rejected checkpoints, while waiting until %s", what)
+		}
 		f.changed.Wait()
 	}
 	f.t.Logf("after %.1f s: %s", time.Since(began).Seconds(), what)
@@ -116,7 +150,7 @@ func (f *fleet) awaitBalanced(consumers ...*consumer) {
 	})
 }
 
-// verify checks the guarantees for the whole test: no event was skipped, and no checkpoint moved back.
+// verify checks the whole test: no event was skipped, and on the gateway no checkpoint moved back.
 func (f *fleet) verify() {
 	f.t.Helper()
 	partitions := f.hub.Stats()
@@ -130,7 +164,9 @@ func (f *fleet) verify() {
 		}
 		return true
 	})
-	f.verifyCheckpoints()
+	if f.store == onGateway {
+		f.verifyCheckpoints()
+	}
 	f.update(func() {
 		repeats := 0
 		for _, times := range f.handled {

@@ -38,6 +38,9 @@ func TestStartJoinKillOutageAndStop(t *testing.T) {
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
 		f := newFleet(t, 4)
+		if client.name == java.name || client.name == javascript.name {
+			f.expiration = reopenExpiration
+		}
 		a := f.serve("a", client)
 		f.awaitBalanced(a)
 		b := f.serve("b", client)
@@ -49,8 +52,7 @@ func TestStartJoinKillOutageAndStop(t *testing.T) {
 		f.verify() // Handlers catch up with the events of the outage.
 		f.awaitBalanced(a, b)
 
-		a.signalClient(syscall.SIGKILL)
-		require.NotZero(t, a.awaitExit())
+		a.kill()
 		f.awaitBalanced(b)
 
 		f.verify()
@@ -62,6 +64,10 @@ func TestStartJoinKillOutageAndStop(t *testing.T) {
 // outage is longer than the TTL of the gateways, so they lose their leases.
 const outage = 15 * time.Second
 
+// reopenExpiration lets Java and JavaScript reopen a partition whose reader a move or an outage has ended. Unlike
+// shortExpiration, it outlasts the outage, and the start of several processes on a busy machine.
+const reopenExpiration = 45 * time.Second
+
 // A process is paused between an event and its checkpoint, and another one takes over. The late checkpoint is rejected,
 // even if the first process owns the partition again by then.
 func TestPausedProcessNeverMovesCheckpointBack(t *testing.T) {
@@ -69,7 +75,10 @@ func TestPausedProcessNeverMovesCheckpointBack(t *testing.T) {
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
 		f := newFleet(t, 1)
+		f.expiration = shortExpiration
 		paused := f.serve("paused", client)
+		f.expiration = time.Hour
+
 		// The gateway is paused too, as when a machine is suspended, so the takeover waits only for the lease.
 		overtake := func(name string) (event, *consumer) {
 			f.awaitBalanced(paused)
@@ -98,24 +107,10 @@ func TestPausedProcessNeverMovesCheckpointBack(t *testing.T) {
 	})
 }
 
-// Only the client is paused. Its gateway keeps the lease alive, and must release the partition when the renewals stop.
-func TestGatewayReleasesPartitionOfPausedJavaClient(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t, 1)
-	paused := f.serve("paused", java)
-	f.awaitBalanced(paused)
-	held := paused.holdEvent()
-	paused.signalClient(syscall.SIGSTOP)
-	other := f.serve("other", java)
-	other.awaitCheckpointAfter(held)
-	paused.signalClient(syscall.SIGCONT)
-	require.Equal(t, http.StatusPreconditionFailed, paused.checkpointHeld(held).Status)
-	f.verify()
-}
-
 func TestFourLanguagesShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 10)
+	f.expiration = reopenExpiration
 	jvm, gopher, node := f.serve("java", javaBatches), f.serve("go", golang), f.serve("javascript", javascript)
 	threads, asyncio := f.serve("python", python), f.serve("python-asyncio", pythonAsyncio)
 	f.awaitBalanced(jvm, gopher, node, threads, asyncio)
@@ -133,6 +128,7 @@ func TestFourLanguagesShareGroup(t *testing.T) {
 func TestMemberAndClientsShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6)
+	f.expiration = reopenExpiration
 	f.start = "latest"
 	member := f.member("member")
 	f.awaitBalanced(member)
@@ -194,6 +190,7 @@ func TestJavaAndItsSidecarRestart(t *testing.T) {
 	sidecar, first := f.launch("sidecar", gateway), f.launch("java", program, storage)
 	f.awaitBalanced(first)
 	first.process.Kill()
+	f.expiration = reopenExpiration
 	second := f.launch("java-2", program, storage)
 	f.awaitBalanced(second)
 

@@ -12,7 +12,10 @@ import time
 HUB = os.environ["EVENTHUB_CONNECTION_STRING"]
 STORAGE = os.environ["AZURE_STORAGE_CONNECTION_STRING"]
 HOLD = os.environ["HOLD"]
-BALANCING = {"load_balancing_interval": 2, "partition_ownership_expiration_interval": 3600}
+BALANCING = {
+    "load_balancing_interval": int(os.environ["INTERVAL"]),
+    "partition_ownership_expiration_interval": int(os.environ["EXPIRATION"]),
+}
 START = {"starting_position": "-1"} if os.environ["START"] == "earliest" else {}
 
 
@@ -39,53 +42,81 @@ def log_error(partition, error):
     print(f"partition {partition and partition.partition_id}: {error!r}", file=sys.stderr)
 
 
-def run_sync():
+def handle(partition, event):
+    with reporting(partition, event):
+        while os.path.exists(HOLD):
+            time.sleep(0.02)
+        partition.update_checkpoint(event)
+
+
+def connect(**options):
+    """Returns a checkpoint store, and a client that uses it."""
     from azure.eventhub import EventHubConsumerClient
     from azure.eventhub.extensions.checkpointstoreblob import BlobCheckpointStore
 
-    def on_event(partition, event):
-        with reporting(partition, event):
-            while os.path.exists(HOLD):
-                time.sleep(0.02)
-            partition.update_checkpoint(event)
-
     store = BlobCheckpointStore.from_connection_string(STORAGE, "checkpoints")
-    client = EventHubConsumerClient.from_connection_string(HUB, "$Default", checkpoint_store=store, **BALANCING)
+    client = EventHubConsumerClient.from_connection_string(
+        HUB, "$Default", checkpoint_store=store, **BALANCING, **options
+    )
+    return store, client
+
+
+def receive(store, client, on_event=handle, **options):
+    """Receives events until SIGTERM."""
+    callbacks = {
+        "on_error": log_error,
+        "on_partition_initialize": lambda partition: report("opened", partition=partition.partition_id),
+        "on_partition_close": lambda partition, _: report("closed", partition=partition.partition_id),
+    }
     with store, client:
         signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=client.close).start())
-        client.receive(on_event, on_error=log_error, **START)
+        client.receive(on_event, **(callbacks | START | options))
 
 
-async def run_asyncio():
-    from azure.eventhub.aio import EventHubConsumerClient
-    from azure.eventhub.extensions.checkpointstoreblobaio import BlobCheckpointStore
-
-    async def handle(partition, event):
+async def handle_asyncio(partition, event):
+    async def checkpoint():
         with reporting(partition, event):
             while os.path.exists(HOLD):
                 await asyncio.sleep(0.02)
             await partition.update_checkpoint(event)
 
-    async def on_event(partition, event):
-        # The client may cancel the handler of a lost partition. The late checkpoint must still reach the store.
-        await asyncio.shield(handle(partition, event))
+    # The client may cancel the handler of a lost partition. The late checkpoint must still reach the store.
+    await asyncio.shield(checkpoint())
 
-    async def on_error(partition, error):
-        log_error(partition, error)
+
+async def receive_asyncio(clients=1, on_event=handle_asyncio, **options):
+    """Receives events until SIGTERM. Each client has a checkpoint store of its own."""
+    from azure.eventhub.aio import EventHubConsumerClient
+    from azure.eventhub.extensions.checkpointstoreblobaio import BlobCheckpointStore
 
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
-    store = BlobCheckpointStore.from_connection_string(STORAGE, "checkpoints")
-    client = EventHubConsumerClient.from_connection_string(HUB, "$Default", checkpoint_store=store, **BALANCING)
-    async with store, client:
-        receiving = asyncio.ensure_future(client.receive(on_event, on_error=on_error, **START))
-        await stop.wait()
-        await client.close()
-        await receiving
+
+    async def run(number):
+        async def on_error(partition, error):
+            log_error(partition, error)
+
+        async def on_open(partition):
+            report("opened", partition=partition.partition_id, client=number)
+
+        async def on_close(partition, _):
+            report("closed", partition=partition.partition_id, client=number)
+
+        callbacks = {"on_error": on_error, "on_partition_initialize": on_open, "on_partition_close": on_close}
+        store = BlobCheckpointStore.from_connection_string(STORAGE, "checkpoints")
+        client = EventHubConsumerClient.from_connection_string(HUB, "$Default", checkpoint_store=store, **BALANCING)
+        async with store, client:
+            receiving = asyncio.ensure_future(client.receive(on_event, **callbacks, **START, **options))
+            await stop.wait()
+            await client.close()
+            await receiving
+
+    await asyncio.gather(*map(run, range(clients)))
 
 
-report("started", pid=os.getpid())
-if sys.argv[1] == "asyncio":
-    asyncio.run(run_asyncio())
-else:
-    run_sync()
+if __name__ == "__main__":
+    report("started", pid=os.getpid())
+    if sys.argv[1] == "asyncio":
+        asyncio.run(receive_asyncio())
+    else:
+        receive(*connect())
