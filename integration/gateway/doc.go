@@ -2,22 +2,36 @@
 // and their unmodified blob checkpoint stores. The tests need the build tag sdks, a JDK with Maven, Node and Python.
 // "make test-sdks" runs them.
 //
+// Blob storage is the specification. The tests in parity_test.go and takeover_test.go therefore run each program both
+// on Azurite and on the gateway, in subtests with these names.
+//
 // The consumers in testdata do not know about Tenure, and all behave alike. They read these variables:
 //
 //	EVENTHUB_CONNECTION_STRING        the event hub
 //	AZURE_STORAGE_CONNECTION_STRING   the storage account, set by the gateway
 //	START                             "earliest", or "latest" for the SDK's default
+//	INTERVAL                          seconds between two rounds of balancing
+//	EXPIRATION                        seconds after which an ownership is considered expired
 //	HOLD                              a file; while it exists, handlers wait between an event and its checkpoint
 //
-// They balance every 2 s, and consider an ownership expired only after an hour, so every takeover in a test is due to
-// the gateway. They write a checkpoint after each event, and let the handler fail if that fails. SIGTERM stops them.
-// They print JSON lines:
+// Unless a test says otherwise, rounds take 2 s and ownerships expire after an hour, so a takeover is due to the
+// gateway. The consumers write a checkpoint after each event, and let the handler fail if that fails. SIGTERM stops
+// them. They print JSON lines:
 //
 //	{"kind": "started", "pid": 123}
+//	{"kind": "opened", "partition": "0"}
 //	{"kind": "handled", "partition": "0", "n": 7}
 //	{"kind": "holding", "partition": "0", "n": 7}
 //	{"kind": "checkpointed", "partition": "0", "n": 7}
 //	{"kind": "rejected", "partition": "0", "n": 7, "status": 412}
+//	{"kind": "closed", "partition": "0"}
+//
+// Beside each consumer is a file of usages, which vary it as the SDKs' samples do. Some print more:
+//
+//	{"kind": "health", "ages": [0.4, 1.2]}                seconds since each listed ownership was modified
+//	{"kind": "lag", "partition": "0", "n": 7, "lag": 3}   a listed checkpoint, and the number of events after it
+//	{"kind": "opened", "partition": "0", "client": 2}     which of the process's clients opens or closes a partition
+//	{"kind": "stopped"}                                   the processor has stopped, and is about to start again
 //
 // The Spring application differs: it is started with the command in docs/blob-gateway.md, and ignores START and HOLD.
 package gateway

@@ -23,9 +23,10 @@ public final class Usages {
             .connectionString(Consumer.HUB).consumerGroup("$Default").buildConsumerClient();
         Consumer.start(Consumer.builder().processEvent(Consumer::handle));
 
+        // The processor converts the names to lower case, but the store does not.
         while (true) {
             List<Double> ages = Consumer.STORE
-                .listOwnership(hub.getFullyQualifiedNamespace(), hub.getEventHubName(), "$Default")
+                .listOwnership(hub.getFullyQualifiedNamespace(), hub.getEventHubName(), "$default")
                 .filter(ownership -> !ownership.getOwnerId().isEmpty())
                 .map(ownership -> (System.currentTimeMillis() - ownership.getLastModifiedTime()) / 1000.0)
                 .collectList()
