@@ -100,7 +100,8 @@ var installJava = sync.OnceValues(func() ([]string, error) {
 
 		const consumer, usages = "testdata/java/Consumer.java", "testdata/java/Usages.java"
 		compile := func(string) error {
-			return run("javac", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"), consumer, usages)
+			classes := filepath.Join(dir, "classes")
+			return run("javac", "-cp", filepath.Join(libraries, "*"), "-d", classes, consumer, usages)
 		}
 		if err := unlessUnchanged(consumer, dir, compile); err != nil {
 			return err

@@ -27,8 +27,8 @@ const (
 
 	pollInterval = 100 * time.Millisecond
 
-	// shortExpiration is for tests that wait until an ownership expires. Besides a takeover on Azurite, that is how Java
-	// and JavaScript reopen a partition whose reader has failed, such as after a rejected checkpoint.
+	// shortExpiration is for tests that wait until an ownership expires. Besides a takeover on Azurite, that is how
+	// Java and JavaScript reopen a partition whose reader has failed, such as after a rejected checkpoint.
 	shortExpiration = 15 * time.Second
 )
 

@@ -23,8 +23,8 @@ type usage struct {
 	name     string
 	programs []client
 
-	// play starts with a hub that has the events 0 to 9 in each partition, and ends with all programs stopped. It moves a
-	// partition only while no handler runs, so the outcome is exact, and no checkpoint may be rejected.
+	// play starts with a hub that has the events 0 to 9 in each partition, and ends with all programs stopped. It
+	// moves a partition only while no handler runs, so the outcome is exact, and no checkpoint may be rejected.
 	play func(*fleet, client)
 
 	// handled has an element for each partition, with the handled events in their order. In "0-5 5-9", event 5 is
@@ -45,7 +45,7 @@ var usages = []usage{
 		handled: []string{"0-19", "0-19"},
 	},
 	{
-		// Except for Java, these programs claim one partition per round, so the listings also overlap with the balancing.
+		// Except for Java, these programs claim one partition per round, so the listings overlap with the balancing.
 		name: "health-check",
 		programs: []client{
 			javaUsage("health-check"), goUsage("health-check"), pythonUsage("health-check"),

@@ -59,11 +59,13 @@ func TestTakeover_OfHungProcessAfterExpiration(t *testing.T) {
 			p.victim.signalClient(syscall.SIGSTOP)
 			hung := time.Now()
 
-			// The last renewal was up to a round before the hang, and the takeover is up to a round after the expiration.
-			// The rest of the margins is for timestamps in whole seconds, and for a busy machine.
+			// The last renewal was up to a round before the hang, and the takeover is up to a round after the
+			// expiration. The rest of the margins is for timestamps in whole seconds, and for a busy machine.
 			earliest := f.expiration / 2
 			latest := 2 * f.expiration
-			f.awaitWithin(latest, "the survivor takes over", func() bool { return len(p.survivor.matching("opened")) > 1 })
+			f.awaitWithin(latest, "the survivor takes over", func() bool {
+				return len(p.survivor.matching("opened")) > 1
+			})
 			require.Greater(t, time.Since(hung), earliest, "time until the takeover")
 			p.survivor.awaitEvent("checkpointed", 19, p.partition)
 

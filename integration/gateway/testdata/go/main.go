@@ -93,7 +93,8 @@ func handle(ctx context.Context, p *azeventhubs.ProcessorPartitionClient, batch 
 	if isHeld() {
 		reportEvent("holding", p.PartitionID(), last.SequenceNumber)
 		for isHeld() {
-			time.Sleep(20 * time.Millisecond) // The test releases the handler by deleting a file, which sends no signal.
+			// The test releases the handler by deleting a file, which sends no signal.
+			time.Sleep(20 * time.Millisecond)
 		}
 	}
 
