@@ -13,8 +13,8 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// ErrGroupInUse means that a group was not deleted because it has members or owners, partitions are reserved for a
-// member that is away, or the group has changed since the snapshot.
+// ErrGroupInUse means that a group was not deleted because it has members, owners or readers without claims,
+// partitions are reserved for a member that is away, or the group has changed since the snapshot.
 var ErrGroupInUse = errors.New("group is in use")
 
 // DeleteGroup deletes all records of a group in one transaction: checkpoints, the list of partitions, controls,
@@ -85,7 +85,7 @@ func (s *Snapshot) isInUse() bool {
 			return true
 		}
 	}
-	return len(s.Members)+len(s.Graces) > 0
+	return len(s.Members)+len(s.Graces)+len(s.Processors) > 0
 }
 
 // DeleteOwnerships takes partitions away from their owners. Members notice immediately. It skips ownerships that have

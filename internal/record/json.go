@@ -13,9 +13,10 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Encode returns a record as JSON, according to its struct tags. Its strings should be valid UTF-8.
+// Encode returns a record as JSON, according to its struct tags. Its strings should be valid UTF-8. Equal records have
+// equal values.
 func Encode[R any](r R) []byte {
-	value, err := json.Marshal(&r, encoding)
+	value, err := json.Marshal(&r, encoding, json.Deterministic(true))
 	if err != nil {
 		panic(fmt.Sprintf("record: encode a %T: %v", r, err)) // All field types of records can be encoded.
 	}

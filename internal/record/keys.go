@@ -29,6 +29,7 @@ const (
 	KindMember     Kind = "member"
 	KindOwnership  Kind = "ownership"
 	KindPlanner    Kind = "planner"
+	KindProcessor  Kind = "processor"
 	KindTurnover   Kind = "turnover"
 )
 
@@ -37,6 +38,9 @@ const ControlFinished = "finished"
 
 // ControlAttempts is the kind of control that counts the attempts of a part of a job.
 const ControlAttempts = "attempts"
+
+// ControlContainer is the kind of control that names the Blob container which the group's programs last used.
+const ControlContainer = "container"
 
 // ErrUnknownKind means that a key is well formed, but of a kind that this version does not know. Such records were
 // written by a later version, and readers ignore them.
@@ -167,7 +171,7 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 			}
 		}
 	case KindAssignment, KindCheckpoint, KindCondition, KindGrace, KindMember, KindOwnership, KindPlanner,
-		KindTurnover:
+		KindProcessor, KindTurnover:
 		name, err = UnescapeSegment(segments[4])
 	default:
 		err = &tenure.RecordError{Field: "key segment", Value: segments[3], Err: ErrUnknownKind}
