@@ -6,7 +6,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
@@ -34,26 +33,4 @@ func (o fullClaim) Release(ctx context.Context, last *tenure.Checkpoint, ops ...
 	return o.release(ctx, last, ops)
 }
 
-func (o fullClaim) WrittenSince(earlier storeaccess.FullClaim) storeaccess.Writer {
-	revision, _ := record.ParseETag(earlier.Record().ETag)
-	switch {
-	case o.startIsOwn || o.Expected() == earlier.Expected():
-		return storeaccess.WrittenByReader
-	case o.replaced == revision: // so no other owner came in between
-		return storeaccess.WrittenByTool
-	default:
-		return storeaccess.WrittenByOwner
-	}
-}
-
-func (o fullClaim) Expected() int64 {
-	o.store.mu.Lock()
-	defer o.store.mu.Unlock()
-	return o.expected
-}
-
-func (o fullClaim) Expect(revision int64) {
-	o.store.mu.Lock()
-	defer o.store.mu.Unlock()
-	o.expected = revision
-}
+func (o fullClaim) Origin() storeaccess.Origin { return o.origin }

@@ -465,7 +465,8 @@ func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 	c.wanted.ETag = record.FormatETag(a.won)
 	o := &Claim{
 		store: s, record: c.wanted, key: c.key, revision: a.won, term: term,
-		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(), replaced: a.replaced,
+		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(),
+		origin: storeaccess.Origin{Replaced: a.replaced, StartRevision: a.checkpoint.GetModRevision()},
 	}
 	o.claimHandle = storeaccess.NewClaimHandle(fullClaim{o})
 	o.ctx, o.end = context.WithCancelCause(s.termContext(term))
@@ -478,7 +479,8 @@ func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 		return o
 	}
 	start.Group, start.PartitionID = c.wanted.Group, c.wanted.PartitionID
-	o.start, o.startIsOwn = &start, s.session.IsOwn(id)
+	o.start = &start
+	o.origin.StartIsOwn = s.session.IsOwn(id)
 	return o
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -26,9 +27,7 @@ type Claim struct {
 	checkpoint string // the checkpoint's key
 	start      *tenure.Checkpoint
 	startErr   error
-
-	startIsOwn bool  // start was written by an earlier claim of the same store
-	replaced   int64 // ModRevision of the record that the claim replaced; 0 if there was none or it is unknown
+	origin     storeaccess.Origin
 
 	ctx context.Context //nolint:containedctx // It is canceled when the claim ends.
 	end context.CancelCauseFunc

@@ -76,8 +76,9 @@ func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
 		return store
 	}
 	storetest.Run(t, open, storetest.Capabilities{
-		Etcd:  newClient(),
-		Kill:  func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
-		Lapse: func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
+		TimeOfListing: true,
+		Etcd:          newClient(),
+		Kill:          func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
+		Lapse:         func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
 	})
 }

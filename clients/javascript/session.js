@@ -134,6 +134,7 @@ export class Session {
   #connection;
   #connecting;
   #claims;
+  #previous; // the latest session's id, by which the next one recognizes this process's checkpoints
   #closed = false;
 
   /**
@@ -189,7 +190,7 @@ export class Session {
     const transport = await (this.#options.address ? connectToService(this.#options) : startService(this.#options));
     const connection = new Connection(transport);
     try {
-      const { session_timeout_ms: granted } = await connection.request(
+      const { session, session_timeout_ms: granted } = await connection.request(
         'hello',
         {
           protocol: PROTOCOL,
@@ -197,6 +198,7 @@ export class Session {
           session_timeout_ms: sessionTimeout,
           timeout_ms: timeout,
           needs_offset: true, // The SDK ignores sequence numbers when it starts.
+          ...(this.#previous && { previous_session: this.#previous }),
           ...(namespace && { namespace }),
           ...(token && { token: typeof token === 'function' ? await token() : token }),
         },
@@ -208,6 +210,7 @@ export class Session {
         const { ownerships } = await connection.request('resume_ownership', previous, timeout);
         for (const o of ownerships) this.#claims.set(partitionKey(o), o);
       }
+      this.#previous = session;
     } catch (error) {
       connection.close();
       throw error;

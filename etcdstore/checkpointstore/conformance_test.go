@@ -3,7 +3,6 @@ package checkpointstore_test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
@@ -106,8 +105,7 @@ func TestConformance(t *testing.T) {
 			open := func(t *testing.T) storetest.CheckpointStore {
 				t.Helper()
 				p := processtest.Start(t, cluster.Endpoints(), nil)
-				// A busy machine must not make the suite's own pauses look like a dead consumer.
-				return &adapted{checkpointstore.On(p.Store, &checkpointstore.Options{IdleLimit: time.Hour}), p}
+				return &adapted{checkpointstore.On(p.Store, nil), p}
 			}
 			storetest.Run(t, open, storetest.Capabilities{
 				Adapted:       true,

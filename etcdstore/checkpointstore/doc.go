@@ -12,7 +12,6 @@
 //	unowned ──────────────────────────▶ owned ◀──────────────────────────┐
 //	 ▲  ▲                               │ │ │ └──────────────────────────┘
 //	 │  │ lease expires or is revoked   │ │ │   or by another consumer
-//	 │  │ the watchdog releases         │ │ │
 //	 │  └───────────────────────────────┘ │ │
 //	 │ lease expires                      │ │ claim with owner id ""
 //	 └──── relinquished ◀─────────────────┘ │
@@ -37,14 +36,16 @@
 //     the same way.
 //   - An error from SetCheckpoint is returned to the program. After [tenure.ErrOwnershipLost], close the partition's
 //     client. [tenure.ErrCheckpointConflict] is returned once if another client, such as an operator's tool, wrote the
-//     checkpoint. The next write succeeds.
+//     checkpoint, or if the event hub was recreated. Close the partition's client then too.
 //
 // # Guarantees
 //
 // The store writes a checkpoint only if two conditions hold: the partition's ownership record is the one that the store
 // last obtained, or there is none; and the stored checkpoint is the one that the reader started from or that the store
 // last wrote. A store that never owned the partition writes only while it is unowned, for example to set start
-// positions. With other stores, the old and the new owner overwrite each other's checkpoints.
+// positions, and gets one conflict if another client has written since it listed the checkpoints.
+//
+// With other stores, the old and the new owner overwrite each other's checkpoints.
 // [Options.UnfencedCheckpoints] restores that behavior.
 //
 // After another owner has written a checkpoint, the store rejects lower sequence numbers. It also rejects checkpoints
@@ -60,8 +61,9 @@
 //
 // # Differences from the SDK's BlobStore
 //
-//   - LastModifiedTime is the time of the listing, not of the last claim, because etcd deletes the records of dead
-//     consumers. PartitionExpirationDuration has no effect; the lease's TTL replaces it.
+//   - etcd deletes the ownerships of a dead process after the lease's TTL, whatever PartitionExpirationDuration is.
+//   - LastModifiedTime does not depend on another machine's clock. Another consumer's ownership is listed as just
+//     renewed until its renewal is overdue.
 //   - A claim also succeeds if the record that its ETag refers to was deleted with the owner's lease.
 //   - Checkpoints are fenced.
 //   - A checkpoint needs an offset or a sequence number; either one is enough. Nil and zero are distinct.
@@ -73,8 +75,7 @@
 // relinquished, so that the next claim replaces it. A partition with a corrupt checkpoint cannot be claimed, because
 // the Processor would start at the end of the stream and lose events.
 //
-// A process can keep renewing its lease although its consumer has stopped or hangs. If the consumer does not use the
-// store for [Options.IdleLimit], or for three times the longest interval seen between its calls if that is longer, the
-// store releases its partitions and logs an error. Until the Processor's second ListOwnership call, the limit is at
-// least ten minutes.
+// A process can keep renewing its lease although its consumer has stopped or hangs. Its ownerships then age, and other
+// Processors take them over after their PartitionExpirationDuration, as with Blob storage. Members of package balancer
+// have no such setting, so in a group with members, the store releases ownerships that are two minutes old.
 package checkpointstore

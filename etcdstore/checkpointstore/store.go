@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -21,11 +20,6 @@ import (
 // Options configures [New]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv], Prefix and
 // LeaseTTL default to their TENURE_* environment variables, if those are set.
 type Options struct {
-	// IdleLimit is how long a consumer may go without using the store before the store releases its partitions, even if
-	// the process is alive. Set it to at least four times the Processor's update interval. The limit grows to three
-	// times the longest interval seen between the consumer's calls, if that is longer. Defaults to 60 s.
-	IdleLimit time.Duration
-
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false: a
 	// consumer that has lost a partition cannot write its checkpoint.
 	UnfencedCheckpoints bool
@@ -43,8 +37,8 @@ type Options struct {
 	// to 10 s, or longer if etcd has a long election timeout; see [etcdstore.Options].LeaseTTL.
 	LeaseTTL time.Duration
 
-	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and idle consumers.
-	// Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
+	// Logger logs corrupt records, lost leases and partitions, checkpoints of an earlier hub, and partitions that make no
+	// progress. Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
 }
 
@@ -52,7 +46,6 @@ type Options struct {
 type CheckpointStore struct {
 	store     *etcdstore.Store
 	processor *processorstore.Store
-	watchdog  *watchdog
 }
 
 var _ azeventhubs.CheckpointStore = (*CheckpointStore)(nil)
@@ -76,27 +69,16 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Check
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. If ctx is canceled or has expired, Close still tries for up to 2 s.
 func (c *CheckpointStore) Close(ctx context.Context) error {
-	c.watchdog.close()
 	return c.store.Close(ctx)
 }
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
-	log := loglimit.New(options.Logger)
 	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints, Host: identity.Host()}
 	if options.Stream != nil {
 		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
 	}
-	processor := processorstore.New(store, of)
-	c := &CheckpointStore{store: store, processor: processor}
-	c.watchdog = newWatchdog(options.IdleLimit, func(idle time.Duration) {
-		released, err := processor.ReleaseAll(context.Background())
-		if released == 0 {
-			return
-		}
-		log.Error("consumer is idle, partitions released",
-			zap.Duration("idle", idle), zap.Int("partitions", released), zap.Error(err))
-	})
-	return c
+
+	return &CheckpointStore{store: store, processor: processorstore.New(store, of)}
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
@@ -109,7 +91,6 @@ func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
 func (c *CheckpointStore) ClaimOwnership(
 	ctx context.Context, partitionOwnership []azeventhubs.Ownership, _ *azeventhubs.ClaimOwnershipOptions,
 ) ([]azeventhubs.Ownership, error) {
-	defer c.watchdog.call()()
 	claims := make([]tenure.Ownership, len(partitionOwnership))
 	asked := make(map[partition]azeventhubs.Ownership, len(partitionOwnership))
 	for i, o := range partitionOwnership {
@@ -129,8 +110,9 @@ func (c *CheckpointStore) ClaimOwnership(
 	return claimed, err
 }
 
-// ListOwnership returns the group's ownerships. LastModifiedTime is the time of the listing, because etcd deletes the
-// records of dead owners. Records that are corrupt or have no lease are listed as relinquished.
+// ListOwnership returns the group's ownerships, and has no side effects. LastModifiedTime is on this machine's clock:
+// the time of the latest renewal for this store's ownerships and for overdue ones, and the time of the listing for all
+// others. Records that are corrupt or have no lease are listed as relinquished.
 //
 // It retries transient failures until ctx is canceled. Errors: [tenure.ErrInvalidArgument] if a name is empty; ctx's
 // error; the permanent errors of [etcdstore.Store.ListOwnership].
@@ -138,13 +120,10 @@ func (c *CheckpointStore) ListOwnership(
 	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
 	_ *azeventhubs.ListOwnershipOptions,
 ) ([]azeventhubs.Ownership, error) {
-	defer c.watchdog.listing()()
 	listed, err := c.processor.ListOwnership(ctx, groupOf(fullyQualifiedNamespace, eventHubName, consumerGroup))
 	if err != nil {
 		return nil, err
 	}
-	// Take the time after the response, which may have been slow, so that the ownerships look current.
-	now := time.Now().UTC()
 	ownerships := make([]azeventhubs.Ownership, len(listed))
 	for i, o := range listed {
 		ownerships[i] = azeventhubs.Ownership{
@@ -153,7 +132,7 @@ func (c *CheckpointStore) ListOwnership(
 			ConsumerGroup:           consumerGroup,
 			PartitionID:             o.PartitionID,
 			OwnerID:                 o.OwnerID,
-			LastModifiedTime:        now,
+			LastModifiedTime:        o.LastModifiedTime,
 			ETag:                    new(azcore.ETag(o.ETag)),
 		}
 	}
@@ -168,7 +147,6 @@ func (c *CheckpointStore) ListCheckpoints(
 	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
 	_ *azeventhubs.ListCheckpointsOptions,
 ) ([]azeventhubs.Checkpoint, error) {
-	defer c.watchdog.call()()
 	listed, err := c.processor.ListCheckpoints(ctx, groupOf(fullyQualifiedNamespace, eventHubName, consumerGroup))
 	if err != nil {
 		return nil, err
@@ -198,7 +176,6 @@ func (c *CheckpointStore) ListCheckpoints(
 func (c *CheckpointStore) SetCheckpoint(
 	ctx context.Context, checkpoint azeventhubs.Checkpoint, _ *azeventhubs.SetCheckpointOptions,
 ) error {
-	defer c.watchdog.call()()
 	return c.processor.UpdateCheckpoint(ctx, record.WithNullable(tenure.Checkpoint{
 		Group:       groupOf(checkpoint.FullyQualifiedNamespace, checkpoint.EventHubName, checkpoint.ConsumerGroup),
 		PartitionID: checkpoint.PartitionID,

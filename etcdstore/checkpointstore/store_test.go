@@ -12,7 +12,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
@@ -22,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 )
 
@@ -67,16 +67,16 @@ func listCheckpoints(t *testing.T, store azeventhubs.CheckpointStore) []azeventh
 }
 
 // start starts a process with a checkpoint store on a fresh etcd.
-func start(t *testing.T, options *checkpointstore.Options) (*processtest.Process, *checkpointstore.CheckpointStore) {
+func start(t *testing.T) (*processtest.Process, *checkpointstore.CheckpointStore) {
 	t.Helper()
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), nil)
-	return p, checkpointstore.On(p.Store, options)
+	return p, checkpointstore.On(p.Store, nil)
 }
 
 // TestClaimRounds checks what the SDK's own store tests expect over several rounds of claiming and listing.
 func TestClaimRounds(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	require.Empty(t, list(t, store))
 	for _, nothing := range [][]azeventhubs.Ownership{nil, {}} {
 		won, err := store.ClaimOwnership(t.Context(), nothing, nil)
@@ -116,7 +116,7 @@ func TestClaimRounds(t *testing.T) {
 
 func TestClaimsWithBadETagsLose(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	won := claim(t, store, claimOf("ann", "owned"))
 	for _, etag := range []string{
 		"abc", "non-matching-etag", "007", "+7", "-1", "1e3", "0", "*", `"1"`, "1", " ", strconv.Itoa(math.MaxInt64),
@@ -132,7 +132,7 @@ func TestClaimsWithBadETagsLose(t *testing.T) {
 
 func TestClaimsLeaveTheirInputAlone(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	etag := azcore.ETag("")
 	claims := []azeventhubs.Ownership{claimOf("ann", "0"), claimOf("ann", "1")}
 	claims[1].ETag = &etag
@@ -148,7 +148,7 @@ func TestClaimsLeaveTheirInputAlone(t *testing.T) {
 // TestRelinquish relinquishes the latest granted ownerships, as a Processor does when it closes.
 func TestRelinquish(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
 	stolen := owned[1]
 	stolen.OwnerID = "bob"
@@ -172,7 +172,7 @@ func TestRelinquish(t *testing.T) {
 
 func TestCheckpointsKeepNilAndZeroApart(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	none := azeventhubs.Checkpoint{
 		FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: group, PartitionID: "0",
 	}
@@ -193,7 +193,7 @@ func TestCheckpointsKeepNilAndZeroApart(t *testing.T) {
 
 func TestEmptyNamesAreRefused(t *testing.T) {
 	t.Parallel()
-	_, store := start(t, nil)
+	_, store := start(t)
 	for i := range 4 {
 		names := []string{namespace, hub, group, "0"}
 		names[i] = ""
@@ -218,18 +218,18 @@ func TestEmptyNamesAreRefused(t *testing.T) {
 	require.Empty(t, list(t, store))
 }
 
-// TestListingIsDatedAfterTheAnswer delays a listing, and requires that this does not age its records. Otherwise the SDK
-// would treat them as expired.
+// TestListingIsDatedAfterTheAnswer delays a listing, and requires that this does not age the records of others.
+// Otherwise the SDK would treat them as expired.
 func TestListingIsDatedAfterTheAnswer(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
 	store := checkpointstore.On(p.Store, nil)
-	claim(t, store, claimOf("ann", "0"))
+	_, err := p.Store.Claim(t.Context(), hubrules.Fold(groupOf(namespace, hub, group)), "member", []string{"0"}, nil)
+	require.NoError(t, err)
 	cluster.Member(0).Stop()
 
 	var listed []azeventhubs.Ownership
-	var err error
 	var listing sync.WaitGroup
 	begun := make(chan struct{})
 	listing.Go(func() {
@@ -284,7 +284,7 @@ func TestOutageIsWaitedOut(t *testing.T) {
 
 func TestClosedStoreSaysSo(t *testing.T) {
 	t.Parallel()
-	p, store := start(t, nil)
+	p, store := start(t)
 	owned := claim(t, store, claimOf("ann", "0"))
 	require.NoError(t, p.Store.Close(t.Context()))
 	_, err := store.ClaimOwnership(t.Context(), owned, nil)
@@ -309,32 +309,26 @@ func TestUnfencedCheckpoints(t *testing.T) {
 	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 3), nil), "which is said once")
 }
 
-// TestDeadConsumerIsReleased runs the watchdog against a real store whose consumer goes idle.
-func TestDeadConsumerIsReleased(t *testing.T) {
+// The store does not know the Processor's expiration interval. It lists an ownership that is not renewed with its age,
+// in every process, so that the Processors take it over as they do on Blob storage.
+func TestListOwnership_AgesWithoutRenewals(t *testing.T) {
 	t.Parallel()
-	core, logged := observer.New(zapcore.ErrorLevel)
-	p, store := start(t, &checkpointstore.Options{IdleLimit: 100 * time.Millisecond, Logger: zap.New(core)})
-	deleted := p.Client.Watch(t.Context(), "/tenure/v1/", clientv3.WithPrefix(), clientv3.WithFilterPut())
-	list(t, store)
-	claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"), claimOf("", "2"))
-	require.NoError(t, store.SetCheckpoint(t.Context(), checkpointOf("0", 7), nil))
-	list(t, store)
+	cluster := etcdtest.Start(t)
+	hangs := checkpointstore.On(processtest.Start(t, cluster.Endpoints(), nil).Store, nil)
+	other := checkpointstore.On(processtest.Start(t, cluster.Endpoints(), nil).Store, nil)
+	won := claim(t, hangs, claimOf("ann", "0"))
 
-	gone := 0
-	for gone < 2 {
-		resp, ok := <-deleted
-		require.True(t, ok)
-		gone += len(resp.Events)
-	}
-	p.ReplaceLease(t)
-	require.Empty(t, list(t, store), "neither the next lease nor a reclaim brings them back")
-	require.NoError(t, store.SetCheckpoint(t.Context(), checkpointOf("0", 8), nil), "a late reader, and no other owner")
-	require.Len(t, claim(t, store, claimOf("ann", "0")), 1, "it was only slow")
-	require.NoError(t, store.SetCheckpoint(t.Context(), checkpointOf("0", 9), nil))
+	// The hung consumer's health check is no sign of life.
+	require.Eventually(t, func() bool {
+		own := list(t, hangs)[0]
+		listed := list(t, other)[0]
+		return time.Since(own.LastModifiedTime) > 5*time.Second && time.Since(listed.LastModifiedTime) > 5*time.Second
+	}, harness.Timeout, 50*time.Millisecond)
+	require.Equal(t, "ann", list(t, other)[0].OwnerID)
 
-	entries := logged.FilterField(zap.Int("partitions", 2)).All()
-	require.Len(t, entries, 1)
-	require.Contains(t, entries[0].Message, "consumer is idle")
+	renewed := time.Now()
+	require.Len(t, claim(t, hangs, won...), 1, "it was only slow")
+	require.WithinRange(t, list(t, other)[0].LastModifiedTime, renewed.Add(-2*time.Second), time.Now())
 }
 
 // TestCorruptRecordsAreNoErrors mixes good and bad records in one group.

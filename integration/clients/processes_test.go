@@ -100,6 +100,41 @@ exit $?
 	})
 }
 
+// A program reads a fixed partition, and so has no claims to resume when its service is killed.
+func TestReconnect_ReaderWithoutClaimNoticesReset(t *testing.T) {
+	t.Parallel()
+	tool := tenuretest.Command(t)
+	endpoints := etcdtest.Start(t).Endpoints()
+
+	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
+		folder := t.TempDir()
+		services := filepath.Join(folder, "services")
+		script := filepath.Join(folder, "tenure")
+		text := fmt.Appendf(nil, "#!/bin/sh\necho $$ >>%s\nexec %s \"$@\"\n", services, tool)
+		require.NoError(t, os.WriteFile(script, text, 0o700)) //nolint:gosec // It must be executable.
+
+		options := map[string]any{"endpoints": endpoints}
+		reader := startBridge(t, script, program, arguments...).open(t, options)
+		operator := startBridge(t, tool, program, arguments...).open(t, options)
+		group := tenure.NewGroup("hub", t.Name())
+		write := func(s *bridgeStore, n int64) error {
+			at := tenure.At(n).WithOffset(strconv.FormatInt(100*n, 10))
+			return s.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: group, PartitionID: "0", Position: at})
+		}
+
+		_, err := reader.ListCheckpoints(t.Context(), group)
+		require.NoError(t, err)
+		require.NoError(t, write(reader, 10))
+
+		require.NoError(t, syscall.Kill(lastProcessID(t, services), syscall.SIGKILL))
+		require.NoError(t, write(reader, 11), "the checkpoint is its own")
+
+		require.NoError(t, syscall.Kill(lastProcessID(t, services), syscall.SIGKILL))
+		require.NoError(t, write(operator, 2))
+		require.ErrorIs(t, write(reader, 12), tenure.ErrCheckpointConflict)
+	})
+}
+
 // lastProcessID returns the last process ID in a file.
 func lastProcessID(t *testing.T, file string) int {
 	t.Helper()

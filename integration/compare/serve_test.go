@@ -173,7 +173,7 @@ func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 	offset, processor := "123456789", processorstore.New(w.store.Owners(), nil)
 	won, err := processor.ClaimOwnership(t.Context(), claimsOf(group, callers))
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = processor.Release(context.WithoutCancel(t.Context()), won...) })
+	t.Cleanup(func() { _, _ = processor.Release(context.WithoutCancel(t.Context()), won...) })
 	direct := func(ctx context.Context, caller int, n int64) error {
 		return processor.UpdateCheckpoint(ctx, tenure.Checkpoint{
 			Group: group, PartitionID: won[caller].PartitionID, Position: tenure.At(n).WithOffset(offset),

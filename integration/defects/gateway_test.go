@@ -6,16 +6,27 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 func gateway() []Defect {
 	const serve, store = "cmd/tenure/internal/serve", "internal/processorstore"
 	return []Defect{
-		{"A restarted gateway writes the checkpoint of a partition that it has not claimed", []build.Edit{
-			edit(store, "reader.go", `found != nil && p.options.UnknownReaders`, `found != nil && false`),
-		}, Finder{serve, "TestRestartedGatewayFencesOldReaders"}},
-		{"A restarted gateway lets an old reader move a checkpoint back after a claim", []build.Edit{
-			edit(store, "store.go", `case isResumed, p.options.UnknownReaders:`, `case isResumed:`),
-		}, Finder{serve, "TestRestartedGatewayFencesOldReaders"}},
-		{"The gateway confirms the renewal of an ownership that has ended", []build.Edit{
-			edit(store, "store.go", `owned.Err() == nil && owned.Record().OwnerID == o.OwnerID && owned.Record().ETag`,
-				`owned.Record().OwnerID == o.OwnerID && owned.Record().ETag`),
-		}, Finder{serve, "TestGatewayRenewalsWriteNothing"}},
+		{"The gateway lets a program without a claim move a checkpoint back", []build.Edit{
+			edit(store, "checkpoint.go", `if p.options.ForwardOnly && isBefore(`, `if false && isBefore(`),
+		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
+		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
+			edit(store, "checkpoint.go", ` || p.options.UnknownReaders || `, ` || `),
+		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
+		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
+			edit(store, "fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A listing lets a reader from before a reset undo it", []build.Edit{
+			edit(store, "fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
+			edit(store, "fence.go", `reading, recreated, reading, starting}`, `reading, recreated, reading, reading}`),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"Another owner's checkpoint sets no floor", []build.Edit{
+			edit(store, "fence.go", `if as == foundOwners {`, `if false {`),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A hung owner's partitions never expire for the others", []build.Edit{
+			edit(store, "renewal.go", `age := ages[claimID{o.PartitionID, o.ETag}]`, `age := time.Duration(0)`),
+		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
 			edit(serve, "gateway.go", `response = blobapi.Rejected("%s", response.Message)`, ``),
 		}, Finder{serve, "TestGatewayResponses"}},
@@ -28,9 +39,9 @@ func gateway() []Defect {
 		{"The first gateway back after an outage takes the partitions of the others", []build.Edit{
 			edit(serve, "blob_client.go", `time.Now().Add(c.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGatewayOutlastsAnOutage"}},
-		{"The claim that reopens a partition is confirmed from memory", []build.Edit{
-			edit(serve, "client.go", `skipped = skipped || claim.reopening`, ``),
-		}, Finder{serve, "TestGatewayLetsJavaOpenAPartitionOnce"}},
+		{"The claim that reopens a partition keeps its etag", []build.Edit{
+			edit(store, "ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
+		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && e.Processor && `, `excess > 0 && `),
 		}, Finder{serve, "TestOnlyTheExcessOfOtherSDKClientsExpires"}},

@@ -14,56 +14,42 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// ReadCheckpoint is [Store.ListCheckpoints] for one partition. A corrupt checkpoint is a [tenure.ErrCorruptRecord].
-func (p *Store) ReadCheckpoint(
-	ctx context.Context, group tenure.Group, id string,
-) (c tenure.Checkpoint, found bool, err error) {
-	stream := p.readStream(ctx, group)
-	c, revision, err := p.getCheckpoint(ctx, group, id)
-	if err != nil {
-		return c, false, err
-	}
-	c = p.startIn(stream, c)
-	if r := p.reader(partition{group, id}); r != nil {
-		r.listed(revision, record.NullableNumber(c.Position))
-	}
-	return c, revision > 0, nil
-}
-
-// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [Store.ReadCheckpoint], it does not assume
-// that a reader starts there.
-func (p *Store) PeekCheckpoint(
-	ctx context.Context, group tenure.Group, id string,
-) (c tenure.Checkpoint, found bool, err error) {
-	c, revision, err := p.getCheckpoint(ctx, group, id)
-	return c, revision > 0, err
-}
-
 // IsUnclaimable reports whether [Store.ClaimOwnership] refuses a partition because of its checkpoint. It reports false
 // if it cannot read the checkpoint.
 func (p *Store) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
-	c, _, err := p.getCheckpoint(ctx, group, id)
-	return errors.Is(err, tenure.ErrCorruptRecord) || err == nil && p.lacksOffset(c)
+	c, _, err := p.PeekCheckpoint(ctx, group, id)
+	return errors.Is(err, tenure.ErrCorruptRecord) || (err == nil && p.lacksOffset(c))
 }
 
-// getCheckpoint returns a partition's checkpoint and its ModRevision, which is 0 if there is none.
-func (p *Store) getCheckpoint(
-	ctx context.Context, group tenure.Group, id string,
-) (c tenure.Checkpoint, revision int64, err error) {
-	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
-	if err != nil {
-		return c, 0, err
+// prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
+func (p *Store) prepareStart(ctx context.Context, claim *etcdstore.Claim) (usable bool, err error) {
+	start, found, unreadable := storeaccess.Claim(claim).Start()
+
+	switch {
+	case unreadable != nil:
+		p.logCorrupt(unreadable)
+		return false, nil
+
+	case !found:
+		err = p.writeFirstCheckpoint(ctx, claim)
+
+	case p.lacksOffset(start):
+		p.logMissingOffset(start)
+		return false, nil
+
+	case start.Ahead != "":
+		// Processors ignore the list of events that were handled ahead of the position. One could repeat a key's older
+		// event and then stop, and the next owner would skip the newer one.
+		start.Ahead = ""
+		err = storeaccess.Claim(claim).Checkpoint(ctx, start)
 	}
-	defer leave()
-	response, err := p.session.Txn.Get(ctx, p.session.Keys.Key(group, record.KindCheckpoint, id))
-	if err != nil || len(response.Kvs) == 0 {
-		return c, 0, err
-	}
-	kv := response.Kvs[0]
-	if c, err = record.ReadCheckpoint(group, id, kv); err != nil {
-		return c, 0, record.Corrupt(kv, err)
-	}
-	return c, kv.ModRevision, nil
+
+	return err == nil, err
+}
+
+func (p *Store) logCorrupt(err error) {
+	p.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
+		zap.Error(err))
 }
 
 // lacksOffset reports whether the processor needs an offset to start at a checkpoint that has none.
@@ -77,10 +63,10 @@ func (p *Store) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
 	if !p.options.NeedsOffset || o.ETag == "" || o.OwnerID == "" {
 		return false
 	}
-	if r := p.reader(partitionOf(o)); r != nil && r.latest().Record().ETag == o.ETag {
+	if claim := p.latestClaim(partitionOf(o)); claim != nil && claim.Record().ETag == o.ETag {
 		return false // It is a renewal.
 	}
-	start, _, err := p.getCheckpoint(ctx, o.Group, o.PartitionID)
+	start, _, err := p.PeekCheckpoint(ctx, o.Group, o.PartitionID)
 	if err != nil || !p.lacksOffset(start) {
 		return false // The claim decides.
 	}
@@ -99,11 +85,12 @@ func (p *Store) logMissingOffset(start tenure.Checkpoint) {
 			fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
 }
 
-// startIn returns where a reader of the event hub that stream identifies must start, given a stored checkpoint.
-func (p *Store) startIn(stream string, c tenure.Checkpoint) tenure.Checkpoint {
-	if isOfEarlierHub(c, stream) {
-		p.session.Log.Warn("event hub was recreated, starting at its first event", zap.String("partition", c.PartitionID),
-			zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", stream))
+// startIn returns where a reader of the given event hub must start, given a stored checkpoint.
+func (p *Store) startIn(hub string, c tenure.Checkpoint) tenure.Checkpoint {
+	if !isSameHub(c.Position.Generation(), hub) {
+		p.session.Log.Warn("event hub was recreated, starting at its first event",
+			zap.Stringer("group", c.Group), zap.String("partition", c.PartitionID),
+			zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", hub))
 		c.Position = hubrules.BeforeFirst().WithGeneration(c.Position.Generation())
 	}
 	return c

@@ -53,6 +53,14 @@ func (p *processor) claim(t *testing.T, etag string) tenure.Ownership {
 	return won[0]
 }
 
+// release releases an ownership, and requires that it was still the processor's.
+func (p *processor) release(t *testing.T, o tenure.Ownership) {
+	t.Helper()
+	released, err := p.Release(harness.Context(t), o)
+	require.NoError(t, err)
+	require.Equal(t, 1, released)
+}
+
 // write writes a checkpoint of partition 0.
 func (p *processor) write(t *testing.T, sequence int64) error {
 	t.Helper()
@@ -82,7 +90,7 @@ func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
 	require.NoError(t, b.write(t, 100))
 	_, err = a.ListCheckpoints(harness.Context(t), a.group) // for another partition that it has claimed
 	require.NoError(t, err)
-	require.NoError(t, b.Release(harness.Context(t), stolen))
+	b.release(t, stolen)
 
 	require.ErrorIs(t, a.write(t, 20), tenure.ErrOwnershipLost)
 	a.requirePosition(t, 100)
@@ -112,7 +120,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 	<-sending
 	taken := b.claim(t, first.ETag)
 	require.NoError(t, b.write(t, 1000))
-	require.NoError(t, b.Release(harness.Context(t), taken))
+	b.release(t, taken)
 	a.claim(t, first.ETag)
 	close(deliver)
 	require.ErrorIs(t, <-written, tenure.ErrOwnershipLost)
@@ -247,7 +255,7 @@ func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	a := startProcessor(t, etcdtest.Shared(), "a", &processorstore.Options{
 		Stream: func(context.Context, tenure.Group) string { return hub },
 	})
-	require.NoError(t, a.Release(harness.Context(t), a.claim(t, "")))
+	a.release(t, a.claim(t, ""))
 	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
 	require.NoError(t, err)
 	left := tenure.Checkpoint{Position: tenure.At(100).WithGeneration(hub)}
@@ -337,7 +345,7 @@ func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 			writing.Wait()
 		},
 		"only offsets": func(t *testing.T, a *processor) {
-			require.ErrorIs(t, writeOffset(t, a), tenure.ErrCheckpointConflict)
+			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
 			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
 			list(t, a) // for another partition
 			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
@@ -358,7 +366,7 @@ func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 				require.NoError(t, a.write(t, 10))
 				taken := b.claim(t, first.ETag)
 				require.NoError(t, b.write(t, 5000))
-				require.NoError(t, b.Release(t.Context(), taken))
+				b.release(t, taken)
 				test(t, a)
 				b.requirePosition(t, 5000)
 
@@ -381,7 +389,7 @@ func TestAResetOfAnUnownedPartitionIsReported(t *testing.T) {
 				a, operator := start("a"), start("operator")
 				first := a.claim(t, "")
 				require.NoError(t, a.write(t, 10))
-				require.NoError(t, a.Release(t.Context(), first))
+				a.release(t, first)
 				require.NoError(t, operator.write(t, 2))
 				a.claim(t, "")
 				if reader == "open" {

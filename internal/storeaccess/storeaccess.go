@@ -50,27 +50,18 @@ type FullClaim interface {
 	Checkpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error
 	Release(ctx context.Context, last *tenure.Checkpoint, ops ...clientv3.Op) error
 
-	// The readers of the Event Hubs SDKs outlive their claims, so package processorstore needs the following methods to
-	// relate one claim to the next.
-
-	// WrittenSince returns who wrote this claim's start checkpoint, if it differs from the one that an earlier claim of
-	// the same store last read or wrote.
-	WrittenSince(earlier FullClaim) Writer
-
-	// Expected returns the ModRevision of the checkpoint that the owner last read or wrote, which its next write
-	// replaces.
-	Expected() int64
-
-	// Expect changes what Expected returns, for a reader that has read the checkpoint again.
-	Expect(revision int64)
+	Origin() Origin
 }
 
-// Writer identifies who wrote a checkpoint.
-type Writer int
+// Origin describes the records that a claim has found. The readers of the Event Hubs SDKs outlive their claims, so
+// package processorstore needs it to relate one claim to the next.
+type Origin struct {
+	// Replaced is the ModRevision of the ownership that the claim has replaced, or 0 if there was none or it is unknown.
+	Replaced int64
 
-// The possible writers, as seen by a reader.
-const (
-	WrittenByReader Writer = iota // or never written
-	WrittenByTool                 // without owning the partition
-	WrittenByOwner                // by another owner
-)
+	// StartRevision is the ModRevision of the checkpoint, or 0 if there was none.
+	StartRevision int64
+
+	// StartIsOwn means that the same store wrote the checkpoint.
+	StartIsOwn bool
+}

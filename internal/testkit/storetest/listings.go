@@ -38,6 +38,7 @@ var listings = []test{
 		t.win(t.a, won...)
 	}},
 	{name: "ownerships are dated as declared", run: func(t *scope) {
+		claimed := time.Now()
 		won := t.claim(t.a, "ann", "0")
 		for range 2 {
 			before := time.Now()
@@ -51,6 +52,10 @@ var listings = []test{
 			if !t.TimeOfListing {
 				require.True(t, listed.Equal(won.LastModifiedTime), "listed %v, claimed %v", listed, won.LastModifiedTime)
 				continue
+			}
+			// On a busy machine, the renewal may be overdue by now. It is then listed with its age, rounded up.
+			if age := after.Sub(claimed); age > 3*time.Second {
+				before = claimed.Add(-age)
 			}
 			require.False(t, listed.Before(before), "listed %v, before the listing at %v", listed, before)
 			require.False(t, listed.After(after), "listed %v, after the listing at %v", listed, after)

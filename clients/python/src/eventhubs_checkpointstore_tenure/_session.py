@@ -276,6 +276,7 @@ class Session:
         self._claims_lock = threading.Lock()
         self._connection: Optional[Connection] = None
         self._claims: Dict[Tuple[str, ...], Record] = {}
+        self._previous = ""  # the latest session's id, by which the next one recognizes this process's checkpoints
         self._closed = False
         self.granted_timeout = self.options.session_timeout
 
@@ -333,6 +334,8 @@ class Session:
                 "timeout_ms": int(remaining * 1000) + 1,
                 "needs_offset": True,  # The SDK ignores sequence numbers when it starts.
             }
+            if self._previous:
+                params["previous_session"] = self._previous
             if options.namespace:
                 params["namespace"] = options.namespace
             if options.token:
@@ -347,6 +350,7 @@ class Session:
         except BaseException:
             connection.close()
             raise
+        self._previous = hello["session"]
         self.granted_timeout = hello["session_timeout_ms"] / 1000
         return connection
 

@@ -82,7 +82,7 @@ func TestRequestsOfTheGoSDK(t *testing.T) {
 		{Operation: Claim, Group: group, PartitionID: "0", OwnerID: "ann", ETag: "42", status: 200},
 		{Operation: WriteCheckpoint, Group: group, PartitionID: "0", Position: tenure.At(7).WithOffset("700"), status: 200},
 		{
-			Operation: ListOwnership, Group: group, status: 200, container: "checkpoints",
+			Operation: ListOwnership, Group: group, status: 200,
 			prefix: "NS:5671/Hub/$Default/ownership/",
 		},
 	}
@@ -92,6 +92,7 @@ func TestRequestsOfTheGoSDK(t *testing.T) {
 		require.ErrorContains(t, CheckSignature(r, []byte("another key")), "does not match")
 		got, err := Parse(r)
 		require.NoError(t, err)
+		want[i].Container = "checkpoints"
 		require.Equal(t, want[i], got)
 		r.Header.Del("Authorization")
 		require.ErrorContains(t, CheckSignature(r, key), "want a Shared Key signature")

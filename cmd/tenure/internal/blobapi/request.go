@@ -45,6 +45,7 @@ const (
 // Request is a parsed request.
 type Request struct {
 	Operation   Operation
+	Container   string
 	Group       tenure.Group // with folded names
 	PartitionID string       // in a listing, a prefix of the IDs to list
 
@@ -52,9 +53,8 @@ type Request struct {
 	ETag     string          // for Claim: the store's etag of the record to replace, or "" if there must be none
 	Position tenure.Position // for WriteCheckpoint
 
-	status    int    // of a successful response
-	container string // for listings
-	prefix    string // for listings, as the client spelled it
+	status int    // of a successful response
+	prefix string // for listings, as the client spelled it
 }
 
 // Parse parses a request. The error is an [*Error]. If a claim is invalid, the Operation is still Claim.
@@ -69,20 +69,22 @@ func Parse(r *http.Request) (Request, error) {
 	case !found || container == "":
 		return Request{}, Unsupported("the path is %.100q, want /%s/CONTAINER or a blob in it; "+
 			"account operations are not supported", r.URL.Path, Account)
+	case len(container) > maxText:
+		return Request{}, checkText("InvalidResourceName", "the container name", container)
 	case query["comp"] == "lease", r.Header.Get("X-Ms-Lease-Id") != "":
 		return Request{}, Unsupported("blob leases are not supported, so EventProcessorHost, Logstash and " +
 			"Azure Functions cannot use the Blob gateway")
 	case name == "":
 		return parseContainerRequest(r, container, query)
 	}
-	return parseBlobRequest(r, name, query)
+	return parseBlobRequest(r, container, name, query)
 }
 
 func parseContainerRequest(r *http.Request, container string, query map[string]string) (Request, error) {
 	switch comp := query["comp"]; {
 	case query["restype"] != "container", r.ContentLength != 0:
 	case comp == "list" && r.Method == http.MethodGet:
-		q := Request{Operation: ListNothing, status: http.StatusOK, container: container, prefix: query["prefix"]}
+		q := Request{Operation: ListNothing, status: http.StatusOK, Container: container, prefix: query["prefix"]}
 		switch q.parseName(q.prefix) {
 		case kindOwnership:
 			q.Operation = ListOwnership
@@ -99,8 +101,8 @@ func parseContainerRequest(r *http.Request, container string, query map[string]s
 		r.Method, r.URL.RawQuery)
 }
 
-func parseBlobRequest(r *http.Request, name string, query map[string]string) (Request, error) {
-	q := Request{status: http.StatusOK}
+func parseBlobRequest(r *http.Request, container, name string, query map[string]string) (Request, error) {
+	q := Request{Container: container, status: http.StatusOK}
 	kind := q.parseName(name)
 	if q.PartitionID == "" {
 		kind = ""
@@ -172,7 +174,7 @@ func checkPlain(r *http.Request, query map[string]string) error {
 
 func (q *Request) parseClaim(header http.Header) error {
 	q.OwnerID = header.Get("X-Ms-Meta-Ownerid")
-	if etag := header.Get("If-Match"); etag != "" && q.OwnerID != "" {
+	if etag := header.Get("If-Match"); etag != "" {
 		digits, found := strings.CutPrefix(strings.Trim(etag, `"`), "0x") // Some clients omit the quotes.
 		revision, err := strconv.ParseUint(digits, 16, 63)
 		if !found || err != nil {

@@ -97,7 +97,7 @@ type (
 // RespondList writes a listing as a single page. Names start with the prefix as the client spelled it, because the Java
 // SDK compares them with its own.
 func (q *Request) RespondList(w http.ResponseWriter, blobs []Blob) {
-	page := listing{Container: q.container, Prefix: q.prefix}
+	page := listing{Container: q.Container, Prefix: q.prefix}
 	folder := strings.TrimSuffix(strings.TrimSuffix(q.prefix, q.PartitionID), "/") + "/"
 	for _, b := range blobs {
 		if strings.HasPrefix(b.partitionID, q.PartitionID) {

@@ -8,7 +8,7 @@
 //
 //	JSON lines ──▶ session ──▶ rpcClient ───┐
 //	                           (resume)     ├──▶ client ──▶ processorstore.Store, lease.Keeper
-//	HTTP ────────▶ gateway ──▶ blobClient ──┘    (rounds, abandoned partitions, excess)
+//	HTTP ────────▶ gateway ──▶ blobClient ──┘    (excess)
 //	                           (offers)
 //
 // The SDKs balance partitions themselves, in rounds: a Processor lists the ownerships, renews its own, and claims those

@@ -1,7 +1,6 @@
 package serve
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/processorstore"
 )
 
 const (
@@ -37,9 +37,6 @@ const (
 	// transferTimeout is how long a client may take to send a request's headers, and to read a response. Nothing else
 	// times out: requests wait while etcd is unavailable, because the first error ends Go's Processor for good.
 	transferTimeout = time.Minute
-
-	// abandonInterval is how often the gateway looks for abandoned partitions.
-	abandonInterval = time.Second
 
 	// unusedAfter is how long the gateway waits for its first client before it warns.
 	unusedAfter = 2 * time.Minute
@@ -59,6 +56,10 @@ type GatewayOptions struct {
 
 	// ProcessID is the client's PID, for ownership records. Defaults to unknown.
 	ProcessID int
+
+	// IsSidecar means that the client may be older than the gateway, and so may have readers that the gateway knows
+	// nothing of. Defaults to false: the gateway is the client's parent.
+	IsSidecar bool
 
 	// DrainTimeout is how long the gateway keeps serving an active client after its context is canceled, so that the
 	// client can write its last checkpoints. Defaults to 0.
@@ -128,7 +129,6 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelRequests()
 	server := g.newHTTPServer(serving)
-	stopReleasing := background.Start(serving, g.releaseAbandoned)
 	defer background.Start(serving, g.warnIfUnused)()
 	stopDraining := background.Start(serving, func(serving context.Context) {
 		select {
@@ -143,7 +143,6 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	}))
 	stopDraining()
 	cancelRequests()
-	stopReleasing()
 	g.requests.Lock()
 	g.closed = true
 	g.requests.Unlock()
@@ -183,7 +182,8 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 // drain waits until the client has released its partitions and closed its connections, for at most the drain timeout.
 // A client that is between two connections may still have checkpoints to write.
 func (g *gateway) drain(ctx context.Context) {
-	isInUse := func() bool { return g.isConnected() || slices.ContainsFunc(g.allClients(), (*blobClient).holdsAny) }
+	ownsAny := func(c *blobClient) bool { return len(c.processorStore.Owned()) > 0 }
+	isInUse := func() bool { return g.isConnected() || slices.ContainsFunc(g.allClients(), ownsAny) }
 	if g.options.DrainTimeout == 0 || !isInUse() {
 		return
 	}
@@ -212,14 +212,6 @@ func (g *gateway) warnIfUnused(ctx context.Context) {
 	}
 }
 
-func (g *gateway) releaseAbandoned(ctx context.Context) {
-	for background.Pause(ctx, abandonInterval) {
-		for _, c := range g.allClients() {
-			c.releaseAbandoned(ctx, g.server.log)
-		}
-	}
-}
-
 func (g *gateway) allClients() []*blobClient {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -243,11 +235,13 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 	if c := existing(); c != nil {
 		return c, nil
 	}
-	opened, err := g.server.openClient(ctx, profile{
-		info:        clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID},
-		needsOffset: !of.startsWithoutOffset, unknownReaders: true,
-		abandonLimit: of.abandonLimit, minRound: minBlobRound, openingTime: cmp.Or(of.openingTime, minOpeningTime),
-		renewsInMemory: true,
+	info := clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID}
+	opened, err := g.server.openClient(ctx, info, processorstore.Options{
+		NeedsOffset:     !of.startsWithoutOffset,
+		ForwardOnly:     true,
+		UnknownReaders:  g.options.IsSidecar,
+		ConfirmRenewals: true,
+		ExpireSkipped:   of.renewsWhatItReads,
 	})
 	if err != nil {
 		return nil, err
@@ -353,6 +347,9 @@ func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, 
 	}
 	if err != nil {
 		return nil, err
+	}
+	if q.Operation == blobapi.Claim || q.Operation == blobapi.WriteCheckpoint {
+		c.noteContainer(ctx, q.Group, q.Container)
 	}
 	switch q.Operation {
 	case blobapi.ListOwnership:

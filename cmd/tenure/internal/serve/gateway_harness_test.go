@@ -100,7 +100,7 @@ func pass(d time.Duration) {
 
 func (f *fleet) newStore(client *clientv3.Client) *etcdstore.Store {
 	f.Helper()
-	store, err := etcdstore.NewWithKeeper(client, nil, &etcdstore.Options{Logger: zap.NewNop()})
+	store, err := etcdstore.NewWithKeeper(client, nil, &etcdstore.Options{Logger: f.options.Logger})
 	require.NoError(f, err)
 	f.Cleanup(func() { require.NoError(f, store.Close(context.WithoutCancel(f.ctx))) })
 	return store
@@ -205,6 +205,12 @@ type program struct {
 func (f *fleet) start(owner, language string) *program {
 	f.Helper()
 	return f.startWith(owner, language, GatewayOptions{})
+}
+
+// startSidecar is start for a gateway whose program may have been running before it.
+func (f *fleet) startSidecar(owner, language string) *program {
+	f.Helper()
+	return f.startWith(owner, language, GatewayOptions{IsSidecar: true})
 }
 
 func (f *fleet) startWith(owner, language string, options GatewayOptions) *program {

@@ -40,7 +40,8 @@ func TestGatewayClaims(t *testing.T) {
 
 	bob.take("0", "1")
 	require.Nil(t, ann.tryClaim("0", "", ann.list()["0"].ETag), "the partition has another owner by now")
-	require.NotNil(t, bob.tryClaim("1", "", etag), "a release ignores the etag")
+	require.Nil(t, bob.tryClaim("1", "", etag), "a release needs the current etag")
+	require.NotNil(t, bob.tryClaim("1", "", bob.list()["1"].ETag))
 	require.Equal(t, map[string][]string{"bob": {"0"}}, f.owners())
 	bob.stopGateway()
 	require.Empty(t, f.owners())
@@ -78,7 +79,7 @@ func TestRestartedGatewayFencesOldReaders(t *testing.T) {
 		require.NoError(f, bob.checkpoint("0", 50))
 		bob.stopGateway()
 
-		ann := f.start("ann", "go")
+		ann := f.startSidecar("ann", "go")
 		ann.requireRejected("0", 11)
 		require.Nil(f, ann.tryClaim("0", "ann", new(azcore.ETag("malformed"))))
 		ann.requireRejected("0", 11)
@@ -117,6 +118,13 @@ func TestGatewayRenewalsWriteNothing(t *testing.T) {
 		ann.take("0", "1")
 		bob.take("2", "3")
 		rpc := f.startRPC()
+
+		// The gateways learn the length of a round from the first one.
+		pass(roundTime)
+		ann.renew()
+		bob.renew()
+		pass(2 * time.Second)
+
 		before := f.revision()
 		for range 10 {
 			pass(roundTime)
@@ -129,88 +137,7 @@ func TestGatewayRenewalsWriteNothing(t *testing.T) {
 
 		etag := ann.list()["0"].ETag
 		bob.take("0")
-		pass(f.options.TTL / 2)
-		require.Nil(f, ann.tryClaim("0", "ann", etag), ".NET renews before it lists")
-	})
-}
-
-func TestGatewayReleasesAbandonedPartitions(t *testing.T) {
-	t.Parallel()
-	for language, limit := range map[string]time.Duration{"js": 45 * time.Second, "java": 2 * time.Minute} {
-		simulate(t, func(f *fleet) {
-			hangs := f.start("hangs", language)
-			hangs.take("0")
-			lives := hangs.another("lives", accountKey)
-			lives.take("1")
-			require.Equal(f, 1, f.logs.FilterMessageSnippet("several Processors share").Len())
-			for began := time.Now(); time.Since(began) < limit; pass(roundTime) {
-				require.Contains(f, f.owners(), "hangs")
-				lives.renew()
-			}
-			pass(abandonInterval + time.Second)
-			require.Equal(f, map[string][]string{"lives": {"1"}}, f.owners())
-		})
-	}
-}
-
-func TestGatewayAdaptsToLongRounds(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(f *fleet) {
-		p := f.start("ann", "js")
-		p.take("0")
-		pass(time.Minute)
-		require.Empty(f, f.owners())
-		for range 3 {
-			p.take("0")
-			pass(time.Minute)
-			require.Contains(f, f.owners(), "ann")
-		}
-		for range 30 {
-			p.take("0")
-			pass(roundTime)
-		}
-		pass(time.Minute)
-		require.Empty(f, f.owners(), "the limit falls again when the rounds get shorter")
-	})
-}
-
-func TestGatewayListsUnreadPartitionsAsExpired(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(f *fleet) {
-		p := f.start("ann", "java")
-		p.take("read", "unread")
-		for range 5 {
-			require.Empty(f, p.expired(), "a greedy Processor lists several times in a round")
-		}
-		pass(roundTime)
-		p.take("read")
-		pass(roundTime)
-		require.Equal(f, []string{"unread"}, p.expired())
-		require.Empty(f, f.start("bob", "java").expired())
-		p.take("unread")
-		require.Empty(f, p.expired())
-	})
-}
-
-// Java starts a reader for each claim that it wins while the partition is not open yet.
-func TestGatewayLetsJavaOpenAPartitionOnce(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(f *fleet) {
-		p := f.start("ann", "java")
-		p.take("0")
-		for range 9 {
-			pass(2 * time.Second)
-			require.Empty(f, p.expired(), "the partition may still be opening")
-		}
-		pass(roundTime)
-		require.Equal(f, []string{"0"}, p.expired())
-		etag := p.list()["0"].ETag
-		require.NotNil(f, p.tryClaim("0", "ann", etag))
-		require.Nil(f, p.tryClaim("0", "ann", etag), "a greedy Processor repeats a claim before it has the response")
-
-		before := f.revision()
-		require.Equal(f, []string{"0"}, p.renew())
-		require.Equal(f, before, f.revision())
+		require.Nil(f, ann.tryClaim("0", "ann", etag), "only one of two claims with the same etag wins")
 	})
 }
 
@@ -226,7 +153,7 @@ func TestGatewayNoticesARestartedProgram(t *testing.T) {
 	})
 }
 
-// etcd is unreachable for longer than the TTL and the abandon limit, and one gateway reconnects before the other.
+// etcd is unreachable for longer than the TTL and the expiration interval, and one gateway reconnects before the other.
 func TestGatewayOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {

@@ -3,6 +3,7 @@ package serve
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,13 +54,19 @@ func (p rpcProgram) expired() (ids []string) {
 	return ids
 }
 
-// startMember claims partitions as a member does.
-func (f *fleet) startMember(ids ...string) {
+// newLeasedStore returns a store that can claim partitions and join the group.
+func (f *fleet) newLeasedStore() *etcdstore.Store {
 	f.Helper()
 	store, err := etcdstore.New(f.ctx, f.connect(), &etcdstore.Options{Logger: zap.NewNop()})
 	require.NoError(f, err)
 	f.Cleanup(func() { require.NoError(f, store.Close(context.WithoutCancel(f.ctx))) })
-	_, err = store.Claim(f.ctx, testGroup, "member", ids, nil)
+	return store
+}
+
+// startMember claims partitions as a member does.
+func (f *fleet) startMember(ids ...string) {
+	f.Helper()
+	_, err := f.newLeasedStore().Claim(f.ctx, testGroup, "member", ids, nil)
 	require.NoError(f, err)
 }
 
@@ -67,19 +74,38 @@ func (f *fleet) startMember(ids ...string) {
 func TestOnlyTheExcessOfOtherSDKClientsExpires(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
+		f.options.Partitions = func(context.Context, tenure.Group) []string { return strings.Split("abcdefghijkl", "") }
 		rich, poor, rpc := f.start("rich", "js"), f.start("poor", "js"), f.startRPC()
 		rich.take("a", "b", "c", "d", "e")
 		f.startMember("f", "g", "h", "i", "j")
 		rpc.take("rpc", "k")
 		poor.take("l")
-		poor.list() // The number of partitions is still growing.
 		require.Equal(f, []string{"a", "b"}, poor.expired())
 		require.Equal(f, []string{"a", "b"}, rpc.expired())
-		rich.list()
 		require.Empty(f, rich.expired())
 
 		poor.take("a", "b")
 		require.Empty(f, poor.expired())
+	})
+}
+
+// Without another source, the checkpoints show which partitions there are.
+func TestExpireExcess_WaitsUntilOwnedPartitionsHaveCheckpoints(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		rich := f.start("rich", "js")
+		poor := f.start("poor", "js")
+		rich.take("0", "1", "2")
+		poor.take("3")
+		for range 3 {
+			require.Empty(f, poor.expired())
+		}
+
+		for _, id := range numbers(0, 3) {
+			require.NoError(f, rich.checkpoint(id, 1))
+		}
+		require.NoError(f, poor.checkpoint("3", 1))
+		require.Equal(f, []string{"0"}, poor.expired())
 	})
 }
 
@@ -120,6 +146,7 @@ func TestOffersBalanceAGroupInOneRound(t *testing.T) {
 		joins.take("0")
 		all = append(all, joins)
 		requireShares(3)
+		pass(2 * time.Second) // The newcomer's gateway withdraws the age that it stated while the round was unknown.
 		before := f.revision()
 		requireShares(3)
 		require.Equal(f, before, f.revision())
@@ -136,9 +163,9 @@ func TestConcurrentOffersDoNotOverlap(t *testing.T) {
 	owners := map[string]string{"5": "a", "17": "b", "2": "c", "30": "d"}
 	var offered []string
 	for _, owner := range owners {
-		l := &listing{owner: owner, ids: numbers(0, 32), entries: make(map[string]*entry)}
+		l := &listing{own: map[string]time.Time{owner: {}}, ids: numbers(0, 32), entries: make(map[string]*tenure.Ownership)}
 		for id, owner := range owners {
-			l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id, OwnerID: owner, Processor: true}}
+			l.entries[id] = &tenure.Ownership{PartitionID: id, OwnerID: owner, Processor: true}
 		}
 		l.offer()
 		for _, e := range l.byOwner()[owner] {
@@ -175,11 +202,7 @@ func TestOffersAreLimited(t *testing.T) {
 		"an owner ID that no longer claims gets none": func(f *fleet) {
 			p := f.start("ann", "go")
 			p.take("0")
-			require.NotNil(f, p.tryClaim("0", "", nil))
-			for range 2 {
-				pass(roundTime)
-				p.list()
-			}
+			require.NotNil(f, p.tryClaim("0", "", p.list()["0"].ETag))
 			require.Empty(f, p.list(), "a restarted Processor must see that the partitions are unowned")
 		},
 	} {

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 
@@ -15,49 +16,61 @@ import (
 // Other gateways choose at the same time, and a lost claim costs a round. So the unowned partitions are divided among
 // the owners in the order of their IDs, and the others are chosen at random.
 func (l *listing) offer() {
-	if l.owner == "" {
+	// A listing does not say who asks, so there must be no doubt about the owner ID.
+	if len(l.own) != 1 {
 		return
 	}
-	owned := l.byOwner()
-	count := len(owned[l.owner])
-	delete(owned, l.owner)
-	share := l.maxShare(len(owned) + 1)
+	client := slices.Collect(maps.Keys(l.own))[0]
+
+	others := l.byOwner()
+	count := len(others[client])
+	delete(others, client)
+	share := l.maxShare(len(others) + 1)
+
+	// If the Processor has stopped and a health check keeps listing, the offers expire with its ownerships.
+	give := func(id string) {
+		if l.entries[id] == nil {
+			l.entries[id] = &tenure.Ownership{PartitionID: id}
+		}
+		l.entries[id].OwnerID = client
+		l.entries[id].LastModifiedTime = l.own[client]
+		count++
+	}
+
 	unowned := slices.DeleteFunc(slices.Clone(l.ids), func(id string) bool {
 		return l.entries[id] != nil && l.entries[id].OwnerID != ""
 	})
 	first := 0
-	for owner, entries := range owned {
-		if owner < l.owner {
+	for owner, entries := range others {
+		if owner < client {
 			first += max(share-len(entries), 0)
 		}
 	}
 	for i := 0; i < len(unowned) && count < share; i++ {
-		id := unowned[(first+i)%len(unowned)]
-		if l.entries[id] == nil {
-			l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id}}
-		}
-		l.entries[id].OwnerID = l.owner
-		count++
+		give(unowned[(first+i)%len(unowned)])
 	}
-	for {
+
+	for count < share {
 		var richest string
-		for owner, entries := range owned {
-			if len(entries) > len(owned[richest]) && slices.ContainsFunc(entries, isOfProcessor) {
+		for owner, entries := range others {
+			if len(entries) > len(others[richest]) && slices.ContainsFunc(entries, isOfProcessor) {
 				richest = owner
 			}
 		}
-		entries := owned[richest]
-		if count >= share || len(entries) < count+2 {
+
+		entries := others[richest]
+		if len(entries) < count+2 {
 			return
 		}
+
 		if i := rand.IntN(len(entries)); isOfProcessor(entries[i]) {
-			entries[i].OwnerID, owned[richest] = l.owner, slices.Delete(slices.Clone(entries), i, i+1)
-			count++
+			give(entries[i].PartitionID)
+			others[richest] = slices.Delete(entries, i, i+1)
 		}
 	}
 }
 
-func isOfProcessor(e *entry) bool { return e.Processor }
+func isOfProcessor(o *tenure.Ownership) bool { return o.Processor }
 
 // hideUnclaimable lists partitions that the client cannot claim as owned, because the greedy strategies of Java and
 // .NET would retry them in a tight loop. Each goes to the SDK client with the fewest partitions, or to fallback if
@@ -80,6 +93,6 @@ func (l *listing) hideUnclaimable(ids []string, fallback string) {
 			}
 		}
 		counts[poorest]++
-		l.entries[id] = &entry{Ownership: tenure.Ownership{PartitionID: id, OwnerID: poorest}}
+		l.entries[id] = &tenure.Ownership{PartitionID: id, OwnerID: poorest, LastModifiedTime: l.at}
 	}
 }

@@ -149,10 +149,12 @@ type (
 		SessionTimeoutMS int64      `json:"session_timeout_ms"`
 		Namespace        string     `json:"namespace"`
 		NeedsOffset      bool       `json:"needs_offset"`
+		PreviousSession  string     `json:"previous_session"`
 	}
 	helloResult struct {
 		Protocol         int    `json:"protocol"`
 		Version          string `json:"version"`
+		Session          string `json:"session"`
 		SessionTimeoutMS int64  `json:"session_timeout_ms"`
 	}
 

@@ -157,3 +157,100 @@ func TestCheckpointsBeforeTheEndAreStored(t *testing.T) {
 		})
 	}
 }
+
+// Ann's first reader still has event 11 when her service restarts. Bob has read up to 50 since, and she up to 60.
+func TestResume_KeepsFloorBelowOwnCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(t, Options{})
+	ann := s.client(false, nil)
+	bob := s.client(false, nil)
+
+	was := ann.claimOne("0", "ann", "")
+	require.Nil(t, ann.update("0", 10))
+	was = bob.claimOne("0", "bob", was.ETag)
+	require.Nil(t, bob.update("0", 50))
+	was = ann.claimOne("0", "ann", was.ETag)
+	ann.positions()
+	require.Nil(t, ann.update("0", 60))
+	ann.disconnect()
+
+	ann = s.resumed(was)
+	ann.reject(11, "ownership_lost")
+	require.Nil(t, ann.update("0", 61))
+}
+
+// Python's receive with a partition ID never claims.
+func TestUpdate_WithoutClaimIsToldOfReset(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(t, Options{})
+	ann := s.client(false, nil)
+	ann.positions()
+	require.Nil(t, ann.update("0", 9))
+	require.Nil(t, ann.update("0", 10))
+
+	require.Nil(t, s.client(false, nil).update("0", 2))
+	ann.reject(11, "checkpoint_conflict")
+	require.Equal(t, map[string]number{"0": 2}, ann.positions())
+	require.Nil(t, ann.update("0", 3))
+}
+
+// A reader without a claim has written 10 when its session is replaced. It has no ownerships to resume.
+func TestUpdate_WithoutClaimAfterReconnect(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]struct {
+		meanwhile func(s *testServer, hub *atomic.Pointer[string])
+		rejection string // of checkpoint 11
+		want      number
+	}{
+		"nothing happens": {func(*testServer, *atomic.Pointer[string]) {}, "", 11},
+		"it is reset": {func(s *testServer, _ *atomic.Pointer[string]) {
+			require.Nil(s.t, s.client(false, nil).update("0", 2))
+		}, "checkpoint_conflict", 2},
+		"another process reads on": {func(s *testServer, _ *atomic.Pointer[string]) {
+			require.Nil(s.t, s.client(false, nil).update("0", 50))
+		}, "ownership_lost", 50},
+		"the hub is recreated": {func(_ *testServer, hub *atomic.Pointer[string]) {
+			hub.Store(new("second"))
+		}, "ownership_lost", -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var hub atomic.Pointer[string]
+			hub.Store(new("first"))
+			s := newTestServer(t, Options{Hub: func(context.Context, tenure.Group) string { return *hub.Load() }})
+
+			ann, _ := s.connect(false)
+			var hello helloResult
+			require.Nil(t, ann.call(methodHello, object{"protocol": 1}, &hello))
+			ann.positions()
+			require.Nil(t, ann.update("0", 10))
+			ann.disconnect()
+
+			test.meanwhile(s, &hub)
+			ann = s.client(false, object{"previous_session": hello.Session})
+			if test.rejection == "" {
+				require.Nil(t, ann.update("0", 11))
+			} else {
+				ann.reject(11, test.rejection)
+			}
+			require.Equal(t, map[string]number{"0": test.want}, s.client(false, nil).positions())
+		})
+	}
+}
+
+// A paused reader without a claim is replaced by another process. Only a program that has seen the new checkpoint may
+// move it back.
+func TestUpdate_WithoutClaimStaysAboveOtherWriter(t *testing.T) {
+	t.Parallel()
+	s := newTestServer(t, Options{})
+	ann := s.client(false, nil)
+	ann.positions()
+	require.Nil(t, ann.update("0", 10))
+	require.Nil(t, s.client(false, nil).update("0", 50))
+
+	ann.reject(11, "ownership_lost")
+	ann.reject(12, "ownership_lost")
+	require.Equal(t, map[string]number{"0": 50}, ann.positions())
+	require.Nil(t, ann.update("0", 20))
+}

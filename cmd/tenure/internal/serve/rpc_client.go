@@ -9,17 +9,13 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-const (
-	// leaseTimeout is how long a call waits for a trusted lease. After a shorter interruption, the store reclaims the
-	// partitions. After a longer one, the call fails, because the partitions may have other owners.
-	leaseTimeout = 2 * time.Second
-
-	// rpcAbandonLimit equals the default expiration interval of the Python and JavaScript SDKs.
-	rpcAbandonLimit = time.Minute
-)
+// leaseTimeout is how long a call waits for a trusted lease. After a shorter interruption, the store reclaims the
+// partitions. After a longer one, the call fails, because the partitions may have other owners.
+const leaseTimeout = 2 * time.Second
 
 // rpcClient implements the JSON-RPC methods.
 type rpcClient struct {
@@ -38,7 +34,11 @@ type previousOwnership struct {
 }
 
 func (s *Server) openRPCClient(ctx context.Context, hello *helloParams) (*rpcClient, error) {
-	c, err := s.openClient(ctx, profile{info: hello.Client, needsOffset: hello.NeedsOffset, abandonLimit: rpcAbandonLimit})
+	c, err := s.openClient(ctx, hello.Client, processorstore.Options{
+		NeedsOffset:     hello.NeedsOffset,
+		PreviousSession: hello.PreviousSession,
+		ExpireSkipped:   true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,9 @@ func (c *rpcClient) claim(ctx context.Context, requested ownerships) (ownerships
 		names[at] = o
 	}
 	c.previousMu.Unlock()
-	won, err := withLease(ctx, c, func() ([]tenure.Ownership, error) { return c.claimOwnership(ctx, claims) })
+	won, err := withLease(ctx, c, func() ([]tenure.Ownership, error) {
+		return c.processorStore.ClaimOwnership(ctx, claims)
+	})
 	c.previousMu.Lock()
 	defer c.previousMu.Unlock()
 	result := make([]ownership, len(won))
@@ -103,12 +105,9 @@ func (c *rpcClient) list(ctx context.Context, of listParams) (ownerships, error)
 		return ownerships{}, err
 	}
 	l.expireExcess()
-	return ownerships{Ownerships: lists.Map(l.sorted(), func(e *entry) ownership {
-		age := e.age
-		if e.expired {
-			age = expiredAge
-		}
-		return ownership{of.group, e.PartitionID, e.OwnerID, e.ETag, age.Milliseconds()}
+
+	return ownerships{Ownerships: lists.Map(l.sorted(), func(o *tenure.Ownership) ownership {
+		return ownership{of.group, o.PartitionID, o.OwnerID, o.ETag, l.at.Sub(o.LastModifiedTime).Milliseconds()}
 	})}, nil
 }
 
@@ -138,9 +137,7 @@ func withLease[T any](ctx context.Context, c *rpcClient, call func() (T, error))
 	}
 	waiting, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
-	endWait := c.beginWait()
 	_, err = c.keeper.Term(waiting)
-	endWait()
 	if err != nil && ctx.Err() == nil {
 		return result, lost(err)
 	}

@@ -196,50 +196,20 @@ func TestResume(t *testing.T) {
 	require.Nil(t, second.update("stolen", 21))
 }
 
-// SDK clients consider an old ownership expired. But an ownership is valid as long as its lease, and neither members
-// nor the Blob gateway rewrite their records. So only a client's own ownerships age.
+// SDK clients consider an old ownership expired. A client's own ownerships have their exact age, and those of others
+// age once their renewal is overdue.
 func TestAges(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c, other := s.client(false, nil), s.client(false, nil)
 	mine := c.claimOne("0", "ann", "")
-	other.list()
 	require.Eventually(t, func() bool { return c.list()["0"].AgeMS >= 50 }, waitTimeout, time.Millisecond)
-	require.Zero(t, other.list()["0"].AgeMS)
+	require.Eventually(t, func() bool { return other.list()["0"].AgeMS >= 5000 }, waitTimeout, 50*time.Millisecond)
+
 	renewed := time.Now()
 	c.claimOne("0", "ann", mine.ETag)
+	require.Less(t, other.list()["0"].AgeMS, time.Since(renewed).Milliseconds()+2000)
 	require.LessOrEqual(t, c.list()["0"].AgeMS, time.Since(renewed).Milliseconds()+1, "the age starts at the renewal")
-}
-
-// A client that renews one of its partitions and not the other no longer reads the other one. The service lists its
-// ownership as expired, so that the client claims it again.
-func TestUnreadPartitions(t *testing.T) {
-	t.Parallel()
-	s := newTestServer(t, Options{})
-	c, other := s.client(false, nil), s.client(false, nil)
-	read, unread := c.claimOne("read", "ann", ""), c.claimOne("unread", "ann", "")
-	requireUnread := func(ids ...string) {
-		t.Helper()
-		var expired []string
-		for _, o := range c.list() {
-			if o.AgeMS >= expiredAge.Milliseconds() {
-				expired = append(expired, o.PartitionID)
-			}
-		}
-		require.ElementsMatch(t, ids, expired)
-		require.Less(t, other.list()["unread"].AgeMS, waitTimeout.Milliseconds(), "others leave it to its owner")
-		read = c.claimOne("read", "ann", read.ETag)
-	}
-	requireUnread() // It may just have begun to read.
-	requireUnread("unread")
-	c.claimOne("unread", "ann", unread.ETag)
-	requireUnread()
-	requireUnread("unread")
-
-	second := c.claimOne("of another processor", "bob", "")
-	requireUnread() // Its rounds may be more frequent.
-	c.claimOne("of another processor", "", second.ETag)
-	requireUnread("unread")
 }
 
 // A client that starts at offsets cannot claim a partition whose checkpoint has only a sequence number. It would start
@@ -255,22 +225,6 @@ func TestCheckpointsWithoutOffset(t *testing.T) {
 	complete := named("0", object{"sequence_number": 8, "offset": "800"})
 	require.Nil(t, c.call(methodUpdate, object{"checkpoint": complete}, nil))
 	needsOffset.claimOne("0", "ann", owned.ETag)
-}
-
-// A partition that the client does not renew is released although the client is alive.
-func TestAbandonedPartitions(t *testing.T) {
-	t.Parallel()
-	s := newTestServer(t, Options{AbandonLimit: 300 * time.Millisecond})
-	c := s.client(false, nil)
-	renewed := c.claimOne("renewed", "ann", "")
-	c.claimOne("abandoned", "ann", "")
-	require.Eventually(t, func() bool {
-		renewed = c.claimOne("renewed", "ann", renewed.ETag)
-		require.Nil(t, c.call(methodPing, object{}, nil))
-		_, owned := c.list()["abandoned"]
-		return !owned
-	}, waitTimeout, 10*time.Millisecond)
-	require.Equal(t, "ann", c.list()["renewed"].OwnerID)
 }
 
 func TestNames(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -183,6 +184,7 @@ func (s *session) handshake(ctx context.Context) bool {
 	s.token, s.authenticatedAt = hello.Token, time.Now()
 	s.respond(call.ID, helloResult{
 		Protocol: Protocol, Version: s.server.options.Version, SessionTimeoutMS: s.timeout.Milliseconds(),
+		Session: storeaccess.Session(s.client.store).ID(),
 	}, nil)
 	return true
 }
@@ -288,12 +290,7 @@ func (s *session) dispatch(ctx context.Context, call request) {
 	var err error
 	switch call.Method {
 	case methodPing:
-		s.respond(call.ID, empty{}, nil) // before releaseAbandoned, which may have to wait for etcd
-		s.calls.start(func() {
-			ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
-			defer cancel()
-			s.client.releaseAbandoned(ctx, s.log)
-		})
+		s.respond(call.ID, empty{}, nil)
 		return
 	case methodResume:
 		work, err = bind(call.Params, s.client.resume)

@@ -1,0 +1,293 @@
+package serve
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/storeaccess"
+)
+
+// withHub tells the next gateways which hub the group has. The returned function recreates it.
+func (f *fleet) withHub() (recreate func()) {
+	var isRecreated atomic.Bool
+	f.options.Hub = func(context.Context, tenure.Group) string {
+		if isRecreated.Load() {
+			return "second"
+		}
+		return "first"
+	}
+
+	return func() { isRecreated.Store(true) }
+}
+
+// read writes the checkpoints of the events from first to last in partition 0.
+func (p *program) read(first, last int64) {
+	p.Helper()
+	for n := first; n <= last; n++ {
+		require.NoError(p, p.checkpoint("0", n), "event %d", n)
+	}
+}
+
+// Python's receive with a partition ID lists the checkpoints and then writes them, without any claim.
+func TestCheckpoint_WithoutClaim(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]func(f *fleet, p *program){
+		"continues after a restart": func(f *fleet, p *program) {
+			p.stopGateway()
+			next := f.start("next", "python")
+			require.Equal(f, map[string]string{"0": "1000"}, next.starts())
+			next.read(11, 12)
+		},
+		"cannot move back": func(_ *fleet, p *program) {
+			p.requireRejected("0", 9)
+			p.read(10, 11)
+		},
+		"cannot write while there is an owner": func(f *fleet, p *program) {
+			f.start("bob", "go").take("0")
+			p.requireRejected("0", 11)
+			p.requireRejected("0", 12)
+		},
+		"is told of another writer, and stays above it": func(f *fleet, p *program) {
+			bob := f.start("bob", "python")
+			bob.starts()
+			bob.read(11, 20)
+
+			p.requireRejected("0", 21)
+			p.requireRejected("0", 12)
+			p.read(21, 22)
+		},
+		"is told of a reset, even after a listing for a lag metric": func(f *fleet, p *program) {
+			f.reset("0", event(2))
+			p.starts()
+			p.requireRejected("0", 11)
+
+			p.starts()
+			p.read(3, 12)
+		},
+		"is told of a reset by a restarted sidecar": func(f *fleet, p *program) {
+			p.stopGateway()
+			f.reset("0", event(2))
+			f.startSidecar("restarted", "python").requireRejected("0", 11)
+		},
+		"may be a start position, if it is ahead": func(f *fleet, _ *program) {
+			seeks := f.start("seeks", "python")
+			seeks.requireRejected("0", 9)
+			require.NoError(f, seeks.checkpoint("0", 500))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, func(f *fleet) {
+				p := f.start("ann", "python")
+				p.starts()
+				p.read(0, 10)
+				test(f, p)
+			})
+		})
+	}
+}
+
+func TestCheckpoint_WithoutClaimIsStated(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		unclaimed := func() (ids []string) {
+			pass(2 * time.Second)
+			all, err := groups.New(storeaccess.Session(f.tool)).ListGroups(f.ctx)
+			require.NoError(f, err)
+			for _, p := range all[0].Processors {
+				ids = append(ids, p.Unclaimed...)
+			}
+			return ids
+		}
+
+		require.NoError(f, f.start("seeks", "python").checkpoint("1", 5))
+		p := f.start("ann", "python")
+		p.starts()
+		require.Empty(f, unclaimed())
+
+		p.read(0, 1)
+		require.Equal(f, []string{"0"}, unclaimed())
+
+		records := groups.New(storeaccess.Session(f.tool))
+		all, err := records.ListGroups(f.ctx)
+		require.NoError(f, err)
+		require.ErrorIs(f, records.DeleteGroup(f.ctx, all[0]), groups.ErrGroupInUse)
+
+		p.stopGateway()
+		require.Empty(f, unclaimed())
+	})
+}
+
+// The hub is recreated under a running program, whose partition had another owner before.
+func TestCheckpoint_AfterHubIsRecreated(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]func(f *fleet, p *program){
+		"the new reader is not held to the old hub's positions": func(_ *fleet, p *program) {
+			p.read(0, 50)
+		},
+		"neither is one that checkpoints batches": func(f *fleet, p *program) {
+			require.NoError(f, p.checkpoint("0", 9))
+		},
+		"the old reader is rejected, even if it ignores that": func(f *fleet, p *program) {
+			p.requireRejected("0", 41)
+			p.requireRejected("0", 42)
+			require.Equal(f, map[string]string{"0": "-1"}, p.starts())
+			require.NoError(f, p.checkpoint("0", 99), "a new reader's first batch")
+		},
+		"the old reader is rejected after the new one has started": func(_ *fleet, p *program) {
+			p.read(0, 2)
+			p.requireRejected("0", 41)
+			p.read(3, 4)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, func(f *fleet) {
+				recreate := f.withHub()
+				f.reset("0", event(19)) // It was imported, so it names no hub.
+				p := f.start("ann", "go")
+				p.take("0")
+				p.starts()
+				p.read(20, 40)
+
+				recreate()
+				require.Equal(f, map[string]string{"0": "-1"}, p.starts())
+				test(f, p)
+				require.Equal(f, "second", f.position("0").Generation())
+			})
+		})
+	}
+}
+
+// The old reader's last checkpoint arrives while the listing that opens the new reader waits for the hub.
+func TestCheckpoint_DuringListingOfNewHub(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		recreate := f.withHub()
+		hub := f.options.Hub
+		f.options.Hub = func(ctx context.Context, group tenure.Group) string {
+			pass(time.Second)
+			return hub(ctx, group)
+		}
+		p := f.start("ann", "go")
+		p.take("0")
+		p.starts()
+		p.read(0, 40)
+
+		recreate()
+		listed := make(chan map[string]string, 1)
+		go func() { listed <- p.starts() }()
+		pass(time.Second / 2)
+		p.read(41, 41)
+		require.Equal(f, map[string]string{"0": "-1"}, <-listed)
+
+		p.read(0, 2)
+		require.Equal(f, event(2).WithGeneration("second"), f.position("0"))
+	})
+}
+
+// Python reconnects to a recreated hub at its old offset, and lists nothing.
+func TestCheckpoint_RejectedOnceHubIsKnownToBeGone(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		recreate := f.withHub()
+		p := f.start("ann", "python")
+		p.take("0")
+		p.starts()
+		p.read(0, 31)
+
+		recreate()
+		pass(time.Minute + time.Second)
+		p.requireRejected("0", 32)
+
+		require.Equal(f, map[string]string{"0": "-1"}, p.starts())
+		p.read(0, 40)
+	})
+}
+
+// A process releases a partition, and then reads it in batches without a claim.
+func TestCheckpoint_FormerOwnerContinuesInNewHub(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		recreate := f.withHub()
+		p := f.start("ann", "python")
+		p.take("0")
+		p.starts()
+		p.read(0, 40)
+		require.NotNil(f, p.tryClaim("0", "", p.list()["0"].ETag))
+
+		recreate()
+		p.starts()
+		p.requireRejected("0", 99)
+		p.starts()
+		require.NoError(f, p.checkpoint("0", 99))
+	})
+}
+
+// A reader without a claim starts at the latest event. An operator resets the partition before its first checkpoint.
+func TestCheckpoint_ResetBeforeFirstOneIsReported(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		p := f.start("ann", "python")
+		p.starts()
+		f.reset("0", event(2))
+		p.starts() // for a lag metric
+		p.requireRejected("0", 1001)
+	})
+}
+
+// Ann has read up to 10, bob up to 50, and ann again up to 60. Ann's first reader still has event 11.
+func TestCheckpoint_LeftoverReaderAfterRestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann := f.startSidecar("ann", "go")
+		for _, turn := range []struct {
+			program *program
+			reaches int64
+		}{{ann, 10}, {f.start("bob", "go"), 50}, {ann, 60}} {
+			turn.program.take("0")
+			turn.program.starts()
+			require.NoError(f, turn.program.checkpoint("0", turn.reaches))
+		}
+		ann.stopGateway()
+
+		ann = f.startSidecar("ann", "go")
+		ann.take("0")
+		ann.starts()
+		ann.requireRejected("0", 11)
+		ann.read(61, 62)
+	})
+}
+
+func TestContainer_WarnsIfGroupHadAnother(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		warnings := func() int { return f.logs.FilterMessageSnippet("another container").Len() }
+		for _, owner := range []string{"ann", "bob"} {
+			p := f.start(owner, "go")
+			p.take("0")
+			p.stopGateway()
+		}
+		require.Zero(f, warnings())
+
+		audit := f.start("audit", "go")
+		other := strings.Replace(folder, "checkpoints", "audit", 1)
+		require.Equal(f, http.StatusNotFound, audit.send("GET "+other+"checkpoint/0").status)
+		require.Zero(f, warnings(), "it only reads")
+
+		for range 2 {
+			require.Equal(f, http.StatusCreated, audit.send("PUT "+other+"checkpoint/0", "x-ms-meta-sequencenumber: 1").status)
+		}
+		require.Equal(f, 1, warnings())
+	})
+}

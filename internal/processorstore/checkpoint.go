@@ -1,0 +1,435 @@
+package processorstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/storeaccess"
+	"github.com/tenure-go/tenure/internal/txn"
+)
+
+// ListCheckpoints returns the group's checkpoints, and omits corrupt ones. The store assumes that a reader may start at
+// each, and at the default position in the other partitions.
+func (p *Store) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenure.Checkpoint, error) {
+	if err := record.Validate(name).Err(); err != nil {
+		return nil, err
+	}
+
+	before := p.versions(name)
+	hub := p.askHub(ctx, name)
+	kvs, _, err := p.session.List(ctx, name, record.KindCheckpoint)
+	if err != nil {
+		return nil, err
+	}
+
+	checkpoints := make([]tenure.Checkpoint, 0, len(kvs))
+	found := make(map[string]sighting, len(kvs))
+	for _, kv := range kvs {
+		_, _, id, err := p.session.Keys.Parse(string(kv.Key))
+		var c tenure.Checkpoint
+		if err == nil {
+			found[id] = p.sightingOf(kv)
+			c, err = record.ReadCheckpoint(name, id, kv)
+		}
+		if err != nil {
+			p.logCorrupt(record.Corrupt(kv, err))
+			continue
+		}
+
+		checkpoints = append(checkpoints, p.startIn(hub, c))
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	g := p.group(name)
+	for id := range before {
+		p.list(g, id, found[id], hub, before)
+	}
+	for id, s := range found {
+		if g.readers[id] == nil {
+			p.list(g, id, s, hub, before)
+		}
+	}
+
+	if g.absent == nil {
+		g.absent = &fence{}
+	}
+	g.absent.list(sighting{}, foundEdit, hub)
+
+	return checkpoints, nil
+}
+
+// ReadCheckpoint is [Store.ListCheckpoints] for one partition. A corrupt checkpoint is a [tenure.ErrCorruptRecord].
+func (p *Store) ReadCheckpoint(
+	ctx context.Context, name tenure.Group, id string,
+) (c tenure.Checkpoint, found bool, err error) {
+	before := p.versions(name)
+	hub := p.askHub(ctx, name)
+	c, kv, err := p.getCheckpoint(ctx, name, id)
+	if err != nil {
+		return c, false, err
+	}
+
+	p.mu.Lock()
+	p.list(p.group(name), id, p.sightingOf(kv), hub, before)
+	p.mu.Unlock()
+
+	return p.startIn(hub, c), kv != nil, nil
+}
+
+// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [Store.ReadCheckpoint], it does not assume
+// that a reader starts there.
+func (p *Store) PeekCheckpoint(
+	ctx context.Context, group tenure.Group, id string,
+) (c tenure.Checkpoint, found bool, err error) {
+	c, kv, err := p.getCheckpoint(ctx, group, id)
+	return c, kv != nil, err
+}
+
+// getCheckpoint returns a partition's checkpoint and its record, which is nil if there is none.
+func (p *Store) getCheckpoint(
+	ctx context.Context, group tenure.Group, id string,
+) (c tenure.Checkpoint, kv *mvccpb.KeyValue, err error) {
+	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
+	if err != nil {
+		return c, nil, err
+	}
+	defer leave()
+
+	kv, err = p.session.Txn.Record(ctx, p.session.Keys.Key(group, record.KindCheckpoint, id))
+	if err != nil || kv == nil {
+		return c, nil, err
+	}
+
+	if c, err = record.ReadCheckpoint(group, id, kv); err != nil {
+		return c, nil, record.Corrupt(kv, err)
+	}
+
+	return c, kv, nil
+}
+
+// sightingOf describes a checkpoint's record, which may be nil or corrupt.
+func (p *Store) sightingOf(kv *mvccpb.KeyValue) sighting {
+	c, id, err := record.DecodeCheckpoint(kv.GetValue())
+	if err != nil {
+		return sighting{revision: kv.GetModRevision()}
+	}
+
+	previous := p.options.PreviousSession
+	isOwn := p.session.IsOwn(id) || (previous != "" && strings.HasPrefix(id, previous))
+
+	return sighting{position: c.Position, revision: kv.ModRevision, isOwn: isOwn}
+}
+
+// versions returns the version of each fence of a group, by partition ID. Call it before a listing is sent.
+func (p *Store) versions(name tenure.Group) map[string]int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	versions := make(map[string]int)
+	for id, r := range p.group(name).readers {
+		versions[id] = r.fence.version()
+	}
+
+	return versions
+}
+
+// list shows a partition's fence a listed checkpoint. before is the result of versions. The caller must hold the mutex.
+func (p *Store) list(g *group, id string, s sighting, hub string, before map[string]int) {
+	// A slow listing may show an older checkpoint than the fence has seen since, so only its hub counts.
+	version, existed := before[id]
+	if r := g.readers[id]; r != nil && (!existed || version != r.fence.version()) {
+		if hub == g.hub {
+			r.fence.listStale(hub)
+		}
+		return
+	}
+
+	// Without the hub's own answer, the reader is in the hub of the checkpoint at which it starts.
+	hub = cmp.Or(hub, s.position.Generation())
+	r := g.reader(id)
+
+	// A Processor lists all checkpoints to open one partition. It does not open those that it has lost. But the process
+	// may have gone on to read this one without a claim, and must not stay rejected then.
+	isLost := r.ownership.claim != nil && !r.ownership.isKept()
+	if isLost && !r.fence.isNewHub(hub) && r.fence.state != stranded {
+		return
+	}
+
+	// An earlier listing had no checkpoint, so a reader without a claim may have started at the latest event. Nothing
+	// shows that this checkpoint moves it back.
+	isFirstCheckpoint := r.fence.known.IsZero() && s.revision != 0 && !s.isOwn
+	if r.ownership.claim == nil && g.absent != nil && isFirstCheckpoint {
+		r.fence.lowerCeiling(tenure.Position{})
+	}
+
+	// The record does not show whether an owner or a tool wrote it.
+	r.fence.list(s, foundOwners, hub)
+	if p.mayRewind(r) && r.fence.state == starting {
+		r.fence.floor = tenure.Position{}
+	}
+}
+
+// mayRewind reports whether the process may move back a checkpoint that it has seen. The SDKs' contract lets a program
+// set positions without owning anything, and the last write wins.
+func (p *Store) mayRewind(r *reader) bool { return r.ownership.claim == nil && !p.options.ForwardOnly }
+
+// UpdateCheckpoint writes a checkpoint for a partition that the process owns, or that is unowned. Errors:
+//   - [tenure.ErrOwnershipLost]: another consumer owns the partition or has moved its checkpoint past this one, or the
+//     reader's event hub has been recreated.
+//   - [tenure.ErrCheckpointConflict], once: another client wrote the checkpoint, or this one may be an old reader's.
+//   - any other error of [etcdstore.Claim.Checkpoint].
+func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
+	if p.options.UnfencedCheckpoints {
+		return p.writeUnfenced(ctx, at)
+	}
+
+	for {
+		p.mu.Lock()
+		var r *reader
+		var claim *etcdstore.Claim
+		if g := p.groups[at.Group]; g != nil && g.readers[at.PartitionID] != nil {
+			r = g.readers[at.PartitionID]
+			claim = r.ownership.claim
+		}
+		p.mu.Unlock()
+
+		// Python's receive with a partition ID never claims, and neither does a program that sets start positions.
+		if claim == nil {
+			return p.writeUnowned(ctx, at)
+		}
+
+		hasEnded, err := p.writeUnder(ctx, r, claim, at)
+		if !hasEnded {
+			return err
+		}
+
+		isReplaced, claimErr := p.claimAgain(ctx, r, claim, time.Now())
+		if claimErr != nil {
+			return errors.Join(err, claimErr)
+		}
+
+		// The Processor has released the partition, or the record was deleted, while the program is still handling events.
+		// Accept its checkpoints until there is a new owner, so that the new owner does not repeat those events.
+		if !isReplaced {
+			return p.writeUnowned(ctx, at)
+		}
+	}
+}
+
+// writeUnder writes a checkpoint under a claim. If hasEnded is true, nothing was written because the claim has ended or
+// the checkpoint has changed. The next claim then shows the fence what has happened.
+func (p *Store) writeUnder(
+	ctx context.Context, r *reader, claim *etcdstore.Claim, at tenure.Checkpoint,
+) (hasEnded bool, err error) {
+	if err := claim.Err(); errors.Is(err, tenure.ErrOwnershipLost) {
+		return true, err
+	}
+
+	p.mu.Lock()
+	at.Position = p.withHub(at, &r.fence)
+	err = p.admit(r, at)
+	changes := r.fence.changes
+	p.mu.Unlock()
+
+	if err != nil {
+		return false, err
+	}
+
+	if err := storeaccess.Claim(claim).Checkpoint(ctx, at); err != nil {
+		isRejected := errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict)
+		return isRejected && !errors.Is(err, tenure.ErrOutcomeUnknown), err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	r.fence.store(at.Position, changes)
+
+	return false, nil
+}
+
+// withHub returns a checkpoint's position with the hub that its reader has opened. The caller must hold the mutex.
+func (p *Store) withHub(at tenure.Checkpoint, f *fence) tenure.Position {
+	if at.Position.Generation() != "" || p.options.Stream == nil {
+		return at.Position
+	}
+
+	return at.Position.WithGeneration(cmp.Or(f.hub, p.group(at.Group).hub, f.known.Generation()))
+}
+
+// admit returns an error if a reader may not write a checkpoint. The caller must hold the mutex.
+func (p *Store) admit(r *reader, at tenure.Checkpoint) error {
+	r.hasWritten = true
+
+	// The reader's hub is gone. Only a listing starts one at the new hub's first event.
+	if !isSameHub(r.fence.hub, p.group(at.Group).hub) {
+		return fmt.Errorf("%w: the event hub of partition %.128q has been recreated: close the reader, and start again at "+
+			"the listed checkpoint", tenure.ErrOwnershipLost, at.PartitionID)
+	}
+
+	switch r.fence.admit(at.Position) {
+	case belowFloor:
+		return errMovesBack(at, r.fence.floor)
+	case incomparable:
+		return fmt.Errorf("%w: the checkpoint of partition %.128q has changed since its reader started, and cannot be "+
+			"compared with this one: close the reader, and start again at the listed checkpoint", tenure.ErrOwnershipLost,
+			at.PartitionID)
+	case conflicts:
+		return errConflict(at)
+	case admitted:
+	}
+
+	return nil
+}
+
+func errMovesBack(at tenure.Checkpoint, reached tenure.Position) error {
+	return fmt.Errorf("%w: sequence number %d is below %d, which partition %.128q has reached: close the reader, or "+
+		"rewind with tenure checkpoint reset", tenure.ErrOwnershipLost, at.Position.SequenceNumber(),
+		reached.SequenceNumber(), at.PartitionID)
+}
+
+func errOwned(at tenure.Checkpoint) error {
+	return fmt.Errorf("%w: partition %.128q has another owner", tenure.ErrOwnershipLost, at.PartitionID)
+}
+
+func errConflict(at tenure.Checkpoint) error {
+	return fmt.Errorf("%w: the checkpoint or the event hub of partition %.128q has changed since its reader started: "+
+		"close the reader, and start again at the listed checkpoint", tenure.ErrCheckpointConflict, at.PartitionID)
+}
+
+// writeUnowned writes a checkpoint if the partition has no ownership record.
+func (p *Store) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
+	problems := new(record.Problems).At("checkpoint")
+	problems.Group(at.Group)
+	problems.Checkpoint(p.session.Keys, at)
+	if err := problems.Err(); err != nil {
+		return err
+	}
+
+	p.knownHub(ctx, at.Group)
+	r := p.unownedReader(at)
+	if r.unowned.Acquire(ctx, 1) != nil {
+		return context.Cause(ctx)
+	}
+	defer r.unowned.Release(1)
+
+	return p.replaceUnowned(ctx, r, at)
+}
+
+// unownedReader returns the reader of a partition to which the process writes without a claim.
+func (p *Store) unownedReader(at tenure.Checkpoint) *reader {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	// A process that has never listed the checkpoint has no reader, and sets a position. There is nothing to remember.
+	g := p.group(at.Group)
+	mayHaveReader := g.absent != nil || p.options.UnknownReaders || p.options.PreviousSession != ""
+	if g.readers[at.PartitionID] == nil && !mayHaveReader {
+		return &reader{isTool: true, unowned: semaphore.NewWeighted(1)}
+	}
+
+	return g.reader(at.PartitionID)
+}
+
+// replaceUnowned reads a partition's records, and writes a checkpoint unless they change in the meantime. The caller
+// must hold r.unowned.
+func (p *Store) replaceUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
+	ownershipKey, checkpointKey := p.session.Keys.Partition(at.Group, at.PartitionID)
+	reads := []clientv3.Op{clientv3.OpGet(ownershipKey), clientv3.OpGet(checkpointKey)}
+	answer, err := p.session.Txn.Commit(ctx, nil, reads, nil)
+	if err != nil {
+		return err
+	}
+	found := p.sightingOf(answer.Record(1))
+
+	p.mu.Lock()
+	if answer.Record(0) != nil {
+		r.readsUnclaimed = false
+		p.mu.Unlock()
+
+		return errOwned(at)
+	}
+
+	// A reader that is older than the store has opened the hub of its earlier checkpoints, not necessarily today's.
+	if !r.isTool && r.fence.hub == "" {
+		r.fence.hub = found.position.Generation()
+	}
+
+	r.fence.see(found, foundOwners)
+	at.Position = p.withHub(at, &r.fence)
+	err = p.admitUnowned(r, at)
+	changes := r.fence.changes
+	p.mu.Unlock()
+
+	if err != nil {
+		return err
+	}
+
+	unchanged := []clientv3.Cmp{txn.Unchanged(ownershipKey, 0), txn.Unchanged(checkpointKey, found.revision)}
+	err = p.store.SetCheckpoint(ctx, at, clientv3.OpTxn(unchanged, nil, nil))
+	if failed, isCompare := errors.AsType[*tenure.CompareError](err); isCompare {
+		rejection := errConflict(at)
+		if failed.Key == ownershipKey {
+			rejection = errOwned(at)
+		}
+
+		return txn.UnknownIf(errors.Is(err, tenure.ErrOutcomeUnknown), rejection)
+	}
+	if err != nil {
+		return err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	r.fence.store(at.Position, changes)
+	if r.ownership.claim == nil && !r.isTool {
+		r.readsUnclaimed = true
+		p.startBackground()
+	}
+
+	return nil
+}
+
+// admitUnowned returns an error if a checkpoint may not replace the one that the fence has just seen. The caller must
+// hold the mutex.
+func (p *Store) admitUnowned(r *reader, at tenure.Checkpoint) error {
+	if p.options.ForwardOnly && isBefore(at.Position, r.fence.known) {
+		r.fence.reject()
+		return errMovesBack(at, r.fence.known)
+	}
+
+	// Readers move forward, so a position below the process's own latest one is not a reader's.
+	if r.isTool || (p.mayRewind(r) && isBefore(at.Position, r.fence.written)) {
+		r.fence.reject()
+		return nil
+	}
+
+	return p.admit(r, at)
+}
+
+// writeUnfenced implements [Options].UnfencedCheckpoints.
+func (p *Store) writeUnfenced(ctx context.Context, at tenure.Checkpoint) error {
+	p.mu.Lock()
+	at.Position = p.withHub(at, &p.group(at.Group).reader(at.PartitionID).fence)
+	p.mu.Unlock()
+
+	for {
+		if err := p.store.SetCheckpoint(ctx, at); !errors.Is(err, tenure.ErrCheckpointConflict) {
+			return err
+		}
+	}
+}

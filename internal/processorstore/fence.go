@@ -1,0 +1,287 @@
+package processorstore
+
+import (
+	"cmp"
+
+	"github.com/tenure-go/tenure"
+)
+
+// A fence decides which checkpoints of one partition a process may write.
+//
+// etcd's compares reject a former owner, but they cannot tell apart the readers within one process. The SDKs do not
+// close the reader of a lost partition, and a checkpoint does not name its reader. So when a process owns a partition
+// again, a reader from its first ownership may still deliver checkpoints, under the new claim.
+//
+// All that the fence knows about readers is this: one starts at a checkpoint that the process has listed, and then
+// moves forward. From that it derives two bounds, for the two ways in which a leftover reader can do harm:
+//
+//	the checkpoint was moved    a leftover reader would             so the fence keeps
+//	forward by another owner    move it back, and repeat events     a floor, until another writer moves it
+//	back, or to a new hub       move it forward, and skip events    a ceiling, until it is reached or reported
+//
+// A fence does no I/O and has no lock. Its zero value is that of a partition without a checkpoint or a reader.
+type fence struct {
+	state state
+
+	// hub is the generation of the event hub that the partition's latest reader has opened, or "" if it is unknown.
+	hub string
+
+	known   tenure.Position // the latest checkpoint that the process has seen or written; zero if there is none
+	foreign int64           // the ModRevision of the latest checkpoint that another writer has left
+	written tenure.Position // the process's own latest write
+
+	floor   tenure.Position // checkpoints below it are rejected; zero for none
+	ceiling tenure.Position // a leftover reader may be here or beyond; zero for none
+
+	// changes counts the checkpoints of other writers and the new hubs, and writes counts the process's own checkpoints.
+	// A result that was in flight while one of them changed may be out of date.
+	changes, writes int
+}
+
+// state is what a partition's readers know about its checkpoint.
+type state int
+
+const (
+	// starting means that no reader has written since the first claim or the latest rejection, so a listing shows where
+	// the next one starts.
+	starting state = iota
+
+	// reading means that a reader has written. Listings are for other partitions or for a lag metric, and say nothing
+	// about it.
+	reading
+
+	// edited means that a tool has written under a reader. Its next write gets a conflict, even after a listing.
+	edited
+
+	// overtaken means that another writer's checkpoint has been neither listed nor reported. The next write gets a
+	// conflict.
+	overtaken
+
+	// behind means that the conflict was reported, but no reader has started at the new checkpoint.
+	behind
+
+	// recreated means that a listing has revealed a new hub, for which no checkpoint is stored yet.
+	recreated
+
+	// stranded means that a reader of the old hub may have been rejected. It may ignore that and continue, so the ceiling
+	// stays until a listing or a checkpoint below it shows that a new reader has started.
+	stranded
+)
+
+// input is something that happens to a partition.
+type input int
+
+const (
+	foundOwners  input = iota // a checkpoint that another owner may have written
+	foundEdit                 // a checkpoint of a tool, which sets no floor
+	listed                    // the process has listed the checkpoint
+	listedNewHub              // the same, and the hub is not the one that the readers have opened
+	stored                    // the process has written a checkpoint
+	rejected                  // the fence has rejected a checkpoint
+	inputs
+)
+
+// next is the table of transitions.
+func (s state) next(in input) state {
+	return [...][inputs]state{
+		//          foundOwners, foundEdit, listed, listedNewHub, stored, rejected
+		starting:  {overtaken, overtaken, starting, recreated, reading, starting},
+		reading:   {overtaken, edited, reading, recreated, reading, starting},
+		edited:    {overtaken, edited, edited, recreated, edited, starting},
+		overtaken: {overtaken, overtaken, starting, recreated, overtaken, behind},
+		behind:    {overtaken, overtaken, starting, recreated, reading, behind},
+		recreated: {overtaken, overtaken, recreated, recreated, reading, stranded},
+		stranded:  {overtaken, overtaken, starting, recreated, reading, stranded},
+	}[s][in]
+}
+
+// verdict is a fence's decision about a checkpoint.
+type verdict int
+
+const (
+	admitted     verdict = iota
+	belowFloor           // another owner has reached a later event
+	incomparable         // that may be so, but the positions do not show it
+	conflicts            // the checkpoint has changed in a way that the reader may not know of
+)
+
+// sighting is a partition's checkpoint as a claim, a listing or a read has found it.
+type sighting struct {
+	position tenure.Position // zero if there is none, or if it is corrupt
+	revision int64           // its ModRevision, or 0 if there is none
+	isOwn    bool            // this store wrote it
+}
+
+// see accounts for a checkpoint. If another writer has changed it, as is foundOwners or foundEdit.
+func (f *fence) see(s sighting, as input) {
+	isDeleted := s.revision == 0 && !f.known.IsZero()
+	isForeign := s.revision != 0 && s.revision != f.foreign && !s.isOwn
+	if !isDeleted && !isForeign {
+		f.known = s.position
+		return
+	}
+
+	// The checkpoint was at 100, and an operator has reset it to 2. A listing will clear the conflict, but a reader that
+	// is still open would then write 101.
+	for _, at := range []tenure.Position{f.known, f.written} {
+		if isDeleted || isBefore(s.position, at) {
+			f.lowerCeiling(at)
+		}
+	}
+
+	f.floor = tenure.Position{}
+	if as == foundOwners {
+		f.floor = s.position
+	}
+
+	f.known = s.position
+	f.foreign = s.revision
+	f.changes++
+	f.state = f.state.next(as)
+}
+
+// list accounts for a listing, after which a new reader may start at the checkpoint in the given hub. as is for see.
+func (f *fence) list(s sighting, as input, hub string) {
+	if f.isNewHub(hub) {
+		reached := f.reached()
+		f.see(s, as)
+		f.enterHub(hub, reached)
+		return
+	}
+	f.hub = cmp.Or(f.hub, hub)
+
+	if f.state == reading || f.state == edited {
+		return
+	}
+
+	f.see(s, as)
+	if f.state == stranded {
+		f.ceiling = tenure.Position{}
+	}
+	f.state = f.state.next(listed)
+}
+
+// listStale accounts for a listing whose checkpoint may be out of date. A reader may still have opened its hub.
+func (f *fence) listStale(hub string) {
+	if f.isNewHub(hub) {
+		f.enterHub(hub, f.reached())
+	}
+}
+
+// isNewHub reports whether a hub is known to differ from the one that the readers have opened.
+func (f *fence) isNewHub(hub string) bool { return !isSameHub(f.hub, hub) }
+
+// reached returns how far the readers have come in their hub, or zero if that is unknown.
+func (f *fence) reached() tenure.Position {
+	if f.written.IsZero() && isSameHub(f.known.Generation(), f.hub) {
+		return f.known
+	}
+
+	return f.written
+}
+
+// enterHub accounts for a listing after the hub was recreated. From here on, checkpoints are stored as the new hub's.
+// If a reader of the old hub wrote its event 41, the next reader would skip the new hub's events up to 41.
+func (f *fence) enterHub(hub string, reached tenure.Position) {
+	isFloorInNewHub := f.floor == f.known && isSameHub(f.floor.Generation(), hub)
+	if !isFloorInNewHub {
+		f.floor = tenure.Position{}
+	}
+
+	f.lowerCeiling(reached)
+	f.written = tenure.Position{}
+	f.hub = hub
+	f.changes++
+	f.state = f.state.next(listedNewHub)
+}
+
+// lowerCeiling notes that a leftover reader may be at a position or beyond. Without a sequence number, it may be
+// anywhere.
+func (f *fence) lowerCeiling(at tenure.Position) {
+	n := max(at.SequenceNumber(), 0)
+	if f.ceiling.IsZero() || n < f.ceiling.SequenceNumber() {
+		f.ceiling = tenure.At(n)
+	}
+}
+
+// admit decides whether a checkpoint may be written. Any rejection tells the program that the checkpoint has changed,
+// so no conflict follows it.
+func (f *fence) admit(at tenure.Position) verdict {
+	v := f.judge(at)
+	if v != admitted {
+		f.reject()
+	}
+
+	return v
+}
+
+func (f *fence) judge(at tenure.Position) verdict {
+	hasNotRestarted := f.state == overtaken || f.state == behind
+
+	switch {
+	case isBefore(at, f.floor):
+		return belowFloor
+	case hasNotRestarted && !f.floor.IsZero() && !areComparable(at, f.floor):
+		return incomparable
+	case f.state == overtaken, f.state == edited, f.jumpsToCeiling(at):
+		return conflicts
+	}
+
+	return admitted
+}
+
+// jumpsToCeiling reports whether a checkpoint may be a leftover reader's, and would skip events if it is. The event
+// that directly follows the stored checkpoint skips none, whoever has read it.
+func (f *fence) jumpsToCeiling(at tenure.Position) bool {
+	if f.ceiling.IsZero() || isBefore(at, f.ceiling) {
+		return false
+	}
+
+	following := int64(0)
+	if areComparable(at, f.known) {
+		following = f.known.SequenceNumber() + 1
+	}
+
+	return !at.HasSequenceNumber() || at.SequenceNumber() > following
+}
+
+// reject accounts for a rejected checkpoint.
+func (f *fence) reject() {
+	f.state = f.state.next(rejected)
+	if f.state != stranded {
+		f.ceiling = tenure.Position{}
+	}
+}
+
+// store accounts for a checkpoint that was admitted when f.changes had the given value, and has now been written.
+func (f *fence) store(at tenure.Position, changes int) {
+	f.writes++
+	if changes != f.changes {
+		return // Its response was slow, and the fence has since seen what replaced it.
+	}
+
+	if !isBefore(at, f.ceiling) {
+		f.ceiling = tenure.Position{}
+	}
+
+	f.hub = cmp.Or(f.hub, at.Generation())
+	f.known = at
+	f.written = at
+	f.state = f.state.next(stored)
+}
+
+// version changes whenever the checkpoint does, as far as the fence knows.
+func (f *fence) version() int { return f.changes + f.writes }
+
+// isSameHub reports whether two generations may be those of the same hub.
+func isSameHub(a, b string) bool { return a == b || a == "" || b == "" }
+
+// areComparable reports whether two positions have an order. Offsets are opaque.
+func areComparable(a, b tenure.Position) bool {
+	return a.HasSequenceNumber() && b.HasSequenceNumber() && isSameHub(a.Generation(), b.Generation())
+}
+
+// isBefore reports whether a is known to precede b.
+func isBefore(a, b tenure.Position) bool {
+	return areComparable(a, b) && a.SequenceNumber() < b.SequenceNumber()
+}

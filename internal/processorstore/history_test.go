@@ -1,0 +1,366 @@
+package processorstore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
+)
+
+// world plays a random history of one partition. It is the model: it knows what the store cannot, namely which reader
+// writes each checkpoint, and where and when that reader started. It checks these rules:
+//
+//  1. A process never writes while another one owns the partition.
+//  2. It never writes below what another process has left, within one hub and since the latest reset.
+//  3. After a reset or a new hub, the reader that wrote a process's latest checkpoint does not make the next reader
+//     skip events, unless the process has had a rejection since, or a new reader has caught up with it.
+//  4. The owner's latest reader is rejected only after the checkpoint has moved back, a reset, or a new hub.
+//  5. Whatever has happened, an owner that reopens the partition after a rejection makes progress.
+type world struct {
+	*testing.T
+
+	ctx    context.Context
+	random *rand.Rand
+	etcd   *etcdsim.Etcd
+	tool   *etcdstore.Store
+	group  tenure.Group
+	log    []string
+
+	processes []*process
+	hub       string
+	epoch     int      // counts the resets and the new hubs
+	writer    *process // of the stored checkpoint; nil for the operator
+	wentBack  bool     // a process has written below its own checkpoint, which it may, and which looks like a reset
+	handover  map[*process]tenure.Position
+}
+
+// process is a program with its store.
+type process struct {
+	*processorstore.Store
+
+	name    string
+	options processorstore.Options
+	lease   *etcdstore.Store
+	readers []*openReader // the last one is the latest
+
+	// For rule 3:
+	lastWriter *openReader // since the store started
+	suspect    *openReader // what lastWriter was when the epoch began, unless its hub was already gone
+	excusedIn  int         // the latest epoch in which the rule no longer applies
+}
+
+// openReader is a reader that the program has not closed.
+type openReader struct {
+	hub   string
+	epoch int   // in which it started
+	at    int64 // the last event that it has handled
+	known int64 // where it started, or its last checkpoint that was stored
+
+	isCurrent bool // no other reader has written or started since
+}
+
+func TestFence_RandomHistories(t *testing.T) {
+	t.Parallel()
+
+	histories, err := strconv.Atoi(os.Getenv("TENURE_HISTORIES"))
+	if err != nil {
+		histories = 300
+	}
+
+	for seed := range uint64(histories) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, seed)
+			t.Cleanup(func() {
+				if t.Failed() {
+					t.Logf("seed %d:\n%s", seed, strings.Join(w.log, "\n"))
+				}
+			})
+
+			// Every third history has no resets and no new hubs, so that rule 4 applies throughout.
+			for range 60 {
+				w.step(seed%3 != 0)
+			}
+			w.requireProgress()
+		})
+	}
+}
+
+func newWorld(t *testing.T, seed uint64) *world {
+	t.Helper()
+	began := time.Now()
+	w := &world{
+		T:        t,
+		ctx:      clock.With(t.Context(), func() time.Duration { return time.Since(began) }),
+		random:   rand.New(rand.NewPCG(seed, 0)),
+		etcd:     etcdsim.New(t, 1),
+		group:    harness.Group(t),
+		hub:      "hub 0",
+		handover: make(map[*process]tenure.Position),
+	}
+	w.tool = w.open()
+
+	for name, options := range []processorstore.Options{
+		{},
+		{ForwardOnly: true, ConfirmRenewals: true},
+		{ForwardOnly: true, ConfirmRenewals: true, UnknownReaders: true},
+	} {
+		options.Stream = func(context.Context, tenure.Group) string { return w.hub }
+		p := &process{name: []string{"library", "child", "sidecar"}[name], options: options}
+		w.start(p)
+		w.processes = append(w.processes, p)
+	}
+
+	return w
+}
+
+func (w *world) open() *etcdstore.Store {
+	client, _ := w.etcd.Client()
+	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
+	require.NoError(w, err)
+	w.Cleanup(func() { require.NoError(w, store.Close(w.ctx)) })
+
+	return store
+}
+
+func (w *world) start(p *process) {
+	p.lease = w.open()
+	p.lastWriter = nil
+	p.suspect = nil
+	p.Store = processorstore.New(p.lease, &p.options)
+}
+
+func (w *world) notef(format string, values ...any) {
+	w.log = append(w.log, fmt.Sprintf(format, values...))
+}
+
+// step does one random thing.
+func (w *world) step(disrupts bool) {
+	p := w.processes[w.random.IntN(len(w.processes))]
+
+	switch n := w.random.IntN(100); {
+	case n < 12:
+		w.claim(p)
+		w.openReader(p)
+
+	case n < 20 && w.owner().OwnerID == p.name:
+		w.claim(p)
+
+	case n < 26:
+		w.notef("%s releases", p.name)
+		_, err := p.Release(w.ctx, p.Owned()...)
+		require.NoError(w, err)
+
+	case n < 34:
+		w.notef("%s lists for another purpose", p.name)
+		w.list(p)
+
+	case n < 37 && p.options.ForwardOnly && w.owner().OwnerID == "":
+		w.notef("%s reads without a claim", p.name)
+		w.openReader(p)
+
+	case n < 39 && p.options.UnknownReaders:
+		w.notef("%s restarts under its readers", p.name)
+		require.NoError(w, p.lease.Close(w.ctx))
+		w.start(p)
+
+		for _, r := range p.readers {
+			r.isCurrent = false
+		}
+
+	case n < 42 && disrupts:
+		w.reset(tenure.At(w.random.Int64N(30)).WithGeneration(w.hub))
+
+	case n < 44 && disrupts:
+		w.beginEpoch()
+		w.hub = fmt.Sprint("hub ", w.epoch)
+		w.notef("the hub is recreated")
+
+	case len(p.readers) > 0:
+		r := p.readers[w.random.IntN(len(p.readers))]
+		isRejected := !w.checkpoint(p, r, 1+w.random.Int64N(4))
+
+		// Some programs ignore a rejection.
+		if isRejected && w.random.IntN(3) > 0 {
+			p.readers = slices.DeleteFunc(p.readers, func(other *openReader) bool { return other == r })
+		}
+	}
+}
+
+// owner returns the partition's ownership, or zero.
+func (w *world) owner() tenure.Ownership {
+	listed, err := w.tool.ListOwnership(w.ctx, w.group)
+	require.NoError(w, err)
+	if len(listed) == 0 {
+		return tenure.Ownership{}
+	}
+
+	return listed[0]
+}
+
+// stored returns the partition's checkpoint, or zero.
+func (w *world) stored() tenure.Position {
+	listed, err := w.tool.ListCheckpoints(w.ctx, w.group)
+	require.NoError(w, err)
+	if len(listed) == 0 {
+		return tenure.Position{}
+	}
+
+	return listed[0].Position
+}
+
+// next returns the first event of the current hub that a new reader would get.
+func (w *world) next() int64 {
+	if at := w.stored(); at.Generation() == w.hub {
+		return at.SequenceNumber() + 1
+	}
+
+	return 0
+}
+
+func (w *world) claim(p *process) {
+	w.notef("%s claims", p.name)
+
+	// A claim without an ETag loses until the store has noticed that its previous one has ended.
+	if w.owner().ETag == "" {
+		require.NoError(w, p.lease.Audit(w.ctx))
+	}
+
+	won, err := p.ClaimOwnership(w.ctx, []tenure.Ownership{
+		{Group: w.group, PartitionID: "0", OwnerID: p.name, ETag: w.owner().ETag},
+	})
+	require.NoError(w, err)
+	require.Len(w, won, 1)
+}
+
+// list returns the event after which a reader starts.
+func (w *world) list(p *process) int64 {
+	listed, err := p.ListCheckpoints(w.ctx, w.group)
+	require.NoError(w, err)
+	if len(listed) == 0 {
+		return -1
+	}
+
+	return listed[0].Position.SequenceNumber()
+}
+
+// openReader opens a reader, and leaves the previous one open.
+func (w *world) openReader(p *process) *openReader {
+	start := w.list(p)
+	require.Equal(w, w.next()-1, start)
+	w.notef("%s opens a reader after %d", p.name, start)
+
+	w.supersede(nil)
+	r := &openReader{hub: w.hub, epoch: w.epoch, at: start, known: start, isCurrent: true}
+	p.readers = append(p.readers[max(len(p.readers)-1, 0):], r)
+
+	return r
+}
+
+// supersede notes that all readers but one have been overtaken.
+func (w *world) supersede(by *openReader) {
+	for _, p := range w.processes {
+		for _, r := range p.readers {
+			r.isCurrent = r.isCurrent && r == by
+		}
+	}
+}
+
+func (w *world) isUndisturbed() bool { return w.epoch == 0 && !w.wentBack }
+
+func (w *world) beginEpoch() {
+	w.epoch++
+	for _, p := range w.processes {
+		p.suspect = nil
+		if p.lastWriter != nil && p.lastWriter.hub == w.hub {
+			p.suspect = p.lastWriter
+		}
+	}
+}
+
+func (w *world) reset(to tenure.Position) {
+	w.notef("an operator resets it to %d", to.SequenceNumber())
+	require.NoError(w, w.tool.SetCheckpoint(w.ctx, tenure.Checkpoint{Group: w.group, PartitionID: "0", Position: to}))
+
+	w.beginEpoch()
+	w.writer = nil
+	clear(w.handover)
+}
+
+// checkpoint lets a reader handle some events and write a checkpoint, and reports whether the store accepts it.
+func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
+	owner := w.owner().OwnerID
+	next := w.next()
+	if w.writer != nil && w.writer != p {
+		w.handover[p] = w.stored()
+	}
+
+	r.at += events
+	err := p.UpdateCheckpoint(w.ctx, tenure.Checkpoint{Group: w.group, PartitionID: "0", Position: tenure.At(r.at)})
+	w.notef("%s writes %d of %s, from a reader of epoch %d in epoch %d: %v", p.name, r.at, r.hub, r.epoch, w.epoch, err)
+
+	if err != nil {
+		require.True(w, errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict), err)
+		require.False(w, owner == p.name && r.isCurrent && w.isUndisturbed(), "rule 4")
+		p.excusedIn = w.epoch
+
+		return false
+	}
+
+	require.Contains(w, []string{"", p.name}, owner, "rule 1")
+
+	stored := w.stored()
+	if left := w.handover[p]; !left.IsZero() && left.Generation() == stored.Generation() {
+		require.GreaterOrEqual(w, r.at, left.SequenceNumber(), "rule 2")
+	}
+
+	skips := r == p.suspect && w.next() > next+1 && (r.hub != w.hub || r.known >= next)
+	require.False(w, skips && p.excusedIn < w.epoch, "rule 3")
+
+	if p.suspect != nil && stored.Generation() == w.hub && r.at >= p.suspect.known {
+		p.excusedIn = w.epoch
+	}
+
+	w.wentBack = w.wentBack || w.next() < next
+	r.known = r.at
+	p.lastWriter = r
+	w.writer = p
+	w.supersede(r)
+
+	return true
+}
+
+// requireProgress checks rule 5.
+func (w *world) requireProgress() {
+	p := w.processes[w.random.IntN(len(w.processes))]
+	w.claim(p)
+	r := w.openReader(p)
+
+	rejections := 0
+	for range 40 {
+		if !w.checkpoint(p, r, 3) {
+			rejections++
+			r = w.openReader(p)
+		}
+	}
+
+	// One may be for a reset that the store has not seen yet, and one for a ceiling.
+	require.LessOrEqual(w, rejections, 2, "rule 5")
+	require.Equal(w, r.at+1, w.next(), "rule 5")
+}
