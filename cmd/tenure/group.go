@@ -129,6 +129,13 @@ func (s *operation) deleteGroup(dryRun bool) error {
 			Do: "Stop them first. If a member is away, wait for its --grace. See: tenure member list " +
 				inspect.Quoted(s.group.String())}
 	}
+	if n := inspect.New(snapshot).Summary.Unclaimed; n > 0 {
+		return &problem.Error{
+			What: fmt.Sprintf("%v is in use: SDK clients read %s without a claim", s.group,
+				screen.Count(n, "partition", "partitions")),
+			Do: "Stop them first. See: tenure partition list " + inspect.Quoted(s.group.String()),
+		}
+	}
 	skipped, err := s.store.ListSkipped(s.bounded, s.group)
 	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) { // ListForeign returns corrupt records.
 		return fmt.Errorf("read the records of skipped events: %w", err)

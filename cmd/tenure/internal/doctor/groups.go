@@ -55,7 +55,11 @@ func (e *examination) groups(ctx context.Context) {
 		if sum.Clients > 0 {
 			owners = screen.Count(sum.Members+sum.Clients, "owner", "owners")
 		}
-		text := fmt.Sprintf("%d partitions, %d owned, by %s", sum.Partitions, sum.Owned, owners)
+		partitions := screen.Count(sum.Partitions, "partition", "partitions")
+		text := fmt.Sprintf("%s, %d owned, by %s", partitions, sum.Owned, owners)
+		if sum.Unclaimed > 0 {
+			text = fmt.Sprintf("%s, %d owned, %d read without a claim", partitions, sum.Owned, sum.Unclaimed)
+		}
 		if sum.Job {
 			text = sum.Progress()
 		}

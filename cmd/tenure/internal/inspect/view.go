@@ -112,7 +112,12 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	switch {
 	case present == 0 && clients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",
-			Do: "With balanced load balancing, each client claims one partition every 10 to 30 s by default."}
+			Do: "With balanced load balancing, each client claims one partition every 10 to 30 s by default. If it stays " +
+				"unowned, the logs of the clients' tenure serve show why."}
+	case present == 0 && readsUnclaimed(s):
+		return Finding{Severity: Note, What: "no running SDK client has written its checkpoint",
+			Do: "A client that reads a fixed partition shows up with its first checkpoint. If the partition has events, " +
+				"start its process."}
 	case present == 0 && isJob(s):
 		return Finding{Severity: Warning, What: "the job has no members",
 			Do: "Run the job again. It continues with the parts that are left."}
@@ -129,6 +134,17 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 			fmt.Sprintf("and the other %d members are not available either", present-maxNamed))
 	}
 	return Finding{Severity: Problem, What: strings.Join(unavailable, ", "), Do: see}
+}
+
+// readsUnclaimed reports whether an SDK client reads a partition of the group without claiming it.
+func readsUnclaimed(s *groups.Snapshot) bool {
+	for _, processor := range s.Processors {
+		if len(processor.Unclaimed) > 0 {
+			return true
+		}
+	}
+
+	return false
 }
 
 // Partitions returns the partitions of a group.

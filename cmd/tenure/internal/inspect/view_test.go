@@ -339,3 +339,46 @@ func TestAHealthyPartitionNeedsNoReason(t *testing.T) {
 	v := New(&groups.Snapshot{Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a", Reason: "b has stopped"}}})
 	require.Equal(t, []string{"PARTITION", "OWNER"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
 }
+
+// Each process reads one fixed partition, and never claims it.
+func TestView_PartitionsReadWithoutClaims(t *testing.T) {
+	t.Parallel()
+	s := &groups.Snapshot{
+		Checkpoints: map[string]tenure.Checkpoint{"0": {}, "1": {}},
+		Processors: map[string]record.Processor{
+			"a": {Host: "web-0", Unclaimed: []string{"0"}},
+			"b": {Host: "web-1", Unclaimed: []string{"1"}},
+		},
+	}
+
+	v := New(s)
+	require.Equal(t, "2 read without a claim, 2 SDK clients", v.Summary.Notes())
+	require.Equal(t, "no claim", v.Partitions[1].State)
+	require.False(t, v.Summary.NeedsAttention)
+	require.Empty(t, v.Findings(v, time.Now()))
+
+	delete(s.Processors, "b")
+	v = New(s)
+	require.Equal(t, "1 unowned, 1 read without a claim, 1 SDK client", v.Summary.Notes())
+	require.Equal(t, "partition 1 is unowned: no running SDK client has written its checkpoint",
+		v.Findings(v, time.Now())[0].What)
+}
+
+func TestView_OverdueOwnership(t *testing.T) {
+	t.Parallel()
+	owned := tenure.Ownership{OwnerID: "sdk", ETag: "7"}
+	s := &groups.Snapshot{
+		Ownerships: map[string]tenure.Ownership{"hung": owned, "long round": owned, "renewed since": owned},
+		Processors: map[string]record.Processor{"a": {Overdue: map[string]record.Overdue{
+			"hung":          {ETag: "7", Seconds: 300},
+			"long round":    {ETag: "7", Seconds: 100},
+			"renewed since": {ETag: "6", Seconds: 300},
+		}}},
+	}
+
+	v := New(s)
+	findings := v.Findings(v, time.Now())
+	require.Len(t, findings, 1)
+	require.Equal(t, Warning, findings[0].Severity)
+	require.Equal(t, "partition hung is overdue: its owner has not renewed it for 5m00s", findings[0].What)
+}
