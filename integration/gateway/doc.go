@@ -13,6 +13,7 @@
 //	INTERVAL                          seconds between two rounds of balancing
 //	EXPIRATION                        seconds after which an ownership is considered expired
 //	HOLD                              a file; while it exists, handlers wait between an event and its checkpoint
+//	ONE_PER_ROUND                     if set, Java uses the strategy BALANCED
 //
 // Unless a test says otherwise, rounds take 2 s and ownerships expire after an hour, so a takeover is due to the
 // gateway. The consumers write a checkpoint after each event, and let the handler fail if that fails. SIGTERM stops

@@ -32,7 +32,8 @@ func (f *fleet) startPair(of client) pair {
 	p := pair{victim: f.serve("victim", of), partition: "0"}
 	p.victim.awaitEvent("checkpointed", 9)
 
-	p.survivor = f.serve("survivor", of)
+	// A greedy Java process balances again before it has the result of its first claim, and may then take both.
+	p.survivor = f.serve("survivor", of, "ONE_PER_ROUND=1")
 	taken := p.survivor.awaitReport("its partition", 0, func(r report) bool { return r.Kind == "opened" })
 	if taken.Partition == "0" {
 		p.partition = "1"

@@ -1,6 +1,7 @@
 import com.azure.messaging.eventhubs.EventData;
 import com.azure.messaging.eventhubs.EventProcessorClient;
 import com.azure.messaging.eventhubs.EventProcessorClientBuilder;
+import com.azure.messaging.eventhubs.LoadBalancingStrategy;
 import com.azure.messaging.eventhubs.checkpointstore.blob.BlobCheckpointStore;
 import com.azure.messaging.eventhubs.models.EventContext;
 import com.azure.messaging.eventhubs.models.EventPosition;
@@ -48,6 +49,9 @@ public final class Consumer {
                 "partition " + context.getPartitionContext().getPartitionId() + ": " + context.getThrowable()));
         if (System.getenv("START").equals("earliest")) {
             builder.initialPartitionEventPosition(partition -> EventPosition.earliest());
+        }
+        if (System.getenv("ONE_PER_ROUND") != null) {
+            builder.loadBalancingStrategy(LoadBalancingStrategy.BALANCED);
         }
         return builder;
     }
