@@ -135,6 +135,36 @@ func TestReconnect_ReaderWithoutClaimNoticesReset(t *testing.T) {
 	})
 }
 
+// A program's rounds are longer than its session timeout, and it has no events, so it makes no calls in between.
+func TestSession_OutlastsLongRound(t *testing.T) {
+	t.Parallel()
+	tool := tenuretest.Command(t)
+	endpoints := etcdtest.Start(t).Endpoints()
+
+	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
+		const timeout = 5 * time.Second
+		options := map[string]any{"endpoints": endpoints, "session_timeout": timeout.Seconds()}
+		if arguments[0] == "bridge.mjs" {
+			options = map[string]any{"endpoints": endpoints, "sessionTimeout": timeout.Milliseconds()}
+		}
+		owner := startBridge(t, tool, program, arguments...).open(t, options)
+		other := startBridge(t, tool, program, arguments...).open(t, map[string]any{"endpoints": endpoints})
+
+		group := tenure.NewGroup("hub", t.Name())
+		won, err := owner.ClaimOwnership(t.Context(), []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "a"}})
+		require.NoError(t, err)
+		require.Len(t, won, 1)
+
+		var listed []tenure.Ownership
+		require.Eventually(t, func() bool {
+			listed, err = other.ListOwnership(t.Context(), group)
+			return err != nil || len(listed) == 0 || time.Since(listed[0].LastModifiedTime) > 2*timeout
+		}, awaitTimeout, 100*time.Millisecond)
+		require.NoError(t, err)
+		require.Len(t, listed, 1, "the ownership must age, and not end with the session")
+	})
+}
+
 // lastProcessID returns the last process ID in a file.
 func lastProcessID(t *testing.T, file string) int {
 	t.Helper()

@@ -86,6 +86,7 @@ class Connection:
     def __init__(self, options: Options) -> None:
         _CONNECTIONS.add(self)
         self.error: Optional[TenureError] = None
+        self.ended = threading.Event()  # set together with error
         self._outgoing: "queue.SimpleQueue[Optional[bytes]]" = queue.SimpleQueue()
         self._lock = threading.Lock()
         self._pending: Dict[int, "Future[Any]"] = {}
@@ -205,6 +206,7 @@ class Connection:
         with self._lock:
             self.error = self.error or error
             pending, self._pending = self._pending, {}
+        self.ended.set()
         self._outgoing.put(None)
         for future in pending.values():
             if future.set_running_or_notify_cancel():

@@ -2,6 +2,7 @@
 
 import os
 import ssl
+import threading
 import time
 from typing import Any, Callable, Coroutine, Dict, Iterable, List, Optional, Sequence, TypeVar, Union
 
@@ -33,6 +34,19 @@ def _from_ownerships(result: Record) -> List[Record]:
         age = ownership.pop("age_ms") / 1000
         listed.append({**ownership, "last_modified_time": now - age})
     return listed
+
+
+def _keep_alive(connection: Connection, session_timeout: float) -> None:
+    """Sends pings until the connection ends.
+
+    An idle client calls the store only once per round, which may be longer than the session timeout. If the client
+    hangs instead, its ownerships age, and the other clients take them over.
+    """
+    try:
+        while not connection.ended.wait(session_timeout / 4):
+            wait(connection, "ping", {}, session_timeout)
+    except TenureError:
+        pass  # The next call opens a new connection.
 
 
 class Store:
@@ -163,12 +177,13 @@ class TenureCheckpointStore(Store, CheckpointStore):
         change.
     :keyword namespace: The namespace to use in etcd. Defaults to the host that the client connects to.
     :keyword timeout: The timeout of a call in seconds. Defaults to 10.
-    :keyword session_timeout: If the process does not call the store for this many seconds, it loses its partitions.
-        The client calls it at least once per load_balancing_interval. Defaults to 60.
+    :keyword session_timeout: If the process is paused or cut off from the service for this many seconds, it loses its
+        partitions. Defaults to 60.
     """
 
     _language = "Python"
     _session_timeout = 60
+    _pinged: Optional[Connection] = None
 
     def __enter__(self) -> "TenureCheckpointStore":
         return self
@@ -181,7 +196,15 @@ class TenureCheckpointStore(Store, CheckpointStore):
         self._session.close()
 
     async def _connect(self, deadline: float) -> Connection:
-        return self._session.connection() or self._session.connect(deadline)
+        connection = self._session.connection() or self._session.connect(deadline)
+
+        # If two threads get here together, the connection is pinged twice as often, which does no harm.
+        if connection is not self._pinged:
+            self._pinged = connection
+            arguments = (connection, self._session.granted_timeout)
+            threading.Thread(target=_keep_alive, args=arguments, name="tenure-ping", daemon=True).start()
+
+        return connection
 
     async def _request(self, connection: Connection, method: str, params: Record, timeout: float) -> Any:
         return wait(connection, method, params, timeout)
