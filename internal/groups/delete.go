@@ -85,7 +85,12 @@ func (s *Snapshot) isInUse() bool {
 			return true
 		}
 	}
-	return len(s.Members)+len(s.Graces)+len(s.Processors) > 0
+	for _, p := range s.Processors {
+		if len(p.Unclaimed) > 0 {
+			return true
+		}
+	}
+	return len(s.Members)+len(s.Graces) > 0
 }
 
 // DeleteOwnerships takes partitions away from their owners. Members notice immediately. It skips ownerships that have

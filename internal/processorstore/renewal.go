@@ -177,6 +177,8 @@ func (p *Store) report() {
 			}
 
 			if err := p.writeReport(ctx, p.session.Keys.Key(group, record.KindProcessor, name), want); err != nil {
+				// It may have been written anyway. No statement equals this one, so the next report writes or deletes it.
+				written[group] = reported{value: "unknown"}
 				p.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
 				continue
 			}
