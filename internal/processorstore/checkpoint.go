@@ -66,7 +66,7 @@ func (p *Store) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenur
 	if g.absent == nil {
 		g.absent = &fence{}
 	}
-	g.absent.list(sighting{}, foundEdit, hub)
+	g.absent.list(sighting{}, hub)
 
 	return checkpoints, nil
 }
@@ -175,8 +175,7 @@ func (p *Store) list(g *group, id string, s sighting, hub string, before map[str
 		r.fence.lowerCeiling(tenure.Position{})
 	}
 
-	// The record does not show whether an owner or a tool wrote it.
-	r.fence.list(s, foundOwners, hub)
+	r.fence.list(s, hub)
 	if p.mayRewind(r) && r.fence.state == starting {
 		r.fence.floor = tenure.Position{}
 	}

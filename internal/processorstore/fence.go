@@ -140,11 +140,12 @@ func (f *fence) see(s sighting, as input) {
 	f.state = f.state.next(as)
 }
 
-// list accounts for a listing, after which a new reader may start at the checkpoint in the given hub. as is for see.
-func (f *fence) list(s sighting, as input, hub string) {
+// list accounts for a listing, after which a new reader may start at the checkpoint in the given hub. The record does
+// not show whether an owner or a tool wrote it, so it counts as an owner's.
+func (f *fence) list(s sighting, hub string) {
 	if f.isNewHub(hub) {
 		reached := f.reached()
-		f.see(s, as)
+		f.see(s, foundOwners)
 		f.enterHub(hub, reached)
 		return
 	}
@@ -154,7 +155,7 @@ func (f *fence) list(s sighting, as input, hub string) {
 		return
 	}
 
-	f.see(s, as)
+	f.see(s, foundOwners)
 	if f.state == stranded {
 		f.ceiling = tenure.Position{}
 	}

@@ -7,6 +7,7 @@
 //
 //	ownership.go    listing, claiming and releasing
 //	renewal.go      the ages of ownerships, by which the SDKs decide that an owner hangs
+//	report.go       the record in which the process states overdue ownerships to others
 //	checkpoint.go   listing and writing checkpoints
 //	fence.go        the state machine that admits or rejects each checkpoint
 //	start.go        checkpoints at which a Processor cannot start, and first checkpoints

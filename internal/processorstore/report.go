@@ -1,0 +1,186 @@
+package processorstore
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/lease"
+)
+
+const (
+	// reportInterval is how often the store compares its records with what it has to state.
+	reportInterval = time.Second
+
+	// maxAgeStep is the longest time for which a stated age stays the same.
+	maxAgeStep = 30 * time.Second
+
+	// resumeAfter is how long after a lost lease the store claims the partitions that the Processor has not renewed.
+	// Package etcdstore would release them after a minute, which may be less than a round.
+	resumeAfter = 30 * time.Second
+)
+
+// statedSeconds rounds an age up to a value that holds until a later report replaces it, so that no Processor sees an
+// ownership expire later than on Blob storage. The steps grow with the age, so a long hang costs few writes.
+func statedSeconds(age time.Duration) int64 {
+	stated := minPatience
+	for stated < age+reportInterval {
+		stated += min(max(stated/30, time.Second), maxAgeStep).Truncate(time.Second)
+	}
+
+	return int64(stated / time.Second)
+}
+
+// reported is a group's processor record as the store has written it.
+type reported struct {
+	value string
+	term  *lease.Term
+}
+
+// report keeps the process's processor records up to date, until the store is closed.
+func (p *Store) report() {
+	ctx := p.session.Context()
+	name := p.session.NewID()
+	written := make(map[tenure.Group]reported)
+
+	ticker := time.NewTicker(reportInterval)
+	defer ticker.Stop()
+
+	var current *lease.Term
+	var currentSince time.Time
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+
+		// The store is closing, or has no lease to attach a record to.
+		term, err := p.session.Term(ctx)
+		if err != nil {
+			continue
+		}
+
+		if term != current {
+			current = term
+			currentSince = time.Now()
+		}
+		if time.Since(currentSince) >= resumeAfter {
+			p.claimEnded(ctx, term, currentSince)
+		}
+
+		for group, statement := range p.statements() {
+			var want reported
+			if len(statement.Overdue)+len(statement.Unclaimed) > 0 {
+				want = reported{string(record.Encode(statement)), term}
+			}
+			if want == written[group] {
+				continue
+			}
+
+			if err := p.writeReport(ctx, p.session.Keys.Key(group, record.KindProcessor, name), want); err != nil {
+				// It may have been written anyway. No statement equals this one, so the next report writes or deletes it.
+				written[group] = reported{value: "unknown"}
+				p.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
+				continue
+			}
+			written[group] = want
+
+			p.releaseForMembers(ctx, group, statement)
+		}
+	}
+}
+
+// claimEnded claims the partitions whose claims have ended before a term, as if they had been renewed when it began.
+func (p *Store) claimEnded(ctx context.Context, term *lease.Term, began time.Time) {
+	ended := make(map[*reader]*etcdstore.Claim)
+
+	p.mu.Lock()
+	for _, g := range p.groups {
+		for _, r := range g.readers {
+			if own := &r.ownership; own.isKept() && own.claim.Err() != nil {
+				ended[r] = own.claim
+			}
+		}
+	}
+	p.mu.Unlock()
+
+	for r, claim := range ended {
+		if term.Err() == nil {
+			_, _ = p.claimAgain(ctx, r, claim, began) // After an error, the next report tries again.
+		}
+	}
+}
+
+// statements returns what the process has to state in each group.
+func (p *Store) statements() map[tenure.Group]record.Processor {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	statements := make(map[tenure.Group]record.Processor, len(p.groups))
+	for name, g := range p.groups {
+		statement := record.Processor{Host: p.options.Host, Overdue: make(map[string]record.Overdue)}
+		for id, r := range g.readers {
+			if r.readsUnclaimed {
+				statement.Unclaimed = append(statement.Unclaimed, id)
+			}
+
+			if own := &r.ownership; own.isOverdue() && own.isKept() && own.claim.Err() == nil {
+				statement.Overdue[id] = record.Overdue{
+					ETag:    own.claim.Record().ETag,
+					Seconds: statedSeconds(time.Since(own.renewedAt)),
+				}
+			}
+		}
+
+		slices.Sort(statement.Unclaimed)
+		statements[name] = statement
+	}
+
+	return statements
+}
+
+// writeReport writes a processor record, or deletes it if r is zero. It needs no compare: if a late copy restores an
+// older value, that names ownerships which have since been rewritten, or ages which the next step replaces.
+func (p *Store) writeReport(ctx context.Context, key string, r reported) error {
+	op := clientv3.OpDelete(key)
+	if r.term != nil {
+		op = clientv3.OpPut(key, r.value, clientv3.WithLease(r.term.ID()))
+	}
+
+	_, err := p.session.Txn.Commit(ctx, nil, []clientv3.Op{op}, nil)
+
+	return err
+}
+
+// releaseForMembers releases the partitions that are older than [record.HungAfter], if the group has members. They have
+// no expiration interval, and take only their share from a Processor, so they would never read the rest.
+func (p *Store) releaseForMembers(ctx context.Context, group tenure.Group, statement record.Processor) {
+	var hung []tenure.Ownership
+	for id, overdue := range statement.Overdue {
+		if overdue.Age() > record.HungAfter {
+			hung = append(hung, tenure.Ownership{Group: group, PartitionID: id, ETag: overdue.ETag})
+		}
+	}
+	if len(hung) == 0 {
+		return
+	}
+
+	// After an error, the next report tries again.
+	prefix := p.session.Keys.Key(group, record.KindMember, "")
+	members, err := p.session.Txn.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil || members.Count == 0 {
+		return
+	}
+
+	if released, err := p.Release(ctx, hung...); released > 0 {
+		p.session.Log.Warn("client stopped renewing partitions, released them for the group's members",
+			zap.Stringer("group", group), zap.Int("partitions", released), zap.Error(err))
+	}
+}
