@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -85,9 +86,15 @@ var installJavaScript = sync.OnceValues(func() ([]string, error) {
 })
 
 var installJava = sync.OnceValues(func() ([]string, error) {
-	dir, err := build.InBin("java-consumer", func(_, dir string) error {
+	return buildJava("testdata/java", "Consumer.java", "Usages.java")
+})
+
+// buildJava compiles the sources in a directory with a pom.xml, and returns the command line without the main class.
+// The directory is on the class path, because Spring looks for its properties files there.
+func buildJava(project string, sources ...string) ([]string, error) {
+	dir, err := build.InBin(filepath.Base(project)+"-consumer", func(_, dir string) error {
 		libraries := filepath.Join(dir, "lib")
-		err := unlessUnchanged("testdata/java/pom.xml", dir, func(pom string) error {
+		err := unlessUnchanged(filepath.Join(project, "pom.xml"), dir, func(pom string) error {
 			if err := os.RemoveAll(dir); err != nil {
 				return err
 			}
@@ -98,20 +105,27 @@ var installJava = sync.OnceValues(func() ([]string, error) {
 			return err
 		}
 
-		const consumer, usages = "testdata/java/Consumer.java", "testdata/java/Usages.java"
-		compile := func(string) error {
-			classes := filepath.Join(dir, "classes")
-			return run("javac", "-cp", filepath.Join(libraries, "*"), "-d", classes, consumer, usages)
+		args := []string{"-proc:none", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes")}
+		for _, source := range sources {
+			args = append(args, filepath.Join(project, source))
 		}
-		if err := unlessUnchanged(consumer, dir, compile); err != nil {
-			return err
+
+		compile := func(string) error { return run("javac", args...) }
+		for _, source := range sources {
+			if err := unlessUnchanged(filepath.Join(project, source), dir, compile); err != nil {
+				return err
+			}
 		}
-		return unlessUnchanged(usages, dir, compile)
+
+		return nil
 	})
-	classPath := filepath.Join(dir, "classes") + string(os.PathListSeparator) + filepath.Join(dir, "lib", "*")
+
+	classPath := strings.Join([]string{filepath.Join(dir, "classes"), project, filepath.Join(dir, "lib", "*")},
+		string(os.PathListSeparator))
+
 	// The flags minimize the CPU time of a short run.
 	return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", classPath}, err
-})
+}
 
 // unlessUnchanged builds from a file unless dir has a copy of it, which it writes after a successful build.
 func unlessUnchanged(file, dir string, buildFrom func(file string) error) error {

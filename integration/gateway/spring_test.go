@@ -4,7 +4,6 @@ package gateway
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -81,30 +79,6 @@ func springCommand(t *testing.T, page string) []string {
 }
 
 var installSpring = sync.OnceValues(func() ([]string, error) {
-	dir, err := build.InBin("spring-consumer", func(_, dir string) error {
-		libraries := filepath.Join(dir, "lib")
-		err := unlessUnchanged("testdata/spring/pom.xml", dir, func(pom string) error {
-			if err := os.RemoveAll(dir); err != nil {
-				return err
-			}
-			return run("mvn", "--batch-mode", "--quiet", "--file", pom, "dependency:copy-dependencies",
-				"-DoutputDirectory="+libraries)
-		})
-		if err != nil {
-			return err
-		}
-
-		return unlessUnchanged("testdata/spring/Application.java", dir, func(source string) error {
-			return run("javac", "-proc:none", "-cp", filepath.Join(libraries, "*"), "-d", filepath.Join(dir, "classes"), source)
-		})
-	})
-
-	// Spring finds the properties files on the class path.
-	classPath := strings.Join([]string{filepath.Join(dir, "classes"), "testdata/spring", filepath.Join(dir, "lib", "*")},
-		string(os.PathListSeparator))
-
-	// The flags minimize the CPU time of a short run.
-	return []string{
-		"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp", classPath, "billing.Application",
-	}, err
+	java, err := buildJava("testdata/spring", "Application.java")
+	return append(java, "billing.Application"), err
 })
