@@ -36,7 +36,7 @@
 //     the same way.
 //   - An error from SetCheckpoint is returned to the program. After [tenure.ErrOwnershipLost], close the partition's
 //     client. [tenure.ErrCheckpointConflict] is returned once if another client, such as an operator's tool, wrote the
-//     checkpoint, or if the event hub was recreated. Close the partition's client then too.
+//     checkpoint, or if this one may come from a reader of a deleted event hub. Close the partition's client then too.
 //
 // # Guarantees
 //

@@ -19,7 +19,7 @@ import (
 //	forward by another owner    move it back, and repeat events     a floor, until another writer moves it
 //	back, or to a new hub       move it forward, and skip events    a ceiling, until it is reached or reported
 //
-// A fence does no I/O and has no lock. Its zero value is that of a partition without a checkpoint or a reader.
+// A fence does no I/O and has no lock. Its zero value represents a partition without a checkpoint or a reader.
 type fence struct {
 	state state
 
@@ -232,7 +232,7 @@ func (f *fence) judge(at tenure.Position) verdict {
 }
 
 // jumpsToCeiling reports whether a checkpoint may be a leftover reader's, and would skip events if it is. The event
-// that directly follows the stored checkpoint skips none, whoever has read it.
+// that directly follows the stored checkpoint skips none, regardless of the reader.
 func (f *fence) jumpsToCeiling(at tenure.Position) bool {
 	if f.ceiling.IsZero() || isBefore(at, f.ceiling) {
 		return false
@@ -274,7 +274,7 @@ func (f *fence) store(at tenure.Position, changes int) {
 // version changes whenever the checkpoint does, as far as the fence knows.
 func (f *fence) version() int { return f.changes + f.writes }
 
-// isSameHub reports whether two generations may be those of the same hub.
+// isSameHub reports whether two generations may identify the same hub.
 func isSameHub(a, b string) bool { return a == b || a == "" || b == "" }
 
 // areComparable reports whether two positions have an order. Offsets are opaque.

@@ -57,7 +57,7 @@ func (o *ownership) matches(etag string) bool {
 	return o.claim != nil && ok && revision >= o.returned
 }
 
-// isReplacedBy reports whether an ETag is that of another owner's later record, which the store has yet to notice.
+// isReplacedBy reports whether an ETag belongs to another owner's later record, which the store has yet to notice.
 func (o *ownership) isReplacedBy(etag string) bool {
 	revision, _ := record.ParseETag(etag)
 	return o.claim.Err() == nil && revision > o.claim.FencingToken()

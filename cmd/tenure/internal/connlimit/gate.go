@@ -87,7 +87,7 @@ func (g *gate) Close() error {
 	err := g.Listener.Close()
 	g.stop()
 
-	return err //nolint:wrapcheck // It is a net.Listener.
+	return err //nolint:wrapcheck // A net.Listener passes on the errors of the one that it wraps.
 }
 
 func (g *gate) run(ctx context.Context) {
@@ -96,7 +96,7 @@ func (g *gate) run(ctx context.Context) {
 	// An evicted connection keeps its memory until its goroutine has run, so a flood must not get ahead of those.
 	var waiters errgroup.Group
 	waiters.SetLimit(g.config.MaxWaiting + 1)
-	defer waiters.Wait() //nolint:errcheck // They return no errors.
+	defer waiters.Wait() //nolint:errcheck // The waiters always return nil.
 
 	for ctx.Err() == nil {
 		conn, err := g.Listener.Accept()
@@ -140,7 +140,7 @@ func (g *gate) readHeader(from io.Reader, data []byte) ([]byte, error) {
 		data = slices.Grow(data, min(usualHeader, g.config.MaxHeaderBytes-len(data)))
 		n, err := from.Read(data[len(data):min(cap(data), g.config.MaxHeaderBytes)])
 		if err != nil {
-			return data, err //nolint:wrapcheck // It is only compared.
+			return data, err //nolint:wrapcheck // The callers only classify the error, and never report it.
 		}
 
 		searchFrom := max(0, len(data)-len(endOfHeader))
@@ -158,7 +158,7 @@ func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
 	var refusal *http.Response
 	switch {
 	case err == nil:
-		refusal = g.check(header) //nolint:bodyclose // Write closes it.
+		refusal = g.check(header) //nolint:bodyclose // refusal.Write closes the body.
 	case errors.Is(err, errHeaderTooLong):
 		refusal = &http.Response{StatusCode: http.StatusRequestHeaderFieldsTooLarge}
 	default:
@@ -243,7 +243,7 @@ type admitted struct {
 
 func (c *admitted) Read(p []byte) (int, error) {
 	if len(c.unread) == 0 {
-		return c.Conn.Read(p) //nolint:wrapcheck // It is a net.Conn.
+		return c.Conn.Read(p) //nolint:wrapcheck // net/http compares the error with io.EOF.
 	}
 
 	n := copy(p, c.unread)

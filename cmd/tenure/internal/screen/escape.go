@@ -53,7 +53,7 @@ type escaping struct{ w io.Writer }
 
 func (e escaping) Write(text []byte) (int, error) {
 	if _, err := e.w.Write(Escape(text)); err != nil {
-		return 0, err //nolint:wrapcheck // It is an io.Writer.
+		return 0, err //nolint:wrapcheck // Callers must see the underlying writer's error.
 	}
 
 	return len(text), nil

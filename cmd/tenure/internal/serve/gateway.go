@@ -295,7 +295,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// authenticate returns the response to a request that does not prove that its sender has the key, or nil.
+// authenticate checks a request's signature and date. It returns the error response, or nil if both are valid.
 func (g *gateway) authenticate(r *http.Request) *blobapi.Error {
 	if err := blobapi.CheckSignature(r, g.options.Key); err != nil {
 		return g.fail(r, &blobapi.Request{}, err)
