@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // payment is the start of a worker that prints its process id and that of its guard. It then waits until the test
@@ -163,7 +165,11 @@ if [ "$TENURE_WORKER_PARTITION" = 0 ] && mkdir "$BEATS/tried" 2>/dev/null; then
 fi`
 	r := f.runJob(login+payment, "--max-attempts", "3")
 	r.awaitPayment() // of part 1, so part 0 has failed
-	require.Contains(t, f.operate("partition list orders/billing").stdout, "the worker failed: wrong password")
+
+	// Part 1 may start before the member has released part 0, which is listed as running until then.
+	require.Eventually(t, func() bool {
+		return strings.Contains(f.operate("partition list orders/billing").stdout, "the worker failed: wrong password")
+	}, harness.Timeout, 10*time.Millisecond)
 
 	require.Contains(t, f.operate("partition retry orders/billing 1").stderr, "are not delayed: 1")
 	require.Equal(t, "partition 0 is retried\n", f.operate("partition retry orders/billing 0").stdout)
