@@ -97,9 +97,14 @@ func startPrintingWith(t *testing.T, to io.Writer, checkpointCount int) *printTe
 	return p
 }
 
-// write appends lines to the file.
+// write appends lines to the file. The printer sees all of them or none.
 func (p *printTest) write(lines int) {
 	p.t.Helper()
+
+	// A write of several pages is not atomic. If the printer read the first page by itself, it would print other chunks,
+	// and checkpoint other lines. Once it sleeps, virtual time cannot wake it until this function has returned.
+	synctest.Wait()
+
 	file, err := os.OpenFile(p.path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(p.t, err)
 	_, err = file.WriteString(strings.Repeat("line\n", lines))
