@@ -160,23 +160,39 @@ func retry[T any](
 	if ctx.Err() != nil {
 		return zero, context.Cause(ctx)
 	}
-	wait, first := NewBackoff(), time.Now()
-	for timeout := c.timeout() + extraTimeout; ; timeout += timeout / 2 {
-		response, err := attempt(ctx, c, min(timeout, MaxAttemptTimeout), request)
+
+	wait := NewBackoff()
+	first := time.Now()
+	timeout := min(c.timeout()+extraTimeout, MaxAttemptTimeout)
+	var last error
+	for {
+		response, err := attempt(ctx, c, timeout, request)
 		if err == nil && time.Since(first) >= warnInterval {
 			c.recovered()
 		}
 		if err == nil || errors.Is(err, errClientClosed) {
 			return response, err
 		}
+
 		err = etcderr.Classify(err)
 		if ctx.Err() == nil && !etcderr.Transient(err) {
 			return zero, err
 		}
-		c.warnIfFailing(time.Since(first), err)
-		if wait.Wait(ctx) != nil {
-			return zero, fmt.Errorf("%w (last failure: %w)", context.Cause(ctx), err)
+
+		// If etcd is out of space and the caller gives up during an attempt, that attempt fails with the caller's error.
+		// It must not replace what etcd has responded before.
+		isInterrupted := ctx.Err() != nil && errors.Is(err, ctx.Err())
+		if last == nil || !isInterrupted {
+			last = err
 		}
+		if !isInterrupted {
+			c.warnIfFailing(time.Since(first), err)
+		}
+
+		if wait.Wait(ctx) != nil {
+			return zero, fmt.Errorf("%w (last failure: %w)", context.Cause(ctx), last)
+		}
+		timeout = min(timeout+timeout/2, MaxAttemptTimeout)
 	}
 }
 
