@@ -177,6 +177,8 @@ lease. When [Keeper.Term] returns a term, reclaiming is complete.
     trust expired, and the last renewal failed with this error. etcd continues to renew leases while its NOSPACE alarm
     is raised, so the alarm alone does not end a term. It does not grant leases, though: a term lost for another reason
     is not replaced until there is space.
+  - [tenure.ErrUnreachable], with the text of [Keeper.Starvation]: trust expired without a response while this process
+    was starved of CPU or paused.
   - [tenure.ErrLeaseGone]: etcd reported that the lease does not exist.
   - [ErrClusterChanged]: a response had a different cluster ID, or a linearizable response had a lower revision than
     one received before its request was sent. The endpoints lead to another cluster, or this one was restored from a

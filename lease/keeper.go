@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 // Backoff between attempts to grant a lease.
@@ -42,6 +43,7 @@ type Keeper struct {
 	now     func() time.Duration
 	cluster cluster
 	meters  meters
+	cpu     starvation.Meter
 
 	stop    context.CancelFunc
 	stopped chan struct{}       // closed when all goroutines have returned
@@ -110,6 +112,11 @@ func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Dur
 	go func() {
 		defer close(k.stopped)
 		defer e.close()
+
+		var measuring sync.WaitGroup
+		defer measuring.Wait()
+		measuring.Go(func() { k.cpu.Run(running, first.ttl) })
+
 		k.run(running, first)
 	}()
 	return k, nil
@@ -159,6 +166,11 @@ func (k *Keeper) Err() error {
 	_, _, err := k.trusted()
 	return err
 }
+
+// Starvation returns an error if this process has recently waited for a CPU for so long that renewals may be late: its
+// run queue is long, or it was throttled or paused. The error states what was measured and what to do. It implies
+// nothing about etcd, which may have failed as well.
+func (k *Keeper) Starvation() error { return k.cpu.Err() }
 
 // trusted returns the trusted term, or the reason there is none. The channel is closed when that may have changed.
 func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
@@ -344,7 +356,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	sent := k.now()
 	granted, err := k.etcd.grant(ctx, k.ttl)
 	if err != nil {
-		return nil, err
+		return nil, starvation.Explain(err, k.Starvation)
 	}
 	if granted.GetHeader().GetClusterId() == 0 {
 		return nil, errKine
@@ -356,7 +368,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.mu.Unlock()
 	k.meters.Granted.Inc()
 	k.log.Info("lease granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
-	t := newTerm(id, ttl, sent, k.now)
+	t := newTerm(id, ttl, sent, k.now, k.Starvation)
 	t.grantDuration = took
 	k.cluster.forgetRaftTerm() // Only the Raft term of this response and later ones matter for the new lease.
 	if t.clusterErr = k.cluster.observe(granted.GetHeader(), true, before); t.clusterErr != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/metrics"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 // meters are the keeper's metrics.
@@ -28,6 +29,8 @@ func (m *meters) countLoss(err error) {
 		reason = "permission_denied"
 	case errors.Is(err, tenure.ErrNoLeader):
 		reason = "no_leader"
+	case errors.As(err, new(*starvation.Error)):
+		reason = "starved"
 	}
 	m.Lost.WithLabelValues(reason).Inc()
 }

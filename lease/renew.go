@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 const (
@@ -59,6 +60,9 @@ type renewer struct {
 
 	// lastDuration is the duration of the latest confirmed renewal.
 	lastDuration time.Duration
+
+	// warnedLate is set if starvation was logged since the latest confirmed renewal.
+	warnedLate bool
 
 	attempts  int // in flight
 	results   chan attempt
@@ -114,6 +118,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 				r.send(ctx, &sending, now)
 			}
 		}
+		r.warnIfStarved()
 		wake.Reset(r.sleep(now))
 		select {
 		case <-ctx.Done():
@@ -123,6 +128,26 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 			r.handleResult(a)
 		case <-wake.C:
 		}
+	}
+
+	// This goroutine may itself have waited for a CPU until the term ended.
+	if errors.As(t.Err(), new(*starvation.Error)) {
+		r.warnIfStarved()
+	}
+}
+
+// warnIfStarved logs once that a renewal is late, if the process is starved of CPU. While renewals are on time, more
+// than half of the TTL remains.
+func (r *renewer) warnIfStarved() {
+	remaining := r.term.Remaining()
+	if r.warnedLate || remaining > r.term.ttl/2 {
+		return
+	}
+
+	if starved, ok := errors.AsType[*starvation.Error](r.k.Starvation()); ok {
+		r.warnedLate = true
+		r.k.log.Warn("lease renewal is late, and the process is starved of CPU", leaseID(r.term.id), zap.Error(starved),
+			zap.Int("run_queue", starved.RunQueue), zap.Duration("trusted_for", remaining))
 	}
 }
 
@@ -267,6 +292,7 @@ func (r *renewer) handleConfirmed(a attempt) {
 	r.lastDuration = r.k.now() - a.sent
 	r.k.meters.Renewals.Observe(r.lastDuration.Seconds())
 	r.term.confirm(a.renewed)
+	r.warnedLate = false
 	r.activate(0)
 	r.next, r.confirmed = r.due, max(r.confirmed, a.sent)
 	r.retry.Reset()
@@ -289,7 +315,7 @@ func (r *renewer) handleNewLeader(raftTerm uint64) {
 func (r *renewer) handleFailure(a attempt) {
 	r.k.meters.Failures.Inc()
 	if r.term.recordFailure(a.err) {
-		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(a.err),
+		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(starvation.Explain(a.err, r.k.Starvation)),
 			zap.Duration("trusted_for", r.term.Remaining()))
 	}
 	if a.sent < r.failed {

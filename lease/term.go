@@ -9,6 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 // The margin between the end of trust and the expiry of the lease covers clock drift between this machine and etcd.
@@ -22,6 +23,7 @@ type Term struct {
 	id            clientv3.LeaseID
 	ttl, margin   time.Duration
 	now           func() time.Duration
+	starved       func() error // see Keeper.Starvation
 	done          chan struct{}
 	grantDuration time.Duration // how long the grant request took
 	clusterErr    error         // ErrClusterChanged if the grant came from another cluster than earlier responses
@@ -34,8 +36,10 @@ type Term struct {
 }
 
 // newTerm returns the term of a lease with the given TTL, granted by a request that was sent at sent.
-func newTerm(id clientv3.LeaseID, ttl, sent time.Duration, now func() time.Duration) *Term {
-	t := &Term{id: id, ttl: ttl, margin: max(ttl/marginDivisor, minMargin), now: now, done: make(chan struct{})}
+func newTerm(id clientv3.LeaseID, ttl, sent time.Duration, now func() time.Duration, starved func() error) *Term {
+	t := &Term{
+		id: id, ttl: ttl, margin: max(ttl/marginDivisor, minMargin), now: now, starved: starved, done: make(chan struct{}),
+	}
 	t.trustedUntil = t.expiryFor(sent)
 	return t
 }
@@ -165,11 +169,17 @@ func (t *Term) endLocked(err error) {
 // expiryErr returns the reason that no renewal was confirmed in time. The caller must hold mu.
 func (t *Term) expiryErr() error {
 	if t.lastErr == nil {
+		if starved := t.starved(); starved != nil {
+			return fmt.Errorf("no renewal was confirmed in time: %w", starved)
+		}
+
+		// The meter cannot see that the whole machine was suspended.
 		return fmt.Errorf("%w, or this process was paused: no renewal was confirmed in time", tenure.ErrUnreachable)
 	}
+
 	err := etcderr.Classify(t.lastErr)
 	if !etcderr.IsClassified(err) {
 		err = fmt.Errorf("%w: %w", tenure.ErrUnreachable, err)
 	}
-	return fmt.Errorf("no renewal was confirmed in time: %w", err)
+	return fmt.Errorf("no renewal was confirmed in time: %w", starvation.Explain(err, t.starved))
 }

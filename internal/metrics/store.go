@@ -65,7 +65,7 @@ func NewLease() Lease {
 		}),
 		Lost: Counters("tenure_lease_losses_total",
 			"Leases that could no longer be trusted, by reason.", "reason",
-			"lease_gone", "cluster_changed", "no_space", "permission_denied", "no_leader", "unreachable"),
+			"lease_gone", "cluster_changed", "no_space", "permission_denied", "no_leader", "starved", "unreachable"),
 		Renewals: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "tenure_lease_renewal_duration_seconds", Buckets: RequestBuckets(),
 			Help: "Duration of confirmed lease renewals, including the confirming quorum read.",

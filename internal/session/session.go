@@ -71,9 +71,13 @@ func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
 
 // New returns a session. Call [Session.End] to stop its goroutines.
 func New(client *clientv3.Client, keeper *lease.Keeper, keys record.Keys, log *zap.Logger) *Session {
-	resyncs := metrics.NewResyncs()
+	requests := txn.NewClient(client, log)
+	if keeper != nil {
+		requests.Starvation = keeper.Starvation
+	}
+
 	return open(&Session{
-		Client: client, Txn: txn.NewClient(client, log), Keys: keys, Log: log, Keeper: keeper, Resyncs: resyncs,
+		Client: client, Txn: requests, Keys: keys, Log: log, Keeper: keeper, Resyncs: metrics.NewResyncs(),
 	})
 }
 

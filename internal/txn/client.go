@@ -17,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/etcdauth"
 	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 // The first attempt at a request has a timeout of latencyFactor times the latency of the latest response, but at least
@@ -49,6 +50,10 @@ func NewBackoff() *backoff.Backoff { return backoff.New(minBackoff, maxBackoff) 
 type Client struct {
 	Limits Limits
 
+	// Starvation returns an error while the process is starved of CPU, which then explains timeouts. Set it before the
+	// first request.
+	Starvation func() error
+
 	etcd    *clientv3.Client
 	keys    clientv3.KV
 	log     *zap.Logger
@@ -62,7 +67,7 @@ type Client struct {
 
 // NewClient returns a client that sends its requests through etcd.
 func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
-	c := &Client{etcd: etcd, keys: etcd, log: log}
+	c := &Client{etcd: etcd, keys: etcd, log: log, Starvation: func() error { return nil }}
 	if etcdauth.HasPassword(etcd) {
 		c.keys = etcdauth.KV(etcd, etcdauth.ConnectionOf(etcd))
 	}
@@ -178,6 +183,7 @@ func retry[T any](
 		if ctx.Err() == nil && !etcderr.Transient(err) {
 			return zero, err
 		}
+		err = starvation.Explain(err, c.Starvation)
 
 		// If etcd is out of space and the caller gives up during an attempt, that attempt fails with the caller's error.
 		// It must not replace what etcd has responded before.

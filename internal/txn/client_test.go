@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 // Members are unready while Err returns an error, so it must not outlast an outage. Nor may other requests hide it.
@@ -79,5 +80,25 @@ func TestRetry_KeepsCauseWhenCallerGivesUp(t *testing.T) {
 		require.ErrorIs(t, err, tenure.ErrNoSpace)
 		require.NotErrorIs(t, err, tenure.ErrUnreachable)
 		require.ErrorIs(t, c.Err(), tenure.ErrNoSpace)
+	})
+}
+
+func TestRetry_ExplainsTimeoutsOfStarvedProcess(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		measured := &starvation.Error{}
+		c := NewClient(new(clientv3.Client), zap.NewNop())
+		c.Starvation = func() error { return measured }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		_, err := Retry(ctx, c, func(ctx context.Context) (bool, error) {
+			<-ctx.Done()
+			return false, ctx.Err()
+		})
+
+		require.ErrorIs(t, err, measured)
+		require.ErrorIs(t, c.Err(), measured)
+		require.NotContains(t, c.Err().Error(), "etcd")
 	})
 }

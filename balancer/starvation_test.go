@@ -1,0 +1,185 @@
+//go:build integration && unix
+
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/testkit/child"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/lease"
+)
+
+// The environment of TestStarvation_Child.
+const (
+	busyEndpointEnv   = "TENURE_BUSY_ENDPOINT"
+	busyGoroutinesEnv = "TENURE_BUSY_GOROUTINES"
+)
+
+// busyTTL is long enough that other processes on a busy machine do not starve the child.
+const busyTTL = 6 * time.Second
+
+func TestStarvation_IsNotBlamedOnEtcd(t *testing.T) {
+	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
+	member := startBusyMember(t, etcd, 150)
+
+	const measured = `.*starved of CPU.*up to 1\d\d in the run queue.*add CPUs`
+	member.await("lease renewal is late" + measured)
+	member.await("partition ownership uncertain" + measured)
+	member.await("lease no longer trusted" + measured)
+	member.await("not ready: there is no lease" + measured)
+
+	require.NotContains(t, member.output(), tenure.ErrUnreachable.Error())
+}
+
+func TestStarvation_IsNotBlamedForOutage(t *testing.T) {
+	for _, goroutines := range []int{0, 2} {
+		t.Run(fmt.Sprintf("%d busy goroutines", goroutines), func(t *testing.T) {
+			etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
+			member := startBusyMember(t, etcd, goroutines)
+
+			etcd.Pause(0)
+			defer etcd.Resume(0)
+			member.await("lease no longer trusted.*etcd cannot be reached")
+			member.await("not ready: there is no lease.*etcd cannot be reached")
+
+			require.NotContains(t, member.output(), "starved")
+		})
+	}
+}
+
+// A CPU quota also stops the whole process, for shorter times.
+func TestStarvation_IncludesPause(t *testing.T) {
+	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
+	member := startBusyMember(t, etcd, 0)
+
+	require.NoError(t, member.process.Signal(syscall.SIGSTOP))
+	<-time.After(busyTTL)
+	require.NoError(t, member.process.Signal(syscall.SIGCONT))
+
+	member.await("lease no longer trusted.*was paused.*check the CPU quota")
+	require.NotContains(t, member.output(), tenure.ErrUnreachable.Error())
+}
+
+// TestStarvation_Child is the process of a busyMember. It runs until it is killed.
+func TestStarvation_Child(t *testing.T) {
+	endpoint := os.Getenv(busyEndpointEnv)
+	if endpoint == "" {
+		t.Skip("runs only as a child process")
+	}
+	goroutines, err := strconv.Atoi(os.Getenv(busyGoroutinesEnv))
+	require.NoError(t, err)
+
+	log := zap.NewExample()
+	client := etcdtest.NewClient(t, []string{endpoint})
+	keeper, err := lease.NewKeeper(soon(t), client, &lease.Options{TTL: busyTTL, Logger: log})
+	require.NoError(t, err)
+	store, err := etcdstore.NewWithKeeper(client, keeper, &etcdstore.Options{Logger: log})
+	require.NoError(t, err)
+
+	handler := func(ctx context.Context, p *Partition) error {
+		log.Info("handler started")
+		for range goroutines {
+			go func() {
+				for t.Context().Err() == nil {
+					continue
+				}
+			}()
+		}
+		return idleHandler(ctx, p)
+	}
+	group := tenure.Group{Namespace: "ns", Stream: "stream", Name: "busy"}
+	m, err := New(client, group, Fixed("0"), handler, &Options{OwnerID: "a", Logger: log})
+	require.NoError(t, err)
+
+	go func() {
+		for range time.Tick(busyTTL / 10) {
+			if err := m.Ready(); err != nil {
+				log.Info("not ready: " + err.Error())
+			}
+		}
+	}()
+	require.NoError(t, m.Run(memberctx.WithClient(t.Context(), memberctx.Client{Store: store})))
+}
+
+// busyMember is a member in a process with one CPU, whose handler starts goroutines that compute forever.
+type busyMember struct {
+	t       *testing.T
+	process *child.Process
+	logged  chan struct{}
+
+	mu    sync.Mutex
+	lines []string
+}
+
+// startBusyMember returns when the member's handler has started.
+func startBusyMember(t *testing.T, etcd *etcdtest.Processes, goroutines int) *busyMember {
+	t.Helper()
+	binary, err := os.Executable()
+	require.NoError(t, err)
+
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestStarvation_Child$")
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", busyEndpointEnv+"="+etcd.Endpoints()[0],
+		busyGoroutinesEnv+"="+strconv.Itoa(goroutines))
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+
+	m := &busyMember{t: t, logged: make(chan struct{}, 1)}
+	m.process, err = child.Start("member", cmd, child.Stream{From: stdout, Line: m.add})
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		m.process.Kill()
+		t.Log(m.output())
+	})
+
+	m.await("handler started")
+	return m
+}
+
+func (m *busyMember) add(line []byte) {
+	m.mu.Lock()
+	m.lines = append(m.lines, string(line))
+	m.mu.Unlock()
+
+	select {
+	case m.logged <- struct{}{}:
+	default:
+	}
+}
+
+func (m *busyMember) output() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return strings.Join(m.lines, "\n")
+}
+
+// await waits until a line of the log matches pattern.
+func (m *busyMember) await(pattern string) {
+	m.t.Helper()
+	ctx := soon(m.t)
+	wanted := regexp.MustCompile(pattern)
+
+	for !wanted.MatchString(m.output()) {
+		select {
+		case <-m.logged:
+		case <-ctx.Done():
+			m.t.Fatalf("no line of the log matches %q", pattern)
+		}
+	}
+}
