@@ -1,0 +1,15 @@
+// Package retained measures the memory that a process keeps.
+package retained
+
+import "runtime"
+
+// Heap returns the size in bytes of all reachable objects. A test that calls it must not run in parallel to others.
+func Heap() int64 {
+	// The contents of a sync.Pool survive one collection.
+	runtime.GC()
+	runtime.GC()
+
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc) //nolint:gosec // No heap has 2^63 bytes.
+}
