@@ -39,6 +39,30 @@ func (r *Run) TakeOver(earlier *Run) bool {
 	return true
 }
 
+// FreezeMark replaces the function of the pending mark with its result. Call it when the handler has returned.
+//
+// A member keeps a partition's latest run long after the release. The function could keep all of the handler's state in
+// memory for that long, such as a consumer's buffer and its sink.
+func (r *Run) FreezeMark() {
+	r.mu.Lock()
+	call := r.marked
+	r.mu.Unlock()
+
+	// A mark that is not pending now never will be.
+	var frozen func() memberctx.Progress
+	if mark := r.pendingMark(); mark != nil {
+		at := mark()
+		frozen = func() memberctx.Progress { return at }
+	}
+
+	// A goroutine that the handler has left running may have made a later mark in the meantime.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.marked == call {
+		r.mark = frozen
+	}
+}
+
 // HasLast reports whether [Run.StoreLast] has anything to write.
 func (r *Run) HasLast() bool { return r.Finished() || r.pendingMark() != nil }
 
