@@ -60,6 +60,12 @@ type world struct {
 func simulate(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Helper()
 	t.Parallel()
+	simulateAlone(t, test)
+}
+
+// simulateAlone runs a test while no other one is running.
+func simulateAlone(t *testing.T, test func(t *testing.T, w *world)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		began, seed := time.Now(), rand.Uint64()
 		core, logs := observer.New(zap.InfoLevel)
