@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/balancertest"
 	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/testkit/retained"
 )
 
 func TestMain(m *testing.M) {
@@ -274,5 +275,24 @@ func TestCheckpointBeforeALineThatCannotBeRead(t *testing.T) {
 		p.requirePrinted(10)
 		require.Equal(t, []string{"9 at 1s"}, p.saved)
 		require.EqualValues(t, 9, p.Last().SequenceNumber())
+	})
+}
+
+//nolint:paralleltest // It measures the heap of the process.
+func TestPrinter_IdlePartitionKeepsNoBuffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startPrintingTo(t, io.Discard)
+		p.write(1)
+		pass(time.Minute)
+		before := retained.Heap()
+
+		p.write(15_000)
+		pass(time.Minute)
+		after := retained.Heap()
+
+		p.Drain()
+		require.NoError(t, <-p.ended)
+		require.EqualValues(t, 15_001, p.out.events.Load())
+		require.Less(t, after-before, int64(100<<10))
 	})
 }

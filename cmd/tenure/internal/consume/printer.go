@@ -120,6 +120,14 @@ func (p *printer) print(receiving context.Context) (err error) {
 	p.unread, p.end = bytes.Count(p.text[:n], []byte("\n")), end
 	p.written = p.lines[p.unread-1].After()
 	p.text, p.lines = p.text[n:], p.lines[p.unread:]
+
+	// An empty slice still refers to its array, so an idle partition would keep the buffer.
+	if len(p.text) == 0 {
+		p.text = nil
+	}
+	if len(p.lines) == 0 {
+		p.lines = nil
+	}
 	return nil
 }
 
