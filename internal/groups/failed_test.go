@@ -107,8 +107,8 @@ func TestRetryParts_IgnoresAnOutdatedSnapshot(t *testing.T) {
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	s := startMember(t, client, 10*time.Second)
 	owned := recordsOf(claimAll(t, s, harness.Claims(group, "a", []string{"0"})))
-	reader := s.NewReader(group)
 	read := func() *Snapshot {
+		reader := s.NewReader(group)
 		_, err := reader.Read(ctx)
 		require.NoError(t, err)
 		return reader.Snapshot

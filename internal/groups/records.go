@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// records is the local copy of a group's records that a [Mirror] or a [Reader] keeps up to date.
+// records is the local copy of a group's records that a [Mirror] keeps up to date.
 type records struct {
 	keys  record.Keys
 	group tenure.Group
