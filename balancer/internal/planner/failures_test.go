@@ -40,6 +40,7 @@ func (s scene) plan() string {
 	for place := range s.owners {
 		p.ids = append(p.ids, strconv.Itoa(place))
 	}
+	p.listUnfinished()
 
 	for id := range strings.SplitSeq(s.members, "") {
 		m := groups.Member{OwnerID: id, Capacity: s.capacity}
