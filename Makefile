@@ -161,22 +161,26 @@ fuzz: ## Run each fuzz target for FUZZTIME (10s)
 		go test -tags integration -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x $$package; \
 	done; done
 
+# A regular expression that selects cases of "make bench" and "make bench-quick" by the start of their names, and
+# measurements of "make bench-before" by their titles. "make bench ONLY=none" only renders the page.
+ONLY ?=
+
 .PHONY: bench
-bench: ## Compare Tenure with its alternatives, and write docs/benchmarks.md (45 min on an otherwise idle machine)
+bench: ## Compare Tenure with its alternatives, and write docs/benchmarks.md (35 min on an otherwise idle machine)
 	cd integration/compare && TENURE_BENCH=full TENURE_BENCH_OUT=$(CURDIR)/docs \
-		go test -v -count 1 -timeout 2h -run '^TestBenchmarks$$' .
+		go test -v -count 1 -timeout 2h -run '^TestBenchmarks$$/^($(ONLY))' .
 
 .PHONY: bench-quick
 bench-quick: ## Run the same comparisons with fewer and shorter rounds, and write them to bin/bench
 	cd integration/compare && TENURE_BENCH=quick TENURE_BENCH_OUT=$(CURDIR)/bin/bench \
-		go test -v -count 1 -timeout 1h -run '^TestBenchmarks$$' .
+		go test -v -count 1 -timeout 1h -run '^TestBenchmarks$$/^($(ONLY))' .
 
 # The baseline of "make bench-before". Defaults to the commit of the last published results.
-BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.md)
+BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.json)
 
 .PHONY: bench-before
-bench-before: ## Compare this build with that of commit BEFORE in interleaved runs, and fail on a regression (30 min)
-	integration/compare/before.sh $(BEFORE)
+bench-before: ## Compare this build with that of commit BEFORE in interleaved runs, and fail on a regression (40 min)
+	ONLY='$(ONLY)' integration/compare/before.sh $(BEFORE)
 
 # How many members "make at-rest" starts.
 MEMBERS ?= 2000

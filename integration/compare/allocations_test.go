@@ -3,7 +3,6 @@ package compare_test
 import (
 	"context"
 	"runtime"
-	"strconv"
 	"sync"
 	"testing"
 
@@ -25,10 +24,10 @@ func mallocs(do func()) float64 {
 	return float64(after.Mallocs - before.Mallocs)
 }
 
-// allocations measures the combined allocations of the store and the etcd client per checkpoint, claim and listed
-// ownership. etcd runs in a separate process. The limits were set 20% above the values measured at the time.
-func allocations(t *testing.T) []figure {
-	t.Helper()
+// TestAllocations limits the combined allocations of the store and the etcd client per checkpoint, claim and listed
+// ownership, because they determine throughput. etcd runs in a separate process. The limits were set 20% above the
+// values measured at the time.
+func TestAllocations(t *testing.T) {
 	const (
 		partitions = 1024
 		callers    = 64
@@ -87,24 +86,8 @@ func allocations(t *testing.T) []figure {
 	checkpoints := writes(func(ctx context.Context, caller int, n int64) error {
 		return won[caller].Checkpoint(ctx, tenure.At(n).WithOffset(offset))
 	})
-	puts := writes(func(ctx context.Context, caller int, _ int64) error {
-		_, err := a.client.Put(ctx, "/peer/allocations/"+strconv.Itoa(caller), record)
-		return err
-	})
-	return []figure{
-		{name: "per claim, in a batch of 1,024", values: claims, unit: "objects", limit: new(58.0)},
-		{name: "per checkpoint, 64 callers", values: checkpoints, unit: "objects", limit: new(45.0)},
-		{name: "per put with the etcd client, 64 callers", values: puts, unit: "objects"},
-		{name: "per ownership, in a list of 1,024", values: listed, unit: "objects", limit: new(22.0)},
-	}
-}
 
-// TestAllocations enforces the limits, because allocations determine throughput.
-func TestAllocations(t *testing.T) {
-	for _, f := range allocations(t) {
-		t.Log(f)
-		if f.limit != nil {
-			assert.LessOrEqual(t, median(f.values), *f.limit, f.name)
-		}
-	}
+	assert.LessOrEqual(t, median(claims), 58.0, "per claim, in a batch of 1,024")
+	assert.LessOrEqual(t, median(checkpoints), 45.0, "per checkpoint, 64 callers")
+	assert.LessOrEqual(t, median(listed), 22.0, "per ownership, in a list of 1,024")
 }

@@ -18,8 +18,6 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// "make bench-before" also builds this file in the baseline commit, so keep its dependencies on other files small.
-
 // Measures of etcd clients.
 const (
 	etcdTime       = "CPU time of etcd"
@@ -112,10 +110,10 @@ func spread(n int, start func(i int)) {
 	}
 }
 
-// measureClients measures n clients and their etcd for the given duration.
-func measureClients(t *testing.T, start startClients, n int, length time.Duration) map[string]float64 {
+// measureClients measures n clients and their etcd for the given duration. CPU times are in percent of a CPU.
+func measureClients(t *testing.T, start startClients, n int, length time.Duration) measures {
 	t.Helper()
-	var results map[string]float64
+	var results measures
 	t.Run("clients", func(t *testing.T) { // its cleanup closes all clients and etcd
 		a := newApart(t)
 		defer start(t, a, n)()
@@ -123,9 +121,9 @@ func measureClients(t *testing.T, start startClients, n int, length time.Duratio
 		time.Sleep(length) // This is the measurement. There is no event to wait for.
 		after := a.metrics(t)
 		seconds := after.at.Sub(before.at).Seconds()
-		results = map[string]float64{
-			etcdTime:       after.since(before, "process_cpu_seconds_total", "") / seconds,
-			clientsTime:    (after.ours - before.ours) / seconds,
+		results = measures{
+			etcdTime:       100 * after.since(before, "process_cpu_seconds_total", "") / seconds,
+			clientsTime:    100 * (after.ours - before.ours) / seconds,
 			clientRequests: after.since(before, "grpc_server_msg_received_total", "") / seconds / float64(n),
 			newLeases:      after.since(before, "etcd_debugging_lease_granted_total", ""),
 			newRevisions:   after.since(before, "etcd_debugging_mvcc_current_revision", ""),
@@ -134,25 +132,19 @@ func measureClients(t *testing.T, start startClients, n int, length time.Duratio
 	return results
 }
 
-// atRest compares members at rest with bare clients.
-func atRest(n int, length time.Duration) comparison {
-	const bare = "bare clients"
-	measure := func(start startClients) func(*testing.T) measures {
-		//nolint:thelper // It is a measurement.
-		return func(t *testing.T) measures { return measureClients(t, start, n, length) }
+// benchRest compares members at rest with bare clients.
+func benchRest(t *testing.T, m mode) figures {
+	clients := func(start startClients) candidate {
+		return func(t *testing.T) measures {
+			return measureClients(t, start, pick(m, 400, 50), pick(m, 2*usualTTL, usualTTL/3))
+		}
 	}
-	return comparison{
-		name: fmt.Sprintf("%d members at rest", n),
-		about: fmt.Sprintf("The group is idle for %v. Each member has its own client and a lease with a TTL of 10 s, and "+
-			"owns two partitions. The bare clients only keep a lease alive and read a key after each renewal, which is all "+
-			"that Tenure's guarantees require. Client starts are staggered over time. The clients run in one process, and "+
-			"etcd in another.", length),
-		candidates: []candidate{{"Tenure", measure(startMembers)}, {bare, measure(startBareClients)}},
-		rows: []row{
-			{measure: etcdTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: bare, target: 0.77},
-			{measure: clientsTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: bare},
-			{measure: clientRequests, unit: "per second", scale: 1, lessIsBetter: true, peer: bare, target: 0.92},
-		},
+
+	s := interleave(t, m.longRounds(), clients(startMembers), clients(startBareClients))
+	return figures{
+		"etcd":     lessIsBetter(s[0][etcdTime], s[1][etcdTime]),
+		"clients":  lessIsBetter(s[0][clientsTime], s[1][clientsTime]),
+		"requests": lessIsBetter(s[0][clientRequests], s[1][clientRequests]),
 	}
 }
 
@@ -175,7 +167,7 @@ func TestClientsAtRest(t *testing.T) {
 		start, n = startBareClients, size.Bare
 	}
 	r := measureClients(t, start, n, length)
-	fmt.Printf("FIGURES %.2f %.2f %.2f\n", 100*r[etcdTime], 100*r[clientsTime], r[clientRequests])
+	fmt.Printf("FIGURES %.2f %.2f %.2f\n", r[etcdTime], r[clientsTime], r[clientRequests])
 	assert.Zero(t, r[newLeases], "clients lost their leases and were granted new ones")
 	assert.Zero(t, r[newRevisions], "records have changed")
 }

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs the same measurements alternately with this build and a baseline commit, and prints the medians of ROUNDS rounds
 # side by side (3 by default, more for short measurements). It fails if any result exceeds the baseline's divided by
-# 0.9. Run it on an otherwise idle machine.
+# 0.9, or exceeds one of the limits at the end of this file. Run it on an otherwise idle machine.
 #
 #   integration/compare/before.sh COMMIT
 #
 # To add a measurement, write a test in paths_test.go that prints "FIGURES" followed by numbers for which lower is
-# better. Then add the names of the figures and of the test here. Each build runs the test with its own packages, and
-# with its own binary as TENURE_COMMAND. The tests must compile in the baseline commit.
+# better. Then add the names of the figures and of the test here. Each build runs this commit's tests with its own
+# packages, and with its own binary as TENURE_COMMAND. The tests must therefore compile in the baseline commit. Only
+# driver_test.go is the baseline's, so it can hold calls whose API has changed.
 #
 # ONLY is a regular expression that selects measurements by title. Defaults to all.
 set -euo pipefail
@@ -16,7 +17,8 @@ cd "$(dirname "$0")"
 folder=$(mktemp -d)
 trap 'git worktree remove --force "$folder/before"; rm -rf "$folder"' EXIT
 git worktree add --quiet --detach "$folder/before" "$commit"
-cp consumers_test.go shares_test.go before_test.go at_rest_test.go paths_test.go "$folder/before/integration/compare/"
+find "$folder/before/integration/compare" -name '*_test.go' ! -name driver_test.go -delete
+find . -name '*_test.go' ! -name driver_test.go -exec cp {} "$folder/before/integration/compare/" \;
 build() { # name, repository directory
 	(cd "$2" && go build -o "$folder/$1.tenure" ./cmd/tenure)
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
@@ -62,6 +64,18 @@ measure() { # title, test
 	done
 	compare "$1" before
 }
+
+names=("median etcd request, ms" "partitions lost" "time per event, µs")
+measure "load: 300 partitions, 10 ms per call" TestLoad_LongCalls
+measure "load: 1,000 partitions, 0.1 ms per call" TestLoad_ShortCalls
+names=("partitions lost" "time per event, µs")
+measure "load: calls that wait, in a busy process" TestLoad_WaitingCalls
+names=("CPU time, ms" "time, ms" "CPU time relative to a small job")
+measure "load: a part at the end of a job of 10,000" TestLoad_EndOfJob
+names=("heap, KiB")
+measure "load: an idle partition after 200 events" TestLoad_IdlePartition
+names=("CPU time, µs")
+rounds=${ROUNDS:-5} measure "load: an event of Each with an empty handler" TestLoad_EmptyHandler
 
 names=("CPU time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a line of a file with tenure consume" TestLinesOfFiles
@@ -113,33 +127,30 @@ TENURE_SIZE='{"Partitions":100000,"Members":1000,"TTL":60}' measure "100,000 par
 
 cat <<END
 
-### Targets for these paths
+### Limits
 
-Times depend on the machine, so a missed target does not fail this comparison.
+These do not depend on the speed of the machine, or on the earlier build.
 
-| | at most | now | |
-|---|--:|--:|---|
+| | at most | now |
+|---|--:|--:|
 END
-target() { # title, column, limit, name of the figure
+limit() { # title, column, limit, name of the figure
 	isWanted "$1" || return 0
 	now=$(column=$2 median "now.$1")
-	verdict=$(awk -v now="$now" -v limit="$3" 'BEGIN { print now != "" && now <= limit ? "met" : "**missed**" }')
-	printf '| %s: %s | %s | %s | %s |\n' "$1" "$4" "$3" "$now" "$verdict"
+	printf '| %s: %s | %s | %s |\n' "$1" "$4" "$3" "$now"
+	awk -v now="$now" -v limit="$3" 'BEGIN { exit !(now != "" && now <= limit) }' || slower+=("$1: $4 is above $3")
 }
-target "a line of a file with tenure consume" 1 0.4 "CPU time, µs"
-target "a line of a file with tenure consume" 2 0.333 "time, µs (3 million per second)"
-target "starting 1,000 workers with tenure run" 2 1.4 "time relative to fork and exec"
-target "a checkpoint, one caller" 1 5 "CPU time, µs"
-target "a checkpoint, one caller" 2 1.053 "time relative to a bare transaction (0.95 of its rate)"
-target "a checkpoint through tenure serve, 64 callers" 1 25 "CPU time, µs"
-target "a checkpoint through tenure serve, 64 callers" 3 1.25 "time relative to the Go store (0.8 of its rate)"
-target "4 pods with 3 streams of 2 partitions" 1 1 "partition spread, pods started together"
-target "4 pods with 3 streams of 2 partitions" 2 1 "partition spread, pods started one by one"
-target "a rollout of 8 pods with 32 partitions" 1 36 "moves"
-target "100,000 partitions, 1,000 members" 1 9 "cold start, s"
+limit "load: 300 partitions, 10 ms per call" 2 0 "partitions lost"
+limit "load: 1,000 partitions, 0.1 ms per call" 2 0 "partitions lost"
+limit "load: calls that wait, in a busy process" 1 0 "partitions lost"
+limit "load: a part at the end of a job of 10,000" 3 3 "CPU time relative to a small job"
+limit "load: an idle partition after 200 events" 1 20 "heap, KiB"
+limit "4 pods with 3 streams of 2 partitions" 1 1 "partition spread, pods started together"
+limit "4 pods with 3 streams of 2 partitions" 2 1 "partition spread, pods started one by one"
+limit "a rollout of 8 pods with 32 partitions" 1 36 "moves"
 
 if [ ${#slower[@]} -gt 0 ]; then
-	printf '\nRegressions compared with the earlier build:\n\n'
+	printf '\nRegressions:\n\n'
 	printf -- '- %s\n' "${slower[@]}"
 	exit 1
 fi

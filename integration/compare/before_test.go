@@ -11,8 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestOneSize measures a group whose size TENURE_SIZE specifies in JSON, and prints a line of results. "make
-// bench-before" also builds this file in the baseline commit, so keep its dependencies on other files small.
+// TestOneSize measures a group whose size TENURE_SIZE specifies in JSON, and prints a line of results.
 func TestOneSize(t *testing.T) {
 	text := os.Getenv("TENURE_SIZE")
 	if text == "" {

@@ -17,16 +17,12 @@ import (
 	"github.com/tenure-go/tenure/internal/liveness"
 )
 
-const aboutCrashes = "### Crashes\n\nA process with four partitions is killed. Its lease has a TTL of 10 s. Time is " +
-	"measured from the kill until the first worker or handler runs in a new process with the same owner ID. For " +
-	"comparison, the process's liveness lock is deleted before the kill, so that its successor cannot detect that it " +
-	"is dead."
-
 const crashPartitions = 4
 
-// crashes measures how long partitions go unprocessed after a process is killed.
-func (w *environment) crashes(t *testing.T, rounds int) []figure {
-	t.Helper()
+// benchCrashes measures how long partitions go unprocessed after a process is killed and restarted. The baseline is the
+// same process without its liveness lock, so that its successor has to wait for the lease.
+func benchCrashes(t *testing.T, m mode) figures {
+	w := newEnvironment(t, 1)
 	binary := buildTenure(t)
 	run := func(group tenure.Group, owner string) *exec.Cmd {
 		return exec.Command(binary, "run", "--endpoints", strings.Join(w.endpoints, ","), "--group", group.String(),
@@ -42,22 +38,15 @@ func (w *environment) crashes(t *testing.T, rounds int) []figure {
 		member.Env = append(os.Environ(), memberEnv+"="+string(spec))
 		return member
 	}
-	var all []figure
-	for _, c := range []struct {
-		name  string
-		start func(tenure.Group, string) *exec.Cmd
-	}{
-		{"`tenure run` is restarted immediately", run},
-		{"a Go program is restarted immediately", program},
-	} {
-		now, before := figure{name: c.name, unit: "s", limit: new(0.5)}, figure{name: "the same without the lock", unit: "s"}
-		for range rounds {
-			now.values = append(now.values, w.newCrash(c.start, true).startAgain(t))
+
+	measure := func(start func(tenure.Group, string) *exec.Cmd) figure {
+		var locked []float64
+		for range m.longRounds() {
+			locked = append(locked, w.newCrash(start, true).startAgain(t))
 		}
-		before.values = []float64{w.newCrash(c.start, false).startAgain(t)}
-		all = append(all, now, before)
+		return lessIsBetter(locked, []float64{w.newCrash(start, false).startAgain(t)})
 	}
-	return all
+	return figures{"tenure run": measure(run), "Go": measure(program)}
 }
 
 // crash is a group in which a process is killed.

@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -24,9 +23,19 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-const aboutExactlyOnce = "A function inserts one row per event. A consumer calls it in a transaction that also " +
-	"records the event. The baseline calls the same function in a plain pgx transaction. Postgres runs on the same " +
-	"machine and does not wait for disk writes."
+func benchExactlyOnce(t *testing.T, m mode) figures {
+	measure := func(candidates []candidate) figure {
+		s := interleaveWarm(t, m.writeRounds(), candidates...)
+		return moreIsBetter(s[0][rate], s[1][rate])
+	}
+	return figures{
+		"1 call":         measure(exactlyOnce(t, 1, 0, m.turn())),
+		"16 calls":       measure(exactlyOnce(t, 16, 0, m.turn())),
+		"1 call, 1 ms":   measure(exactlyOnce(t, 1, time.Millisecond, m.turn())),
+		"16 calls, 1 ms": measure(exactlyOnce(t, 16, time.Millisecond, m.turn())),
+		"batches":        measure(batchesExactlyOnce(t, m.turn())),
+	}
+}
 
 // delayedConn delays each response from the server to simulate a network's round-trip time.
 type delayedConn struct {
@@ -76,8 +85,9 @@ func newPool(t *testing.T, connections int, delay time.Duration) *pgxpool.Pool {
 	return pool
 }
 
-// exactlyOnce compares transactions that record their events with plain transactions, at a concurrency of calls.
-func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target float64) comparison {
+// exactlyOnce returns two candidates with a concurrency of calls: transactions that record their events, and plain
+// transactions.
+func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration) []candidate {
 	t.Helper()
 	pool := newPool(t, calls+1, delay)
 	db, err := exactlyonce.Pgx(t.Context(), pool)
@@ -88,67 +98,37 @@ func exactlyOnce(t *testing.T, calls int, delay, turn time.Duration, target floa
 		return err
 	}
 	var latest atomic.Int64
-	measure := func(t *testing.T, handle func(ctx context.Context, event int64) error) measures {
-		t.Helper()
-		var handled atomic.Int64
-		var all sync.WaitGroup
-		began := time.Now()
-		for range calls {
-			all.Go(func() {
-				for time.Since(began) < turn {
-					if err := handle(t.Context(), latest.Add(1)); err != nil {
-						t.Error(err)
-						return
-					}
-					handled.Add(1)
-				}
-			})
-		}
-		all.Wait()
-		return measures{rate: float64(handled.Load()) / time.Since(began).Seconds()}
-	}
 	etcd := etcdtest.Start(t).Client(t)
-	name := fmt.Sprintf("Exactly once in Postgres, %d calls at a time", calls)
-	if calls == 1 {
-		name = "Exactly once in Postgres, one call at a time"
-	}
-	about := aboutExactlyOnce
-	if delay > 0 {
-		name += fmt.Sprintf(", %v round-trip time", delay)
-		about += " The record's statement is sent together with BEGIN, so both need three round trips."
-	}
-	const plain = "a plain transaction"
-	return comparison{
-		name: name, about: about,
-		candidates: []candidate{{"Tenure", func(t *testing.T) measures {
-			var applied atomic.Int64
-			started := make(chan struct{})
-			handler := exactlyonce.Events(db, "effects", 1, 0,
-				func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
-					if applied.Add(1) == 1 {
-						close(started)
-					}
-					return insert(ctx, tx, events[0].Value)
-				})
-			stream := consumer.Poll(groupOf(fmt.Sprint("turn-", latest.Add(1))), balancer.Fixed("0"), time.Second, endless)
-			c, err := consumer.New(etcd, stream, handler, &consumer.Options{Concurrency: calls})
-			require.NoError(t, err)
-			defer inBackground(t, c.Run)()
-			<-started
-			began := time.Now()
-			<-time.After(turn)
-			return measures{rate: float64(applied.Load()) / time.Since(began).Seconds()}
-		}}, {plain, func(t *testing.T) measures {
-			return measure(t, func(ctx context.Context, event int64) error {
-				return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return insert(ctx, tx, event) })
+
+	recorded := func(t *testing.T) measures {
+		var applied atomic.Int64
+		started := make(chan struct{})
+		handler := exactlyonce.Events(db, "effects", 1, 0,
+			func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
+				if applied.Add(1) == 1 {
+					close(started)
+				}
+				return insert(ctx, tx, events[0].Value)
 			})
-		}}},
-		rows: []row{{measure: rate, unit: "events per second", scale: 1, peer: plain, target: target}},
+		stream := consumer.Poll(groupOf(fmt.Sprint("turn-", latest.Add(1))), balancer.Fixed("0"), time.Second, endless)
+		c, err := consumer.New(etcd, stream, handler, &consumer.Options{Concurrency: calls})
+		require.NoError(t, err)
+
+		defer inBackground(t, c.Run)()
+		<-started
+		began := time.Now()
+		<-time.After(turn)
+		return measures{rate: float64(applied.Load()) / time.Since(began).Seconds()}
 	}
+
+	plain := writing(calls, turn, func(ctx context.Context, _ int, _ int64) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return insert(ctx, tx, latest.Add(1)) })
+	})
+	return []candidate{recorded, plain}
 }
 
-// batchesExactlyOnce compares two ways in which a function can send the statements for a batch.
-func batchesExactlyOnce(t *testing.T, turn time.Duration) comparison {
+// batchesExactlyOnce returns two candidates: one sends the statements for a batch together, and the other one by one.
+func batchesExactlyOnce(t *testing.T, turn time.Duration) []candidate {
 	t.Helper()
 	db, err := exactlyonce.Pgx(t.Context(), newPool(t, 2, time.Millisecond))
 	require.NoError(t, err)
@@ -173,7 +153,7 @@ func batchesExactlyOnce(t *testing.T, turn time.Duration) comparison {
 	}
 
 	// A slow batch takes a good part of the turn, so the time runs from the end of one call to the end of a later one.
-	measure := func(apply function) func(t *testing.T) measures {
+	measure := func(apply function) candidate {
 		return func(t *testing.T) measures {
 			var began time.Time
 			var applied int
@@ -201,14 +181,7 @@ func batchesExactlyOnce(t *testing.T, turn time.Duration) comparison {
 		}
 	}
 
-	const peer = "tx.Exec for each event"
-	return comparison{
-		name: "Exactly once in Postgres, a backlog in batches of 100, 1ms round-trip time",
-		about: "The function sends its inserts in one pgx.Batch, as examples/orders does: 3 round trips per transaction. " +
-			"The baseline is the same consumer with a function that calls tx.Exec for each event: 102 round trips.",
-		candidates: []candidate{{"Tenure", measure(inOneBatch)}, {peer, measure(oneByOne)}},
-		rows:       []row{{measure: rate, unit: "events per second", scale: 1, peer: peer, target: 8}},
-	}
+	return []candidate{measure(inOneBatch), measure(oneByOne)}
 }
 
 // endless fetches the next events of a stream that never runs out.
@@ -217,80 +190,4 @@ func endless(_ context.Context, _ string, after tenure.Position) (page consumer.
 		page.Events = append(page.Events, consumer.Event[int64]{Value: n, Position: tenure.At(n)})
 	}
 	return page, nil
-}
-
-// afterGaps compares the startup time of a partition with many gaps in its sequence numbers to that of a new partition.
-func afterGaps(t *testing.T, gaps int64) comparison {
-	t.Helper()
-	server, err := pgtest.New()
-	if errors.Is(err, pgtest.ErrNone) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, server.Close()) })
-	pool, err := pgxpool.New(t.Context(), server.URL("postgres"))
-	require.NoError(t, err)
-	t.Cleanup(pool.Close)
-	db, err := exactlyonce.Pgx(t.Context(), pool)
-	require.NoError(t, err)
-	etcd := etcdtest.Start(t).Client(t)
-
-	// consume applies the even sequence numbers up to last, and returns the time from the claim to the last call.
-	consume := func(t *testing.T, group string, last int64) measures {
-		t.Helper()
-		stream := consumer.Poll(groupOf(group), balancer.Fixed("0"), time.Second,
-			func(_ context.Context, _ string, after tenure.Position) (page consumer.Page[int64], _ error) {
-				for n := (after.SequenceNumber() + 2) / 2 * 2; n <= last && len(page.Events) < 500; n += 2 {
-					page.Events = append(page.Events, consumer.Event[int64]{Value: n, Position: tenure.At(n)})
-				}
-				return page, nil
-			})
-		var claimed atomic.Pointer[time.Time]
-		called := make(chan time.Time, 1)
-		handler := exactlyonce.Events(db, "effects", 100, 0,
-			func(ctx context.Context, tx pgx.Tx, events []consumer.Event[int64]) error {
-				_, err := tx.Exec(ctx, `select 1`)
-				if err == nil && events[len(events)-1].Value == last {
-					called <- time.Now()
-				}
-				return err
-			})
-		c, err := consumer.New(etcd, stream, handler, &consumer.Options{Options: balancer.Options{
-			Logger: zap.NewNop(),
-			OnEvent: func(e balancer.Event) {
-				if e.Kind == balancer.EventClaimed {
-					claimed.Store(new(time.Now()))
-				}
-			},
-		}})
-		require.NoError(t, err)
-		stop := inBackground(t, c.Run)
-		at := <-called
-		stop()
-		return measures{"time": at.Sub(*claimed.Load()).Seconds()}
-	}
-	last := 2 * gaps
-	consume(t, "gaps", last)
-	const fresh = "a new partition"
-	return comparison{
-		name: fmt.Sprintf("Exactly once in Postgres, startup after %d gaps", gaps),
-		about: "Every other sequence number in the stream is missing. Time is measured from claiming the partition until " +
-			"the first statement for its next event returns. The target is at most 1.5 times as long as for a new " +
-			"partition.",
-		candidates: []candidate{{"Tenure", func(t *testing.T) measures {
-			last += 2
-			return consume(t, "gaps", last)
-		}}, {fresh, func(t *testing.T) measures { return consume(t, fmt.Sprint("new-", rand.Int64()), 0) }}},
-		rows: []row{{measure: "time", unit: "ms", scale: 1e3, lessIsBetter: true, peer: fresh, target: 1 / 1.5}},
-	}
-}
-
-// comparisonsOfExactlyOnce returns the comparisons that are published.
-func comparisonsOfExactlyOnce(t *testing.T, turn time.Duration) []comparison {
-	t.Helper()
-	return []comparison{
-		exactlyOnce(t, 1, 0, turn, 0.95), exactlyOnce(t, 16, 0, turn, 0.85),
-		exactlyOnce(t, 1, time.Millisecond, turn, 0), exactlyOnce(t, 16, time.Millisecond, turn, 0),
-		batchesExactlyOnce(t, turn),
-	}
 }

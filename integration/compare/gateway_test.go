@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -20,19 +19,6 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
-const aboutGateway = "Each process runs the Go SDK's Processor with its default options (balanced, a round every " +
-	"8 to 13 s, expiration after 60 s) and its unmodified BlobStore, on the simulated hub. The store connects to " +
-	"`tenure serve`, or to Azurite, which emulates Blob storage and is not the service. These times depend on the " +
-	"SDK's timers and hardly on the speed of the store, so the fleets of all %d rounds overlap.\n\n" +
-	"- **Cold start:** 4 processes start together on 32 partitions, until each has opened 8.\n" +
-	"- **`kill -9`:** one of 3 processes on 6 partitions is killed and not restarted, until the others have received " +
-	"an event from each of its partitions.\n" +
-	"- **Pause:** one of 2 processes on 6 partitions gets SIGSTOP between an event and its checkpoint, until the other " +
-	"has received an event from each of its partitions. It resumes after the new owner has written a later " +
-	"checkpoint.\n\n" +
-	"Unless a row says otherwise, the gateway is the parent of the process, has the default TTL of 10 s, and knows the " +
-	"partition IDs from `--partitions`."
-
 // Candidates.
 const (
 	viaAzurite       = "Azurite"
@@ -44,8 +30,7 @@ const (
 
 // Measures.
 const (
-	coldStart    = "cold start"
-	afterKill    = "`kill -9`"
+	afterKill    = "kill"
 	afterPause   = "pause"
 	movedBack    = "moved back"
 	writesAtRest = "writes at rest"
@@ -66,42 +51,41 @@ type gatewayBench struct {
 	groups     atomic.Int64
 }
 
-// gatewaySection compares the Blob gateway with Azurite, and returns the results in Markdown.
-func gatewaySection(t *testing.T, rounds int) string {
-	t.Helper()
-	b := newGatewayBench(t)
-	o := results{comparison: comparison{
-		name: "The Blob gateway", about: fmt.Sprintf(aboutGateway, rounds), candidates: []candidate{{name: viaGateway}},
-		rows: []row{
-			{measure: afterKill, target: 5},
-			{measure: afterKill, subject: viaKilledGateway},
-			{measure: afterKill, subject: viaSidecar},
-			{measure: coldStart, target: 4},
-			{measure: coldStart, subject: viaGatewayNoIDs},
-			{measure: afterPause},
-		},
-	}}
-	for i := range o.rows {
-		r := &o.rows[i]
-		r.unit, r.scale, r.lessIsBetter, r.peer = "s", 1, true, viaAzurite
+// benchGateway compares the Blob gateway with Azurite.
+func benchGateway(t *testing.T, m mode) figures {
+	if m != full {
+		t.Skip("a single round waits two minutes for the SDK's default timers")
 	}
-	o.rounds = b.run(t, rounds)
-	if t.Failed() {
-		return ""
-	}
-	var text strings.Builder
-	text.WriteString(o.table() + "\n| | Tenure | Azurite | target |\n|---|--:|--:|--:|\n")
-	for _, r := range []struct{ name, measure string }{
-		{fmt.Sprintf("pauses after which the checkpoint moved back, of %d", rounds), movedBack},
-		{fmt.Sprintf("ownership writes at rest: 32 partitions, %d times %v", rounds, restingTime), writesAtRest},
-	} {
-		ours, met := total(o.values(viaGateway, r.measure)), "met"
-		if ours > 0 {
-			met = "**missed**"
+
+	s := make(map[string]series)
+	for _, round := range newGatewayBench(t).run(t, m.rounds()) {
+		for candidate, measured := range round {
+			if s[candidate] == nil {
+				s[candidate] = make(series)
+			}
+			s[candidate].add(measured)
 		}
-		fmt.Fprintf(&text, "| %s | %.0f | %.0f | 0, %s |\n", r.name, ours, total(o.values(viaAzurite, r.measure)), met)
 	}
-	return text.String() + "\n"
+	if t.Failed() {
+		return nil // The series are incomplete.
+	}
+
+	times := func(candidate, measure string) figure {
+		return lessIsBetter(s[candidate][measure], s[viaAzurite][measure])
+	}
+	totals := func(measure string) figure {
+		return counts(total(s[viaGateway][measure]), total(s[viaAzurite][measure]))
+	}
+	return figures{
+		"kill":                   times(viaGateway, afterKill),
+		"kill with the gateway":  times(viaKilledGateway, afterKill),
+		"kill with a sidecar":    times(viaSidecar, afterKill),
+		"cold start":             times(viaGateway, coldStart),
+		"cold start without IDs": times(viaGatewayNoIDs, coldStart),
+		"pause":                  times(viaGateway, afterPause),
+		"moved back":             totals(movedBack),
+		"writes at rest":         totals(writesAtRest),
+	}
 }
 
 func newGatewayBench(t *testing.T) *gatewayBench {

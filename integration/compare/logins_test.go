@@ -2,7 +2,6 @@ package compare_test
 
 import (
 	"context"
-	"os"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -20,50 +19,27 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-const aboutLogins = "### Authentication\n\n40 members start simultaneously, each with its own client. Time is " +
-	"measured until all 40 partitions have a running handler. etcd runs in a separate process, with its default bcrypt " +
-	"cost."
-
 // loginMembers is the number of members, and of partitions.
 const loginMembers = 40
 
-// logins compares fleet startup with password authentication to startup without it, and to the time for authentication
-// alone.
-func logins(t *testing.T, rounds int) []figure {
-	t.Helper()
-	var open, closed, ratio, serial []float64
-	for range rounds {
+// benchPasswords compares fleet startup with password authentication to startup without it.
+func benchPasswords(t *testing.T, m mode) figures {
+	var with, without []float64
+	for range m.longRounds() {
 		etcd := etcdtest.StartProcesses(t, 1, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })
 		config := clientv3.Config{
 			Endpoints: etcd.Endpoints(), DialTimeout: 2 * time.Minute, DialKeepAliveTime: 10 * time.Second,
 			DialKeepAliveTimeout: 40 * time.Second, Logger: zap.NewNop(),
 		}
-		without := startFleet(t, config, "open")
-		etcdtest.EnableAuth(t, etcd.Client(t), "secret")
-		config.Username, config.Password = "root", "secret"
-		with := startFleet(t, config, "closed")
+		without = append(without, startFleet(t, config, "open"))
 
-		const sample = 5
-		began := time.Now()
-		for range sample {
-			client, err := clientv3.New(config)
-			require.NoError(t, err)
-			require.NoError(t, client.Close())
-		}
-		alone := time.Since(began).Seconds() / sample * loginMembers
-		open, closed = append(open, without), append(closed, with)
-		ratio, serial = append(ratio, with/without), append(serial, with/alone)
+		etcdtest.EnableAuth(t, etcd.Client(t), "secret")
+		config.Username = "root"
+		config.Password = "secret"
+		with = append(with, startFleet(t, config, "closed"))
 		etcd.Kill(0)
 	}
-	return []figure{
-		{name: "without a password", values: open, unit: "s"},
-		{name: "with a password", values: closed, unit: "s"},
-		{name: "ratio of the two", values: ratio, unit: "×"},
-		{
-			name: "with a password, relative to authenticating each member once, sequentially", values: serial, unit: "×",
-			limit: new(1.5),
-		},
-	}
+	return figures{"start": lessIsBetter(with, without)}
 }
 
 // startFleet starts a fleet and returns the seconds until every partition has a running handler.
@@ -118,12 +94,4 @@ func startFleet(t *testing.T, config clientv3.Config, name string) float64 {
 	stop()
 	require.NoError(t, running.Wait())
 	return took
-}
-
-// TestLogins prints the authentication section of TestBenchmarks.
-func TestLogins(t *testing.T) {
-	if os.Getenv("TENURE_BENCH") == "" {
-		t.Skip("set TENURE_BENCH=quick")
-	}
-	t.Log(figures(aboutLogins, logins(t, 3)...))
 }

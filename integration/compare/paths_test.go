@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -27,9 +26,8 @@ import (
 )
 
 // Each test in this file measures a hot path or a delay that users notice, and prints a line of figures, for which
-// lower must be better. "make bench-before" runs each test alternately with this build and a baseline. It also builds
-// this file in the baseline commit, so keep its dependencies on other files small. To add a test, write it here and
-// list its figures in before.sh.
+// lower must be better. "make bench-before" runs each test alternately with this build and a baseline. To add a
+// test, write it here and list its figures in before.sh.
 
 // commandToMeasure returns the path of the tenure binary under test.
 func commandToMeasure(t *testing.T) string {
@@ -84,36 +82,8 @@ func cpuTimeOf(t *testing.T, pid int) time.Duration {
 // TestStartOfWorkers measures how long tenure run takes to start 1,000 shells, compared with a fork and exec loop.
 func TestStartOfWorkers(t *testing.T) {
 	command := commandToMeasure(t)
-	const workers = 1000
-	script := []string{"sh", "-c", "echo; exec sleep 1000"}
-	printed, pipe, err := os.Pipe()
-	require.NoError(t, err)
-	defer printed.Close() //nolint:errcheck // It was only read.
-	defer pipe.Close()    //nolint:errcheck // Likewise.
-	awaitAll := func(began time.Time) float64 {
-		_, err := io.ReadFull(printed, make([]byte, workers))
-		require.NoError(t, err)
-		return time.Since(began).Seconds()
-	}
-	run := exec.CommandContext(t.Context(), command, append([]string{
-		"run", "--endpoints", strings.Join(newApart(t).endpoints, ","), "--group", "workers/all",
-		"--partitions", strconv.Itoa(workers), "--output", "raw", "--log-level", "error", "--",
-	}, script...)...)
-	run.Stdout, run.Stderr = pipe, os.Stderr
-	began := time.Now()
-	require.NoError(t, run.Start())
-	took := awaitAll(began)
-	require.NoError(t, run.Process.Signal(syscall.SIGTERM))
-	require.NoError(t, run.Wait())
-
-	began = time.Now()
-	for range workers {
-		worker := exec.CommandContext(t.Context(), script[0], script[1:]...)
-		worker.Stdout = pipe
-		require.NoError(t, worker.Start())
-		defer func() { _ = worker.Process.Kill(); _ = worker.Wait() }()
-	}
-	fmt.Printf("FIGURES %.2f %.2f\n", took, took/awaitAll(began))
+	took := newEnvironmentWithProcess(t).runWorkers(t, command, 1000)[duration]
+	fmt.Printf("FIGURES %.2f %.2f\n", took, took/forkWorkers(t, 1000)[duration])
 }
 
 // writeCheckpoint writes a checkpoint of the nth partition.

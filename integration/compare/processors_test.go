@@ -3,7 +3,6 @@ package compare_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -24,49 +23,12 @@ type processors struct {
 	w        *environment
 	hub      *hubsim.Server
 	strategy azeventhubs.ProcessorStrategy
-	interval time.Duration // 0 means the SDK's default
-	group    *group        // without members; watches the ownerships
+	interval time.Duration
+	group    *group // without members; watches the ownerships
 
 	running sync.WaitGroup
 	stop    context.CancelFunc
 	ctx     context.Context //nolint:containedctx // It is canceled when the Processors stop.
-
-	mu     sync.Mutex
-	rounds []int             // by processor
-	owners map[string]string // by partition
-	moves  int
-}
-
-// countingStore counts a Processor's rounds and the partitions that it steals.
-type countingStore struct {
-	azeventhubs.CheckpointStore
-
-	processors *processors
-	processor  int
-}
-
-func (r countingStore) ListOwnership(
-	ctx context.Context, namespace, hub, group string, options *azeventhubs.ListOwnershipOptions,
-) ([]azeventhubs.Ownership, error) {
-	r.processors.mu.Lock()
-	r.processors.rounds[r.processor]++
-	r.processors.mu.Unlock()
-	return r.CheckpointStore.ListOwnership(ctx, namespace, hub, group, options)
-}
-
-func (r countingStore) ClaimOwnership(
-	ctx context.Context, claims []azeventhubs.Ownership, options *azeventhubs.ClaimOwnershipOptions,
-) ([]azeventhubs.Ownership, error) {
-	won, err := r.CheckpointStore.ClaimOwnership(ctx, claims, options)
-	r.processors.mu.Lock()
-	defer r.processors.mu.Unlock()
-	for _, o := range won {
-		if before := r.processors.owners[o.PartitionID]; before != "" && before != o.OwnerID {
-			r.processors.moves++
-		}
-		r.processors.owners[o.PartitionID] = o.OwnerID
-	}
-	return won, err
 }
 
 func (w *environment) newProcessors(
@@ -82,7 +44,7 @@ func (w *environment) newProcessors(
 	})
 	p := &processors{
 		t: t, w: w, hub: hub, strategy: strategy, interval: interval,
-		group: newGroup(t, w.store, w.endpoints, id, partitions, 0), owners: make(map[string]string),
+		group: newGroup(t, w.store, w.endpoints, id, partitions, 0),
 	}
 	p.ctx, p.stop = context.WithCancel(context.WithoutCancel(t.Context()))
 	return p
@@ -98,11 +60,7 @@ func (p *processors) add(n int) {
 		consumer, err := azeventhubs.NewConsumerClientFromConnectionString(p.hub.HubConnectionString(), "",
 			p.group.spec.Group.Name, nil)
 		require.NoError(p.t, err)
-		p.mu.Lock()
-		counting := countingStore{CheckpointStore: store, processors: p, processor: len(p.rounds)}
-		p.rounds = append(p.rounds, 0)
-		p.mu.Unlock()
-		processor, err := azeventhubs.NewProcessor(consumer, counting, &azeventhubs.ProcessorOptions{
+		processor, err := azeventhubs.NewProcessor(consumer, store, &azeventhubs.ProcessorOptions{
 			LoadBalancingStrategy: p.strategy, UpdateInterval: p.interval,
 		})
 		require.NoError(p.t, err)
@@ -137,73 +95,29 @@ func nextPartitions(
 	}
 }
 
-// takeCounts returns the highest round count of any Processor and the number of stolen partitions, and resets both.
-func (p *processors) takeCounts() (rounds, moves float64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	rounds, moves = float64(slices.Max(p.rounds)), float64(p.moves)
-	clear(p.rounds)
-	p.moves = 0
-	return rounds, moves
-}
-
 func (p *processors) end() {
 	p.stop()
 	p.running.Wait()
 	p.group.end()
 }
 
-// rebalancing measures how the SDK's Processor balances partitions.
-func (w *environment) rebalancing(t *testing.T, partitions, members, rounds int, interval time.Duration) []figure {
+// coldStartsOfProcessors returns the seconds until the SDK's Processors are balanced, for each strategy. The two fleets
+// run concurrently, because they mostly wait for the interval.
+func (w *environment) coldStartsOfProcessors(
+	t *testing.T, partitions, members int, interval time.Duration,
+) (balanced, greedy float64) {
 	t.Helper()
 	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
-	var all []figure
-	for _, strategy := range []azeventhubs.ProcessorStrategy{
-		azeventhubs.ProcessorStrategyBalanced, azeventhubs.ProcessorStrategyGreedy,
-	} {
-		var cold, coldMoves, joined, joinedMoves []float64
-		for range rounds {
-			p := w.newProcessors(t, hub, strategy, interval, partitions)
-			p.add(members)
-			p.group.awaitBalance(members)
-			made, moved := p.takeCounts()
-			cold, coldMoves = append(cold, made), append(coldMoves, moved)
-			p.add(1)
-			p.group.awaitBalance(members + 1)
-			made, moved = p.takeCounts()
-			joined, joinedMoves = append(joined, made), append(joinedMoves, moved)
-			p.end()
-		}
-		what := fmt.Sprintf("%s, %d partitions, %d Processors: ", strategy, partitions, members)
-		all = append(all,
-			figure{name: what + "rounds until balanced after a cold start", values: cold},
-			figure{name: what + "partitions stolen during the cold start", values: coldMoves},
-			figure{name: what + "rounds until balanced after one more joins", values: joined},
-			figure{name: what + "partitions stolen after the join", values: joinedMoves},
-		)
-	}
-	return all
-}
-
-// rebalancingByDefault measures both strategies concurrently, with the default interval.
-func (w *environment) rebalancingByDefault(t *testing.T, partitions, members int) []figure {
-	t.Helper()
-	hub := hubsim.Start(t, hubsim.Options{Partitions: partitions})
-	strategies := []azeventhubs.ProcessorStrategy{
-		azeventhubs.ProcessorStrategyBalanced, azeventhubs.ProcessorStrategyGreedy,
-	}
-	all := make([]figure, len(strategies))
 	var running sync.WaitGroup
-	for i, strategy := range strategies {
-		p := w.newProcessors(t, hub, strategy, 0, partitions)
-		p.add(members)
-		running.Go(func() {
-			name := fmt.Sprintf("%s, %d partitions, %d Processors, every 10 s: cold start until balanced", strategy,
-				partitions, members)
-			all[i] = figure{name: name, values: []float64{p.group.awaitBalance(members)}, unit: "s"}
-		})
+	for strategy, took := range map[azeventhubs.ProcessorStrategy]*float64{
+		azeventhubs.ProcessorStrategyBalanced: &balanced,
+		azeventhubs.ProcessorStrategyGreedy:   &greedy,
+	} {
+		p := w.newProcessors(t, hub, strategy, interval, partitions)
 		defer p.end()
+		p.add(members)
+		running.Go(func() { *took = p.group.awaitBalance(members) })
 	}
 	running.Wait()
-	return all
+	return balanced, greedy
 }

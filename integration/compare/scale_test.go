@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"runtime/debug"
@@ -23,57 +22,53 @@ const (
 	shortTTL = 2 * time.Second // etcd's minimum with default settings
 )
 
-// groupCost is the cost of a group of one size.
-type groupCost struct {
-	partitions, members int
+// benchScale measures a group whose members start at the same time, pauses all of them, and kills one. That member and
+// etcd run in separate processes.
+func benchScale(t *testing.T, m mode) figures {
+	partitions := pick(m, 10_000, 1000)
+	members := pick(m, 200, 20)
+	all := make(figures)
 
-	cold    float64 // seconds from a cold start until balanced
-	ours    float64 // CPU seconds of all members during the cold start
-	etcd    float64 // CPU seconds of etcd during the cold start
-	sent    float64 // bytes that etcd sent during the cold start
-	heap    float64 // bytes per member
-	resting float64 // CPU usage of all members while idle
+	t.Run("usual TTL", func(t *testing.T) {
+		a := newApart(t)
+		g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, usualTTL)
+		defer g.end()
+		heap := heldHeap()
+		before := a.metrics(t)
 
-	again     float64 // seconds until balanced after a pause longer than the TTL
-	recovered float64 // seconds until balanced after a member is killed
+		cold, kill := g.startWithProcess(members)
+		after := a.metrics(t)
+		all["cold start"] = alone(cold)
+		all["members' CPU"] = alone(after.ours - before.ours)
+		all["etcd's CPU"] = alone(after.since(before, "process_cpu_seconds_total", ""))
+
+		g.awaitRest()
+		all["heap"] = alone((heldHeap() - heap) / float64(members-1) / (1 << 20))
+		all["pause"] = alone(g.pause(members))
+		all["kill"] = alone(g.killMember(kill, members))
+	})
+
+	t.Run("short TTL", func(t *testing.T) {
+		a := newApart(t)
+		g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, shortTTL)
+		defer g.end()
+
+		cold, kill := g.startWithProcess(members)
+		all["short TTL, cold start"] = alone(cold)
+		all["short TTL, kill"] = alone(g.killMember(kill, members))
+	})
+	return all
 }
 
-// measureGroup measures a group whose members start at the same time, and kills one of them. That member and etcd run
-// in their own processes.
-func measureGroup(t *testing.T, partitions, members int, resting time.Duration) groupCost {
-	t.Helper()
-	l := groupCost{partitions: partitions, members: members}
-	a := newApart(t)
-	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, usualTTL)
-	defer g.end()
-	heap := heldHeap()
-	before := a.metrics(t)
+// startWithProcess starts members, one of them in a process that kill ends. It returns the seconds until the group is
+// balanced.
+func (g *group) startWithProcess(members int) (took float64, kill func()) {
+	g.t.Helper()
 	began := time.Now()
-	kill := g.addProcess()
+	kill = g.addProcess()
 	g.add(members - 1)
-	if l.cold = g.balance(members); math.IsInf(l.cold, 1) {
-		t.Logf("%d members and %d partitions are too many for this machine", members, partitions)
-		unknown := math.NaN()
-		l.ours, l.etcd, l.sent, l.heap, l.resting = unknown, unknown, unknown, unknown, unknown
-		l.again, l.recovered = unknown, unknown
-		return l
-	}
-	l.cold = time.Since(began).Seconds()
-	after := a.metrics(t)
-	l.ours = after.ours - before.ours
-	l.etcd = after.since(before, "process_cpu_seconds_total", "")
-	l.sent = after.since(before, "etcd_network_client_grpc_sent_bytes_total", "")
-
-	g.awaitRest()
-	l.heap = (heldHeap() - heap) / float64(members-1)
-	before = a.metrics(t)
-	time.Sleep(resting) // This is the measurement. There is no event to wait for.
-	after = a.metrics(t)
-	l.resting = (after.ours - before.ours) / after.at.Sub(before.at).Seconds()
-	l.again = g.pause(members)
-	g.awaitRest()
-	l.recovered = g.killMember(kill, members)
-	return l
+	g.awaitBalance(members)
+	return time.Since(began).Seconds(), kill
 }
 
 // pause suspends all members for longer than the TTL, and returns the time from resuming them until the group is
@@ -90,59 +85,38 @@ func (g *group) pause(members int) float64 {
 	for s := g.mirror.Snapshot(); s.Ownerships[partition].ETag == before; s = g.mirror.Snapshot() {
 		<-s.Changed()
 	}
-	if math.IsInf(g.balance(members), 1) {
-		return math.Inf(1)
-	}
+	g.awaitBalance(members)
 	return time.Since(began).Seconds()
 }
 
-// killMember kills a member and returns the time until the group is balanced.
+// killMember kills a member of a group at rest, and returns the time until the group is balanced.
 func (g *group) killMember(kill func(), members int) float64 {
 	g.t.Helper()
-	began := time.Now()
-	kill()
-	if math.IsInf(g.balance(members-1), 1) {
-		return math.Inf(1)
-	}
-	return time.Since(began).Seconds()
-}
-
-// measureShortLeases measures the time to balance after a cold start and after a member is killed, with the minimum
-// TTL.
-func measureShortLeases(t *testing.T, partitions, members int) (cold, recovered float64) {
-	t.Helper()
-	a := newApart(t)
-	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, shortTTL)
-	defer g.end()
-	began := time.Now()
-	kill := g.addProcess()
-	g.add(members - 1)
-	if math.IsInf(g.balance(members), 1) {
-		return math.Inf(1), math.NaN()
-	}
-	cold = time.Since(began).Seconds()
 	g.awaitRest()
-	return cold, g.killMember(kill, members)
+	return seconds(func() {
+		kill()
+		g.awaitBalance(members - 1)
+	})
 }
 
-// measureColdStart measures a cold start and the heap per member. The leases are long because the group overloads the
+// benchLargest measures a cold start and the heap per member. The leases are long because the group overloads the
 // machine.
-func measureColdStart(t *testing.T, partitions, members int) (cold, heap float64) {
-	t.Helper()
+func benchLargest(t *testing.T, m mode) figures {
 	const garbage = 60 // percent; with the default of 100, a thousand members use about 10 GB
 	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
+
+	members := pick(m, 1000, 20)
 	a := newApart(t)
-	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), partitions, time.Minute)
+	g := newGroup(t, a.store, a.endpoints, groupOf("scale"), 100*members, time.Minute)
 	defer g.end()
 	before := heldHeap()
-	began := time.Now()
-	g.add(members)
-	if math.IsInf(g.balance(members), 1) {
-		return math.Inf(1), math.NaN()
-	}
-	cold = time.Since(began).Seconds()
+
+	cold := seconds(func() {
+		g.add(members)
+		g.awaitBalance(members)
+	})
 	g.awaitRest()
-	return cold, (heldHeap() - before) / float64(members)
+	return figures{"cold start": alone(cold), "heap": alone((heldHeap() - before) / float64(members) / (1 << 20))}
 }
 
 // memberEnv makes this binary run a member. It contains the member's configuration.
@@ -181,22 +155,4 @@ func runMember(text string) error {
 		return err
 	}
 	return run(context.Background())
-}
-
-// costTable returns a table of costs in Markdown.
-func costTable(all []groupCost) string {
-	var text strings.Builder
-	text.WriteString("| partitions | members | cold start, s | CPU time of members, s | CPU time of etcd, s | CPU time " +
-		"per partition, µs | bytes sent by etcd per partition | heap per member, MiB | all idle members, % of a CPU | " +
-		"recovery after a kill, s |\n" +
-		"|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
-	for _, l := range all {
-		partitions := float64(l.partitions)
-		fmt.Fprintf(&text, "| %d | %d | %s | %s | %s | %s | %s | %s | %s | %s |\n", l.partitions, l.members,
-			formatNumber(l.cold),
-			formatNumber(l.ours), formatNumber(l.etcd), formatNumber((l.ours+l.etcd)/partitions*1e6),
-			formatNumber(l.sent/partitions), formatNumber(l.heap/(1<<20)),
-			formatNumber(100*l.resting), formatNumber(l.recovered))
-	}
-	return text.String() + "\n"
 }

@@ -153,10 +153,18 @@ func (s *session) flush() error {
 	return err
 }
 
-// served compares checkpointing through "tenure serve" with calling the Go store directly.
-func (w *environment) served(t *testing.T, callers, sessions int) comparison {
+func benchServe(t *testing.T, m mode) figures {
+	w := newEnvironmentWithProcess(t)
+	measure := func(callers, sessions int) figure {
+		s := interleaveWarm(t, m.writeRounds(), w.served(t, callers, sessions, m.turn())...)
+		return moreIsBetter(s[0][rate], s[1][rate])
+	}
+	return figures{"1 caller": measure(1, 1), "64 callers": measure(64, 1), "64 clients": measure(64, 64)}
+}
+
+// served returns two candidates that write checkpoints: through "tenure serve", and with the Go store that it uses.
+func (w *environment) served(t *testing.T, callers, sessions int, turn time.Duration) []candidate {
 	t.Helper()
-	const goStore = "the Go store in the same process"
 	names := make([]string, callers)
 	all := w.serve(t, sessions)
 	for caller := range callers {
@@ -169,35 +177,26 @@ func (w *environment) served(t *testing.T, callers, sessions int) comparison {
 		return all[caller%sessions].call(ctx, "update_checkpoint", `{"checkpoint":{`, names[caller], `,"sequence_number":`,
 			strconv.FormatInt(n, 10), `,"offset":"123456789"}}`)
 	}
+
 	group := groupOf(fmt.Sprintf("beside-served-%d-%d", callers, sessions))
-	offset, processor := "123456789", processorstore.New(w.store.Owners(), nil)
-	won, err := processor.ClaimOwnership(t.Context(), claimsOf(group, callers))
+	claims := make([]tenure.Ownership, callers)
+	for i := range claims {
+		claims[i] = tenure.Ownership{Group: group, PartitionID: strconv.Itoa(i), OwnerID: "consumer-0"}
+	}
+	processor := processorstore.New(w.store.Owners(), nil)
+	won, err := processor.ClaimOwnership(t.Context(), claims)
 	require.NoError(t, err)
-	t.Cleanup(func() { _, _ = processor.Release(context.WithoutCancel(t.Context()), won...) })
 	direct := func(ctx context.Context, caller int, n int64) error {
 		return processor.UpdateCheckpoint(ctx, tenure.Checkpoint{
-			Group: group, PartitionID: won[caller].PartitionID, Position: tenure.At(n).WithOffset(offset),
+			Group: group, PartitionID: won[caller].PartitionID, Position: tenure.At(n).WithOffset("123456789"),
 		})
 	}
-	latency := row{measure: medianLatency, unit: "ms", scale: 1e3, lessIsBetter: true, peer: goStore}
-	if callers == 1 {
-		latency.target = 1 / 1.5
-	}
-	return comparison{
-		name: fmt.Sprintf("Checkpoints through tenure serve, callers: %d, clients: %d", callers, sessions),
-		about: "The clients and the Go store run in one process, `tenure serve` in a second and etcd in a third, all on " +
-			"one machine. A single client starts the server and uses pipes; multiple clients use a socket. Each caller " +
-			"waits for a response before it writes again.",
-		candidates: []candidate{
-			{"tenure serve", func(t *testing.T) measures { return w.measureWrites(t, callers, through) }},
-			{goStore, func(t *testing.T) measures { return w.measureWrites(t, callers, direct) }},
-		},
-		rows: []row{{measure: rate, unit: "per second", scale: 1, peer: goStore}, latency},
-	}
+
+	return []candidate{writing(callers, turn, through), writing(callers, turn, direct)}
 }
 
 // TestServedCheckpoints checks that the comparison works.
 func TestServedCheckpoints(t *testing.T) {
-	w := newEnvironmentWithProcess(t, 20*time.Millisecond)
-	t.Log(w.served(t, 8, 2).run(t, 1).table())
+	w := newEnvironmentWithProcess(t)
+	t.Log(interleaveWarm(t, 1, w.served(t, 8, 2, 20*time.Millisecond)...))
 }

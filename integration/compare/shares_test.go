@@ -19,9 +19,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// "make bench-before" also builds this file in the baseline commit, so it uses only the command and the records in
-// etcd.
-
 // runners is a set of "tenure run" processes on one etcd. Each worker appends a line to a file when it starts.
 type runners struct {
 	*apart

@@ -2,7 +2,6 @@ package compare_test
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"sync"
 	"testing"
@@ -70,24 +69,17 @@ func startWriters(together bool) startClients {
 	}
 }
 
-// writingTogether measures the extra load on etcd when checkpoints do not share transactions.
-func writingTogether(length time.Duration) comparison {
-	const spread = "spread over the second"
-	measure := func(together bool) func(*testing.T) measures {
-		return func(t *testing.T) measures { //nolint:thelper // It is a measurement.
-			return measureClients(t, startWriters(together), writers, length)
+// benchWriters measures the extra load on etcd when checkpoints do not share transactions.
+func benchWriters(t *testing.T, m mode) figures {
+	clients := func(together bool) candidate {
+		return func(t *testing.T) measures {
+			return measureClients(t, startWriters(together), writers, pick(m, 10*time.Second, 3*time.Second))
 		}
 	}
-	return comparison{
-		name: fmt.Sprintf("Checkpoints from %d processes", writers),
-		about: fmt.Sprintf("Each process writes one checkpoint per second for each of its %d partitions, either "+
-			"simultaneously (the Tenure column) or spread over the second. Only checkpoints from the same process can "+
-			"share a transaction.",
-			partitionsOfWriter),
-		candidates: []candidate{{"at the same time", measure(true)}, {spread, measure(false)}},
-		rows: []row{
-			{measure: etcdTime, unit: "% of a CPU", scale: 100, lessIsBetter: true, peer: spread},
-			{measure: clientRequests, unit: "per second", scale: 1, lessIsBetter: true, peer: spread},
-		},
+
+	s := interleave(t, m.longRounds(), clients(true), clients(false))
+	return figures{
+		"etcd":     lessIsBetter(s[0][etcdTime], s[1][etcdTime]),
+		"requests": lessIsBetter(s[0][clientRequests], s[1][clientRequests]),
 	}
 }
