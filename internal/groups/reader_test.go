@@ -75,6 +75,50 @@ func TestReader_EqualsFreshRead(t *testing.T) {
 	})
 }
 
+// The watch reports one finished part after the other. A reader that decoded or copied the earlier ones would make a
+// job quadratic.
+//
+//nolint:paralleltest // It counts the allocations of the process.
+func TestReader_CatchUpDoesNotAllocateForEarlierParts(t *testing.T) {
+	const few, many = 10, 10_000
+
+	// Under the race detector, sync.Pool drops objects at random, so the counts are not exactly equal.
+	require.Less(t, allocationsPerPart(t, many), 1.5*allocationsPerPart(t, few))
+}
+
+// allocationsPerPart returns the allocations of an update for one newly finished part, in a job with earlier ones.
+func allocationsPerPart(t *testing.T, earlier int) (allocations float64) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := etcdsim.New(t, 1).Client()
+		s := startStore(t, client, nil)
+		group := harness.Group(t)
+
+		reader := s.NewReader(group)
+		_, err := reader.Read(t.Context())
+		require.NoError(t, err)
+
+		parts := 0
+		finish := func() {
+			parts++
+			key := s.Keys.Control(group, string(Finished), strconv.Itoa(parts))
+			kv := &mvccpb.KeyValue{Key: []byte(key), Value: []byte("{}"), ModRevision: reader.Revision + 1}
+			reader.collect([]*clientv3.Event{{Type: clientv3.EventTypePut, Kv: kv}})
+		}
+		for range earlier {
+			finish()
+		}
+		reader.CatchUp()
+
+		allocations = testing.AllocsPerRun(100, func() {
+			finish()
+			reader.CatchUp()
+		})
+		require.Len(t, reader.Controls.Finished, parts)
+	})
+	return allocations
+}
+
 // changeRecord puts or deletes a random record, and returns the event, if there is one.
 func changeRecord(
 	t *testing.T, client *clientv3.Client, prefix string, lease clientv3.LeaseID, random *rand.Rand,
@@ -116,4 +160,30 @@ func changeRecord(
 	found, err := client.Get(t.Context(), key)
 	require.NoError(t, err)
 	return &clientv3.Event{Type: clientv3.EventTypePut, Kv: found.Kvs[0]}
+}
+
+// etcd is restored to a revision that the view has reached, but an event from after it is still waiting to be applied.
+func TestReader_DropsEventsFromBeforeARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := etcdsim.New(t, 1).Client()
+		s := startStore(t, client, nil)
+		group := harness.Group(t)
+		r := s.NewReader(group)
+		putAndRead := func(key, value string) {
+			_, err := client.Put(t.Context(), key, value)
+			require.NoError(t, err)
+			_, err = r.Read(t.Context())
+			require.NoError(t, err)
+		}
+
+		key := s.Keys.Control(group, controlPartitions)
+		putAndRead(key, `{"partitions":["0","1"]}`)
+		lost := &mvccpb.KeyValue{Key: []byte(key), Value: []byte(`{"partitions":["0"]}`), ModRevision: r.Revision + 3}
+		r.collect([]*clientv3.Event{{Kv: lost}})
+
+		for range 5 {
+			putAndRead("other", "")
+			require.Equal(t, []string{"0", "1"}, r.Controls.Partitions)
+		}
+	})
 }
