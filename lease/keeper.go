@@ -314,7 +314,10 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 		if !retriable(err) {
 			return false
 		}
-		if err.Error() != last.Error() { // Log each reason once, not each attempt.
+
+		// Log each reason once, not each attempt. The text of starvation has figures that change.
+		isStillStarved := errors.As(err, new(*starvation.Error)) && errors.As(last, new(*starvation.Error))
+		if err.Error() != last.Error() && !isStillStarved {
 			k.log.Warn("lease not granted (will retry)", zap.Error(err))
 		}
 		last = err

@@ -28,6 +28,7 @@ const (
 	sleepDivisor  = 20
 	limitDivisor  = 5
 	windowDivisor = 2
+	maxTTL        = 10 * time.Second
 )
 
 // Error is the measurement of a starved process.
@@ -80,7 +81,10 @@ type probe struct {
 
 // Run probes until ctx is canceled. ttl is the TTL of the lease that starvation would endanger.
 func (m *Meter) Run(ctx context.Context, ttl time.Duration) {
+	// Requests time out equally soon with any TTL, so a long one must not hide starvation.
+	ttl = min(ttl, maxTTL)
 	sleep := ttl / sleepDivisor
+
 	m.mu.Lock()
 	m.ttl = ttl
 	m.probes = []probe{{due: time.Now().Add(sleep)}}
