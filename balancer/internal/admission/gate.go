@@ -1,0 +1,239 @@
+package admission
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/runqueue"
+)
+
+const (
+	// shortPerCPU is the length of a short run queue. It is enough to keep the CPUs busy.
+	shortPerCPU = 2
+
+	// probeInterval is how often an open gate checks the run queue, while there are calls.
+	probeInterval = 10 * time.Millisecond
+
+	// The tolerance is the scheduling delay that closes the gate. A renewal takes about four such delays, and has 4 s
+	// with the default TTL. The tolerance is raised for other work, but less if the delay might come from calls.
+	minTolerance   = 100 * time.Millisecond
+	guessTolerance = 400 * time.Millisecond
+	maxTolerance   = time.Second
+
+	// quickRound is half of the scheduler's time slice. If the probe waits for less, no busy goroutine was ahead of it.
+	quickRound = 5 * time.Millisecond
+
+	// reopenAfter is for how long the delay must be tolerable before the gate opens, although the line is not empty.
+	reopenAfter = 2 * time.Second
+
+	// Other work causes the delay if, for otherWorkRounds rounds, the run queue has more than maxFanOut goroutines for
+	// each call. Tenure's own goroutines fill it briefly, and a call may compute in several.
+	otherWorkRounds = 3
+	maxFanOut       = 8
+
+	// maxPause is the longest time for which a closed gate admits no call at all.
+	maxPause = 5 * time.Second
+)
+
+// gate decides when goroutines may call user code.
+//
+// An open gate admits all of them. While the run queue is long, a probe waits in it like a response from etcd. The
+// gate is closed as soon as the probe has waited for longer than the tolerance. Goroutines then wait in line, and
+// the probe admits a few of them whenever it finds a CPU free.
+type gate struct {
+	mu sync.Mutex
+
+	admitted int         // goroutines that have entered and not left
+	line     []chan bool // each receives true if it is admitted, and false if it should try again
+
+	probeBegan time.Time // zero unless a probe is waiting, or is keeping the gate closed
+	checkedAt  time.Time // when the run queue was last read
+	tolerance  time.Duration
+}
+
+func newGate() *gate { return &gate{tolerance: minTolerance} }
+
+// tryEnter admits the caller if the gate is open.
+func (g *gate) tryEnter() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	return g.admitIfOpen()
+}
+
+// enter waits until the caller is admitted. It returns false if ctx is canceled first.
+func (g *gate) enter(ctx context.Context) bool {
+	place := make(chan bool, 1)
+	for {
+		g.mu.Lock()
+		if g.admitIfOpen() {
+			g.mu.Unlock()
+			return true
+		}
+		g.line = append(g.line, place)
+		g.mu.Unlock()
+
+		select {
+		case isAdmitted := <-place:
+			if isAdmitted {
+				return true
+			}
+		case <-ctx.Done():
+			g.giveUp(place)
+			return false
+		}
+	}
+}
+
+// giveUp removes a place from the line. If it has been admitted meanwhile, it leaves.
+func (g *gate) giveUp(place chan bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	if at := slices.Index(g.line, place); at >= 0 {
+		g.line = slices.Delete(g.line, at, at+1)
+	} else if <-place {
+		g.admitted--
+	}
+}
+
+func (g *gate) leave() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	g.admitted--
+}
+
+// admitIfOpen admits the caller unless the gate is closed, and starts a probe if one is due. The caller holds g.mu.
+func (g *gate) admitIfOpen() bool {
+	now := time.Now()
+
+	switch {
+	case !g.probeBegan.IsZero():
+		if now.Sub(g.probeBegan) > g.tolerance {
+			return false
+		}
+
+	case now.Sub(g.checkedAt) >= probeInterval:
+		g.checkedAt = now
+		if runqueue.Length() <= shortQueue() {
+			g.tolerance = minTolerance
+			break
+		}
+
+		g.probeBegan = now
+		go g.probe(now) // It ends soon after the last call.
+	}
+
+	g.admitted++
+	return true
+}
+
+// probe goes through the run queue once. If that takes too long, it serves the line until the gate can open again.
+func (g *gate) probe(began time.Time) {
+	history := history{congestedAt: began, admittedAt: began}
+
+	for isOpen := false; !isOpen; {
+		runtime.Gosched()
+
+		g.mu.Lock()
+		now := time.Now()
+		isOpen = g.serve(&history, round{ended: now, delay: now.Sub(began), queue: runqueue.Length()})
+		g.mu.Unlock()
+
+		began = now
+	}
+}
+
+// round is what the probe has measured on one way through the run queue.
+type round struct {
+	ended time.Time
+	delay time.Duration
+	queue int // the length of the run queue at the end
+}
+
+// history is the probe's memory of earlier rounds.
+type history struct {
+	congestedAt time.Time       // when the delay last exceeded the tolerance
+	admittedAt  time.Time       // when a goroutine was last admitted
+	otherDelays []time.Duration // of the latest consecutive rounds in which other work filled the run queue
+}
+
+// serve admits goroutines from the line after a round, or opens the gate and returns true. The caller holds g.mu.
+func (g *gate) serve(h *history, r round) (isOpen bool) {
+	// A CPU is free while calls are waiting, so any other work that raised the tolerance has ended.
+	isQuick := r.delay < quickRound
+	if isQuick && len(g.line) > 0 {
+		g.tolerance = minTolerance
+	}
+
+	isTolerable := r.delay <= g.tolerance
+	if !isTolerable {
+		h.congestedAt = r.ended
+	}
+
+	// If most of the run queue cannot be calls, holding them back does not shorten it. It would only starve handlers
+	// that wait for I/O, so the gate tolerates this delay.
+	if !isQuick && r.queue > maxFanOut*g.admitted {
+		h.otherDelays = append(h.otherDelays, r.delay)
+	} else {
+		h.otherDelays = nil
+	}
+	if len(h.otherDelays) == otherWorkRounds {
+		// The first of these rounds may still have included calls.
+		g.tolerance = min(minTolerance+2*slices.Max(h.otherDelays[1:]), maxTolerance)
+		g.open()
+		return true
+	}
+
+	// Either the calls in progress compute for seconds, or they are blocked and hide other work from the rule above.
+	// The gate cannot tell which, so it tolerates as much as the lease can bear in the first case.
+	isStuck := r.ended.Sub(h.admittedAt) >= maxPause
+	if isStuck && r.delay <= guessTolerance {
+		g.tolerance = guessTolerance
+		g.open()
+		return true
+	}
+
+	// The line may never become empty, so the gate also opens on trial. If the calls still compute, the next probe
+	// closes it again.
+	isCalm := r.ended.Sub(h.congestedAt) >= reopenAfter
+	if isCalm || (isTolerable && len(g.line) == 0) {
+		g.open()
+		return true
+	}
+
+	if isQuick || isStuck {
+		g.admitFromLine(max(1, shortQueue()-r.queue))
+		h.admittedAt = r.ended
+	}
+
+	return false
+}
+
+// admitFromLine admits up to n goroutines, in the order of their arrival. The caller holds g.mu.
+func (g *gate) admitFromLine(n int) {
+	n = min(n, len(g.line))
+	for _, place := range g.line[:n] {
+		place <- true
+	}
+
+	g.line = g.line[n:]
+	g.admitted += n
+}
+
+// open ends the probe. The caller holds g.mu.
+func (g *gate) open() {
+	// Each goroutine tries again when it gets a CPU. If the first ones compute, the others find the gate closed.
+	for _, place := range g.line {
+		place <- false
+	}
+
+	g.line = nil
+	g.probeBegan = time.Time{}
+}
+
+func shortQueue() int { return shortPerCPU * runtime.GOMAXPROCS(0) }
