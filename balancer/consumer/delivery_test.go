@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
@@ -242,5 +243,47 @@ func TestTheModulesStreamsAndLedgersGetAnEnvironment(t *testing.T) {
 		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
 		require.ErrorIs(t, p.err, errBroken)
 		require.EqualValues(t, 1, w.checkpoint().SequenceNumber)
+	})
+}
+
+// Each reading is a system call.
+func TestEach_ReadsTheTrustClockOncePerEvent(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var readings atomic.Int64
+		read := clock.Of(w.ctx)
+		w.ctx = clock.With(w.ctx, func() time.Duration {
+			readings.Add(1)
+			return read()
+		})
+
+		const events = 20_000
+		w.start(backlog(events), w.each(nil), options{})
+		w.awaitHandled(events)
+
+		require.GreaterOrEqual(t, readings.Load(), int64(events))
+		require.Less(t, readings.Load(), int64(events*3/2))
+	})
+}
+
+// The machine is suspended during a call. Timers stand still meanwhile, so only the trust clock shows it (G2).
+func TestEach_StartsNoCallAfterASuspend(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var suspended atomic.Int64
+		read := clock.Of(w.ctx)
+		w.ctx = clock.With(w.ctx, func() time.Duration { return read() + time.Duration(suspended.Load()) })
+
+		var firstToken atomic.Int64
+		w.start(backlog(10), consumer.Each(func(ctx context.Context, e event) error {
+			firstToken.CompareAndSwap(0, e.Partition.FencingToken)
+			isFirstOwnership := e.Partition.FencingToken == firstToken.Load()
+
+			if isFirstOwnership && e.Value == 3 {
+				suspended.Store(int64(time.Hour))
+			}
+			assert.False(t, isFirstOwnership && e.Value > 3, "event %d has started without trust", e.Value)
+			return w.record(ctx, []event{e})
+		}), options{})
+
+		w.await("the last event is handled", func() bool { return slices.Contains(w.handled(), 9) })
 	})
 }

@@ -206,3 +206,65 @@ func TestMemory_FollowsTheBacklog(t *testing.T) {
 		})
 	}
 }
+
+// The handlers are blocked, so each partition keeps the share that it had when it started.
+//
+//nolint:paralleltest // It measures the heap of the process.
+func TestMemory_IsBoundedWhilePartitionsStart(t *testing.T) {
+	const buffer = 2 << 20
+
+	for name, test := range map[string]struct {
+		interval time.Duration // between two partitions
+		limit    int64
+	}{
+		"together":   {0, buffer * 3 / 2},
+		"one by one": {100 * time.Millisecond, buffer * 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			heapAfterStart(t, 0, buffer, test.interval) // This fills the caches of the libraries.
+			idle := heapAfterStart(t, 0, buffer, test.interval)
+			full := heapAfterStart(t, 1e6, buffer, test.interval)
+
+			t.Logf("%.2f times BufferBytes", float64(full-idle)/buffer)
+			require.Less(t, full-idle, test.limit)
+		})
+	}
+}
+
+// heapAfterStart returns how much the heap grows when 20 partitions with tiny events start.
+func heapAfterStart(t *testing.T, events, buffer int64, interval time.Duration) (growth int64) {
+	t.Helper()
+	simulateAlone(t, func(t *testing.T, w *world) {
+		s := backlog(events, keys(1e6), func(e *event) { e.Size = 8 })
+		for i := range 20 {
+			s.ids = append(s.ids, strconv.Itoa(i))
+		}
+
+		var paused []string
+		if interval > 0 {
+			paused = s.ids
+		}
+		operator := w.operator()
+		for _, id := range paused {
+			require.NoError(t, operator.SetControl(w.ctx, group, groups.Pause, groups.Control{}, id))
+		}
+		before := retained.Heap()
+
+		unblocked := make(chan struct{})
+		defer close(unblocked)
+		w.start(s, consumer.Batch(500, 0, func(context.Context, []event) error {
+			<-unblocked
+			pass(time.Second)
+			return nil
+		}), options{Concurrency: 4, BufferBytes: buffer})
+		pass(3 * time.Second)
+
+		for _, id := range paused {
+			_, err := operator.Client.Delete(w.ctx, operator.Keys.Control(group, string(groups.Pause), id))
+			require.NoError(t, err)
+			pass(interval)
+		}
+		growth = retained.Heap() - before
+	})
+	return growth
+}

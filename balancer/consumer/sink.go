@@ -58,17 +58,22 @@ func (d *delivery[T]) intoSink() error {
 }
 
 // flush makes the events written to the sink durable. No handler call runs concurrently.
-func (d *delivery[T]) flush() error { return d.flushWith(0) }
+func (d *delivery[T]) flush() error { return d.flushUnder(d.guard, 0) }
 
-// flushWith is flush for a sink that has also accepted some events that are not counted as handled yet.
-func (d *delivery[T]) flushWith(uncounted int) error {
+// flushInCall is flush before a call is completed. That call is admitted and is being timed, so the flush must not
+// wait in line. uncounted is the number of its events that the sink has accepted.
+func (d *delivery[T]) flushInCall(uncounted int) error {
+	return d.flushUnder(d.guardAdmitted, uncounted)
+}
+
+func (d *delivery[T]) flushUnder(guard func(what string, f func() error) error, uncounted int) error {
 	d.mu.Lock()
 	events, after := d.handled-d.durable+uncounted, d.latest.Position
 	d.mu.Unlock()
 	if events == 0 {
 		return nil
 	}
-	if err := d.guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
+	if err := guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
 		if after.IsZero() || after == tenure.Earliest() {
 			return fmt.Errorf("the first %d events will be repeated: %w", events, err)
 		}

@@ -76,7 +76,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 // owner would start after the events, and their records would stay.
 func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
 	if d.sink != nil {
-		if err := d.flushWith(len(call.Events)); err != nil {
+		if err := d.flushInCall(len(call.Events)); err != nil {
 			return err
 		}
 	}

@@ -80,10 +80,13 @@ func concurrency() []Defect {
 			`class != retry.Transient && s.usesAttempts(e)`, `s.usesAttempts(e)`,
 		), Finder{consumer, "TestTransientFailuresSkipNoEvents"}},
 		{"A call counts although it was interrupted", delivery("delivery.go",
-			`		case d.owned.Err() != nil: // An interrupted`, `		case false: // An interrupted`,
+			`		case isInterrupted:`, `		case isInterrupted && false:`,
 		), Finder{consumer, "TestADrainThatTimesOutKeepsEarlierWork"}},
+		{"A call starts without reading the trust clock", delivery("delivery.go",
+			`		if d.owned.Err() != nil {`, `		if runstate.IsCanceled(d.owned) {`,
+		), Finder{consumer, "TestEach_StartsNoCallAfterASuspend"}},
 		{"A checkpoint covers events that the sink has not flushed", delivery("failure.go",
-			`	if err := d.flush(); err != nil {
+			`	if err := d.flushInCall(0); err != nil {
 		return err
 	}`, `	d.durable = d.handled`,
 		), Finder{consumer, "TestSinksGetEachEventOnceWhenTheHandlerFails"}},
