@@ -190,7 +190,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	}
 
 	// Either the calls in progress compute for seconds, or they are blocked and hide other work from the rule above.
-	// The gate cannot tell which, so it tolerates as much as the lease can bear in the first case.
+	// The gate cannot tell which, so it tolerates a moderate delay. In the first case, that puts the lease at risk.
 	isStuck := r.ended.Sub(h.admittedAt) >= maxPause
 	if isStuck && r.delay <= guessTolerance {
 		g.tolerance = guessTolerance
