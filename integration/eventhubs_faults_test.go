@@ -370,8 +370,10 @@ func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	a := s.join("a", program{opened: at(road.Addr()), log: core})
 	require.Eventually(t, func() bool {
-		return logs.FilterMessageSnippet("event hubs cannot be reached").Len() > 0
+		return logs.FilterMessage("source failed (will retry)").Len() > 0
 	}, awaitTimeout, 10*time.Millisecond)
+	require.Contains(t, logs.FilterMessage("source failed (will retry)").All()[0].ContextMap()["error"],
+		"event hubs cannot be reached")
 	road.Heal(faultproxy.DropHeld)
 	a.awaitAllAndStop(s)
 

@@ -26,7 +26,8 @@ func TestADeployWaitsForOneCall(t *testing.T) {
 			pass(200 * time.Millisecond)
 			//nolint:testifylint // require must not be called outside the test's goroutine.
 			assert.NoError(t, ctx.Err(), "the call was interrupted")
-			assert.Equal(t, consumer.Partition{Group: group, ID: "0", FencingToken: e.Partition.FencingToken}, *e.Partition)
+			assert.Equal(t, group, e.Partition.Group)
+			assert.Equal(t, "0", e.Partition.ID)
 			assert.Positive(t, e.Partition.FencingToken)
 			return w.record(ctx, []event{e})
 		})
@@ -218,31 +219,6 @@ func TestAHandlerMayModifyItsBatch(t *testing.T) {
 		w.awaitHandled(19)
 		require.Equal(t, upTo(20, 5), w.handled())
 		require.Equal(t, []int64{5}, w.skipped())
-	})
-}
-
-func TestTheModulesStreamsAndLedgersGetAnEnvironment(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		var env memberctx.Env
-		s := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
-			env = memberctx.EnvOf(ctx)
-			return backlog(2).open(ctx, id, after)
-		}}
-		p := w.start(s, consumer.Batch(1, 0, func(ctx context.Context, events []event) error {
-			memberctx.EnvOf(ctx).Duplicates(3, 0, 9)
-			return w.record(ctx, events)
-		}), options{})
-		w.awaitHandled(2)
-		require.False(t, env.Mixed())
-		require.InDelta(t, 6, p.counter(t, "tenure_events_duplicate_total", group.String()), 0)
-		require.Len(t, w.logged("already applied"), 1)
-
-		require.NoError(t, p.Alive(t.Context()))
-		env.Fatal(errBroken)
-		<-p.ended
-		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
-		require.ErrorIs(t, p.err, errBroken)
-		require.EqualValues(t, 1, w.checkpoint().SequenceNumber)
 	})
 }
 

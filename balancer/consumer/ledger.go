@@ -28,7 +28,7 @@ type Ledger[T any] interface {
 	Resume(ctx context.Context, generation string) error
 
 	// Apply is like the function of [Batch], but must omit the events that are already recorded. With
-	// [Options].Concurrency, it is called concurrently.
+	// [Options].Concurrency, it is called concurrently. To report the omitted events, call [Partition.CountDuplicates].
 	Apply(ctx context.Context, events []Event[T]) error
 
 	// Record returns everything that this ledger has read from its record or committed to it, even if the record has
@@ -125,6 +125,10 @@ func (d *delivery[T]) intoLedger() error {
 			return err
 		case ledger == nil:
 			return errors.New("got neither a ledger nor an error")
+		}
+
+		if own, ok := ledger.(memberctx.Ledger); ok {
+			own.Attach(memberctx.LedgerOwner{Draining: d.stopping.Done()})
 		}
 		d.ledger = ledger
 		return nil

@@ -52,7 +52,7 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
-	r.env.Log.Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
+	r.partition.Logger().Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
 	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { authfail.Of(ctx).Accepted(l.purpose) })
 	return l, nil
 }
@@ -63,7 +63,7 @@ func (r *reader) ownerLevel() *int64 {
 	switch {
 	case r.partition.FencingToken == 0:
 		return nil
-	case r.env.Mixed():
+	case r.partition.HasOutsideOwners():
 		return new(int64(0))
 	}
 	return new(r.partition.FencingToken)

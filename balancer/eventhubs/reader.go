@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // gapPause is how long to ignore gaps after one that was not caused by expired events. A compacted hub has many.
@@ -26,7 +25,6 @@ type page = consumer.Page[*azeventhubs.ReceivedEventData]
 type reader struct {
 	*Stream
 
-	env       memberctx.Env
 	partition *consumer.Partition
 
 	generation string
@@ -86,9 +84,10 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	case ctx.Err() != nil, errors.Is(err, errRecreated):
 		return err
 	case errors.Is(err, hubclient.ErrRenewed):
-		r.env.Log.Info("connection string replaced, reopening the link")
+		r.partition.Logger().Info("connection string replaced, reopening the link")
 	case isForeignOffset(err) && !r.returned:
-		r.env.Log.Warn("offset unknown because of geo-replication, starting at the earliest event", zap.Error(err))
+		r.partition.Logger().Warn("offset unknown because of geo-replication, starting at the earliest event",
+			zap.Error(err))
 		r.resumeAfter(hubrules.BeforeFirst().WithGeneration(r.generation))
 		r.announce = true
 	case isForeignOffset(err): // Only the first page of an ownership can go back.
@@ -125,7 +124,7 @@ func (r *reader) notFound(ctx context.Context, err error) error {
 	err = fmt.Errorf("%w: create %s in event hub %s, or use an existing one: %w",
 		ErrNoConsumerGroup, r.Group().Name, properties.Name, err)
 	if !r.hasRead.Load() {
-		r.env.Fatal(err)
+		r.partition.FailConsumer(err)
 	}
 	return err
 }
@@ -155,7 +154,7 @@ func (r *reader) expiredBefore(ctx context.Context, next int64) int64 {
 	}
 	properties, err := r.client.GetPartitionProperties(ctx, r.partition.ID, nil)
 	if err != nil {
-		r.env.Log.Warn("gap between events, checking for expired events failed",
+		r.partition.Logger().Warn("gap between events, checking for expired events failed",
 			zap.Int64("after", last), zap.Int64("before", next), zap.Error(err))
 		return 0
 	}

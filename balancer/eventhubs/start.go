@@ -44,7 +44,7 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) error {
 func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Position, error) {
 	if after.IsZero() {
 		r.start = startWithout(r.options.StartPositions, r.partition.ID)
-		r.env.Log.Info("starting without a checkpoint", zap.String("start", describe(r.start)))
+		r.partition.Logger().Info("starting without a checkpoint", zap.String("start", describe(r.start)))
 		if !isLatest(r.start) && !isSet(r.start.Earliest) {
 			return after, nil
 		}
@@ -62,7 +62,7 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 	case after.IsZero():
 		return tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset), nil
 	case hubclient.IsOfEarlierHub(end, r.generation, after):
-		r.env.Log.Warn("event hub was recreated, starting at its first event",
+		r.partition.Logger().Warn("event hub was recreated, starting at its first event",
 			zap.String("checkpoint_of", after.Generation()),
 			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
 		return hubrules.BeforeFirst(), nil

@@ -73,7 +73,7 @@ func TestDatabasesOfOnePoolLeaveAConnectionFree(t *testing.T) {
 					inCall <- struct{}{}
 					<-proceed
 					return errors.Join(err, pool.query(ctx))
-				}, ignoreDuplicates).Apply(ctx, span(0, 0)))
+				}).Apply(ctx, span(0, 0)))
 		}
 		first, err := pool.open(ctx)
 		require.NoError(t, err)
@@ -127,7 +127,7 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 				<-hangs
 				assert.True(t, err == nil && insert(context.WithoutCancel(ctx), do, nil) != nil, "only the first insert works")
 				return nil
-			}, ignoreDuplicates).Apply(canceled, span(0, 0))
+			}).Apply(canceled, span(0, 0))
 		}()
 		<-canceled.Done()
 
@@ -135,7 +135,7 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 		defer stop()
 		next := db.eventLedger("effects", w.partition("0"), func(ctx context.Context, do execute, _ []event) error {
 			return errors.Join(insert(ctx, do, nil), pool.query(ctx))
-		}, ignoreDuplicates)
+		})
 		require.NoError(t, next.Apply(ctx, span(0, 0)))
 		pool.close()
 

@@ -1,12 +1,9 @@
 package exactlyonce
 
 import (
-	"context"
 	"time"
 
 	"go.uber.org/zap"
-
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Batches that update shared rows in event order nearly always deadlock, and so do their retries. Each deadlock costs a
@@ -30,9 +27,9 @@ func (db *Database[Tx]) isSerialized() bool {
 }
 
 // serialize serializes calls for serializeFor. deadlock is the error to log.
-func (db *Database[Tx]) serialize(ctx context.Context, deadlock error) {
-	if run := memberctx.RunOf(ctx); run != nil && !db.isSerialized() {
-		run.Log().Warn("transactions keep deadlocking, running them one at a time", zap.Error(deadlock),
+func (db *Database[Tx]) serialize(log *zap.Logger, deadlock error) {
+	if !db.isSerialized() {
+		log.Warn("transactions keep deadlocking, running them one at a time", zap.Error(deadlock),
 			zap.String("remedy", "change rows that several calls share in the same order, such as sorted by their key"))
 	}
 	db.serializedUntil.Store(new(time.Now().Add(serializeFor)))

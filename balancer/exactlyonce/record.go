@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
@@ -64,7 +66,7 @@ type foundRecord struct {
 }
 
 // findRecord finds the record with the given key, or else the partition's most recent record of another generation.
-func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (foundRecord, error) {
+func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key recordKey) (foundRecord, error) {
 	query := statement{db.sql(`select cast(i.id as text), coalesce(s.generation, $4), s.generation is not null
 		from (select generation from :stream where handler = $1 and consumer_group = $2 and partition = $3
 			order by generation = $4 desc, id desc limit 1) s
@@ -76,7 +78,7 @@ func (db *Database[Tx]) findRecord(ctx context.Context, key recordKey) (foundRec
 
 	// A migration of :stream may be waiting for a process that is paused in its takeover. Only a takeover ends that.
 	if isTimeout(err) || isBlocked(err) {
-		err = db.takeOver(ctx, db.lockOfPartition(key), func(conn connection[Tx]) error {
+		err = db.takeOver(ctx, log, db.lockOfPartition(key), func(conn connection[Tx]) error {
 			return conn.row(ctx, query, into...)
 		})
 	}
@@ -102,7 +104,7 @@ const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(
 	concat(pg_relation_filepath(tableoid)))`
 
 // beginRun replaces the previous run, in any process, waits for its transactions, and reads what they have recorded.
-func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, error) {
+func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recordKey) (*run, error) {
 	first := &row{}
 	begun := &run{
 		key:    key,
@@ -114,7 +116,7 @@ func (db *Database[Tx]) beginRun(ctx context.Context, key recordKey) (*run, erro
 
 	var isDurable bool
 	var sameStorage, applied string
-	err := db.takeOver(ctx, begun.lock, func(conn connection[Tx]) error {
+	err := db.takeOver(ctx, log, begun.lock, func(conn connection[Tx]) error {
 		// pg_restore locks :events before :stream. In another order, a deadlock could abort it.
 		err := conn.row(ctx, statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
 			from (select count(*) from :events where false) locked, :identity i`)}, &begun.identity, &isDurable)

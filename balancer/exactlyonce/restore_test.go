@@ -181,7 +181,7 @@ func TestTheIdentityOfARecord(t *testing.T) {
 	w := newWorld(t, clients()[0])
 	a := w.start("a")
 	identity := func(name string) string {
-		l := a.db.eventLedger(name, w.partition("0"), a.apply, ignoreDuplicates)
+		l := a.db.eventLedger(name, w.partition("0"), a.apply)
 		require.NoError(t, l.Resume(t.Context(), ""))
 		return l.Record().ID + l.Record().Name
 	}

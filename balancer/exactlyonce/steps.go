@@ -59,8 +59,12 @@ type partLedger[Tx, C any] struct {
 	part job.Part
 	step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error)
 
-	run *partRun // nil if the next step must begin one
+	owner memberctx.LedgerOwner // see Attach
+	run   *partRun              // nil if the next step must begin one
 }
+
+// Attach implements [memberctx.Ledger].
+func (l *partLedger[Tx, C]) Attach(owner memberctx.LedgerOwner) { l.owner = owner }
 
 // partRun is the right to commit steps of a part. It ends when another run begins, in any process.
 type partRun struct {
@@ -82,19 +86,15 @@ func (l *partLedger[Tx, C]) key() []any { return []any{l.name, l.part.Group.Stri
 
 // Step commits the next step, unless the part is recorded as done.
 func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress string, err error) {
-	var draining <-chan struct{}
-	if call := memberctx.CallOf(ctx); call != nil {
-		draining = call.Draining()
-	}
-	waiting, stop := untilDrain(ctx, draining)
+	waiting, stop := untilDrain(ctx, l.owner.Draining)
 	defer stop()
 
-	err = l.db.retry(waiting, causeInJob, func() (err error) {
+	err = l.db.retry(waiting, l.part.Logger(), causeInJob, func() (err error) {
 		if l.run == nil {
 			if l.run, err = l.beginRun(waiting); err != nil {
 				return err
 			}
-			l.explain(ctx)
+			l.explain()
 		}
 		if l.run.isDone {
 			return nil
@@ -122,14 +122,14 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 const stepFormat = "step %d:"
 
 // explain logs a warning if the new run does not continue at the checkpoint. Nothing else depends on the checkpoint.
-func (l *partLedger[Tx, C]) explain(ctx context.Context) {
-	owner, call := memberctx.RunOf(ctx), memberctx.CallOf(ctx)
-	if owner == nil || call == nil {
+func (l *partLedger[Tx, C]) explain() {
+	if l.owner.Position == nil {
 		return
 	}
-	log := owner.Log().With(zap.String("partition", l.part.ID))
+
+	log := l.part.Logger()
 	var steps int64
-	if _, err := fmt.Sscanf(call.Position().Offset(), stepFormat, &steps); err == nil {
+	if _, err := fmt.Sscanf(l.owner.Position().Offset(), stepFormat, &steps); err == nil {
 		if steps > l.run.steps {
 			log.Warn("database has lost steps, continuing from its cursor", zap.Int64("steps", steps-l.run.steps))
 		}
@@ -150,7 +150,7 @@ func (l *partLedger[Tx, C]) explain(ctx context.Context) {
 // Done reads the record without taking it over.
 func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
-	err = l.db.retry(ctx, causeOf, func() error {
+	err = l.db.retry(ctx, l.part.Logger(), causeOf, func() error {
 		if err := l.db.read(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
 			return recordFailed("read the part's record", err)
 		}
@@ -170,7 +170,7 @@ func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, error) {
 	register := statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
 		on conflict (handler, consumer_group, part) do update set run = excluded.run
 		returning id, steps, coalesce(cast(position as text), ''), done`), append(l.key(), begun.number)}
-	err := l.db.takeOver(ctx, begun.lock, func(conn connection[Tx]) error {
+	err := l.db.takeOver(ctx, l.part.Logger(), begun.lock, func(conn connection[Tx]) error {
 		return conn.row(ctx, register, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
 	})
 	if err != nil {

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // A takeover starts a run. It has to wait for the previous run's transactions, but Postgres keeps one open for hours if
@@ -57,7 +55,9 @@ func holdsLock(parameter string) string {
 
 // takeOver calls f in a transaction, in which f replaces the rows of the previous run. ctx must be canceled when this
 // process no longer owns the partition.
-func (db *Database[Tx]) takeOver(ctx context.Context, lock int64, f func(conn connection[Tx]) error) error {
+func (db *Database[Tx]) takeOver(
+	ctx context.Context, log *zap.Logger, lock int64, f func(conn connection[Tx]) error,
+) error {
 	if err := db.tryWithLock(ctx, lock, 0, f); !isBlocked(err) {
 		return err
 	}
@@ -73,7 +73,7 @@ func (db *Database[Tx]) takeOver(ctx context.Context, lock int64, f func(conn co
 	}
 
 	// Even if this role may not terminate them, they may still end by themselves.
-	failure := db.terminate(ctx, lock, holders)
+	failure := db.terminate(ctx, log, lock, holders)
 	err = db.tryWithLock(ctx, lock, terminateAfter, f)
 
 	switch {
@@ -146,7 +146,7 @@ func (db *Database[Tx]) listHolders(ctx context.Context, lock int64) ([]string, 
 
 // terminate terminates those of the listed transactions that are still open. It requires their Postgres user, or the
 // role pg_signal_backend. It tries all of them, and returns the last error.
-func (db *Database[Tx]) terminate(ctx context.Context, lock int64, holders []string) (last error) {
+func (db *Database[Tx]) terminate(ctx context.Context, log *zap.Logger, lock int64, holders []string) (last error) {
 	// An aggregate's argument is evaluated only for the rows that have passed all conditions.
 	const query = `select count(pg_terminate_backend(pid)) ` + fromHolders + ` and ` + holderID + ` = $2`
 
@@ -160,10 +160,9 @@ func (db *Database[Tx]) terminate(ctx context.Context, lock int64, holders []str
 			last = err
 		}
 
-		if run := memberctx.RunOf(ctx); run != nil && terminated > 0 {
+		if terminated > 0 {
 			backend, _, _ := strings.Cut(holder, ":")
-			run.Log().Warn("terminated a transaction of the previous run",
-				zap.String("partition", run.Ownership().PartitionID), zap.String("backend", backend))
+			log.Warn("terminated a transaction of the previous run", zap.String("backend", backend))
 		}
 	}
 

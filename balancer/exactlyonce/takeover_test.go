@@ -208,7 +208,7 @@ func TestTakeOver_TerminatesOwnLostTransaction(t *testing.T) {
 		for name, test := range map[string]func(w *world, insert func(context.Context, execute) error) error{
 			"events": func(w *world, insert func(context.Context, execute) error) error {
 				apply := func(ctx context.Context, do execute, _ []event) error { return insert(ctx, do) }
-				return w.open().eventLedger("effects", w.partition("0"), apply, ignoreDuplicates).
+				return w.open().eventLedger("effects", w.partition("0"), apply).
 					Apply(patiently(w.t), span(0, 1))
 			},
 			"a step": func(w *world, insert func(context.Context, execute) error) error {

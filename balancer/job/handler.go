@@ -4,6 +4,8 @@ import (
 	"context"
 	"strconv"
 
+	"go.uber.org/zap"
+
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/internal/cursor"
 )
@@ -16,6 +18,17 @@ type Part struct {
 	// FencingToken increases with every new ownership of the part, for fencing other systems. A retry in the same process
 	// keeps it.
 	FencingToken int64
+
+	log *zap.Logger // nil unless a job has created the part
+}
+
+// Logger returns the job's logger with the fields "group" and "partition", and "owner" while the part is owned. It is
+// never nil: for a part that the program has created itself, it discards everything.
+func (p Part) Logger() *zap.Logger {
+	if p.log == nil {
+		return zap.NewNop()
+	}
+	return p.log
 }
 
 // Handler does the work of a part. Create one with [Whole], [Steps] or [WithLedger]. Its function is called

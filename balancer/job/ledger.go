@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -48,6 +49,7 @@ const maxProgress = 200
 // lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
 type lazyLedger struct {
 	open   func(ctx context.Context, part Part) (Ledger, error)
+	owner  memberctx.LedgerOwner // zero if the process does not own the part
 	opened Ledger
 }
 
@@ -61,6 +63,10 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 	}
 	if opened == nil {
 		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
+	}
+
+	if own, ok := opened.(memberctx.Ledger); ok {
+		own.Attach(l.owner)
 	}
 	l.opened = opened
 	return nil
@@ -119,15 +125,17 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 }
 
 func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
+	part := Part{Group: j.group, ID: id, log: j.log.With(zap.String("partition", id))}
 	ledger := lazyLedger{open: j.handler.openLedger}
-	defer ledger.close(j.log.With(zap.String("partition", id)))
+	defer ledger.close(part.log)
+
 	if limit := j.options.StallLimit; limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
 	err = <-goCall(func() (err error) {
-		if err = ledger.ensureOpen(ctx, Part{Group: j.group, ID: id}); err == nil {
+		if err = ledger.ensureOpen(ctx, part); err == nil {
 			done, err = ledger.opened.Done(ctx)
 		}
 		return err // ledgerError wraps it.

@@ -92,7 +92,9 @@ func (s guardedStream) Open(
 	ctx context.Context, p *consumer.Partition, after tenure.Position,
 ) (consumer.Reader[*azeventhubs.ReceivedEventData], error) {
 	if s.guard.omitsOwnerLevel() {
-		p = &consumer.Partition{Group: p.Group, ID: p.ID}
+		unfenced := *p
+		unfenced.FencingToken = 0
+		p = &unfenced
 	}
 	return s.Stream.Open(ctx, p, after)
 }

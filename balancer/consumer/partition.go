@@ -1,0 +1,76 @@
+package consumer
+
+import (
+	"errors"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/memberctx"
+)
+
+// Partition identifies an owned partition, and connects its stream, sink or ledger to the consumer. Its methods are
+// safe for concurrent use.
+//
+// A program can also create one, to open a stream or to test a handler without a consumer. Its methods then do nothing.
+// A copy stays connected to the consumer, so to change a field, copy the partition instead of creating a new one.
+type Partition struct {
+	Group tenure.Group
+	ID    string
+
+	// FencingToken increases with every new ownership of the partition, for fencing other systems. Retries of a call have
+	// the same token.
+	FencingToken int64
+
+	// These are nil unless a consumer has created the partition.
+	consumer *Consumer
+	run      memberctx.Run
+	log      *zap.Logger
+}
+
+// Logger returns the consumer's logger with the fields "group", "owner" and "partition". It is never nil. Repeated
+// warnings and errors are limited as described for Options.Logger.
+func (p *Partition) Logger() *zap.Logger {
+	if p.log == nil {
+		return zap.NewNop()
+	}
+	return p.log
+}
+
+// HasOutsideOwners reports whether the group currently has owners that are not members, such as the processors of an
+// Event Hubs SDK during a migration. Those do not pass a fencing token to the broker, so a stream that does must leave
+// them a way to take the partition over.
+func (p *Partition) HasOutsideOwners() bool {
+	return p.run != nil && p.run.Mixed()
+}
+
+// CountDuplicates adds to the metric tenure_events_duplicate_total. A [Ledger] calls it with the number of events that
+// it has omitted because they are already applied. A number below 1 is ignored.
+func (p *Partition) CountDuplicates(events int) {
+	if p.consumer != nil && events > 0 {
+		p.consumer.duplicates.Add(float64(events))
+	}
+}
+
+// FailConsumer stops the whole consumer, for a problem that neither a retry nor another member can fix, such as a
+// consumer group that the broker does not know. It returns immediately. The consumer drains all its partitions and
+// leaves the group, as if its context were canceled, but [Consumer.Run] returns err. Only the first call counts.
+//
+// It does not change the meaning of the caller's own result: a handler that has not processed its events must still
+// return an error.
+func (p *Partition) FailConsumer(err error) {
+	if err == nil {
+		err = errors.New("consumer: Partition.FailConsumer was called with a nil error")
+	}
+	if p.consumer != nil {
+		p.consumer.fail(err)
+	}
+}
+
+// checkTrust reads the trust clock, and cancels the contexts of the ownership if the lease can no longer be trusted.
+// After a suspended machine resumes, their timers would do so up to 0.4 s too late.
+func (p *Partition) checkTrust() {
+	if p.run != nil {
+		_ = p.run.Owned().Err()
+	}
+}

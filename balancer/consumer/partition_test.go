@@ -1,0 +1,90 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// startOpened starts a consumer, waits until it has handled two events, and returns the partition that its stream got.
+func (w *world) startOpened() (*process, *consumer.Partition) {
+	w.t.Helper()
+
+	s := &recordingStream{stream: backlog(2)}
+	p := w.start(s, consumer.Batch(1, 0, w.record), options{})
+	w.awaitHandled(2)
+	return p, s.opened
+}
+
+type recordingStream struct {
+	stream
+
+	opened *consumer.Partition
+}
+
+func (s *recordingStream) Open(
+	ctx context.Context, p *consumer.Partition, after tenure.Position,
+) (consumer.Reader[int64], error) {
+	s.opened = p
+	return s.stream.Open(ctx, p, after)
+}
+
+func TestPartition_LoggerNamesTheOwnership(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		_, partition := w.startOpened()
+
+		partition.Logger().Info("from the stream")
+		want := map[string]any{"group": group.String(), "owner": "p1", "partition": "0"}
+		require.Equal(t, want, w.logged("from the stream")[0].ContextMap())
+	})
+}
+
+func TestPartition_CountDuplicates(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p, partition := w.startOpened()
+
+		partition.CountDuplicates(3)
+		partition.CountDuplicates(-1)
+		partition.CountDuplicates(4)
+		require.InDelta(t, 7, p.counter(t, "tenure_events_duplicate_total", group.String()), 0)
+	})
+}
+
+func TestPartition_FailConsumerDrainsAndEndsRun(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p, partition := w.startOpened()
+		require.NoError(t, p.Alive(t.Context()))
+
+		copied := *partition
+		copied.FailConsumer(errBroken)
+		<-p.ended
+
+		require.ErrorIs(t, p.err, errBroken)
+		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
+		require.EqualValues(t, 1, w.checkpoint().SequenceNumber)
+	})
+}
+
+func TestPartition_FailConsumerWithNilStillFails(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p, partition := w.startOpened()
+
+		partition.FailConsumer(nil)
+		<-p.ended
+		require.ErrorContains(t, p.err, "FailConsumer was called with a nil error")
+	})
+}
+
+func TestPartition_WorksWithoutAConsumer(t *testing.T) {
+	t.Parallel()
+
+	partition := &consumer.Partition{ID: "0"}
+	partition.Logger().Warn("discarded")
+	partition.CountDuplicates(1)
+	partition.FailConsumer(errBroken)
+	require.False(t, partition.HasOutsideOwners())
+}
