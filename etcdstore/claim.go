@@ -59,8 +59,7 @@ type ClaimOptions struct {
 // other.
 //
 // Claiming a partition that the owner already holds returns [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart
-// is set. If neither is set, only one of several concurrent calls wins the partition. For goroutines that each take the
-// next free partition, use [Store.ClaimNext].
+// is set. If neither is set, only one of several concurrent calls wins the partition.
 //
 // An empty owner relinquishes the partitions listed in Take: their records remain, without an owner ID. This is what
 // the Processors of the Event Hubs SDKs do. Other callers should use [Claim.Release].
@@ -137,8 +136,8 @@ func refuseKept(claims []*attempt) error {
 		}
 		c.owned = nil
 		if refused == nil {
-			refused = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: use Store.ClaimNext for "+
-				"goroutines that share partitions, or set ClaimOptions.Keep to get the same Claim again",
+			refused = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: "+
+				"set ClaimOptions.Keep to get the same Claim again, or use package balancer/job to share a list of work",
 				c.wanted.PartitionID, ErrAlreadyClaimed, c.wanted.OwnerID)
 		}
 	}

@@ -3,9 +3,12 @@ package etcdstore
 import (
 	"context"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -36,4 +39,30 @@ func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, confirmed)
 	<-owned[0].Lost()
+}
+
+func TestOneOfAnOwnersClaimsWins(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		s := t.start()
+		var wins atomic.Int64
+		var claiming sync.WaitGroup
+		for range 8 {
+			claiming.Go(func() {
+				owned, err := s.Claim(t.Context(), t.group, "ann", []string{"0"}, nil)
+				wins.Add(int64(len(owned)))
+				if err != nil {
+					assert.ErrorIs(t, err, ErrAlreadyClaimed)
+				}
+			})
+		}
+		claiming.Wait()
+		require.EqualValues(t, 1, wins.Load())
+
+		owned, err := s.Claim(t.Context(), t.group, "ann", []string{"0", "1"}, nil)
+		require.ErrorIs(t, err, ErrAlreadyClaimed)
+		require.ErrorContains(t, err, "ClaimOptions.Keep")
+		require.Equal(t, []string{"1"}, idsOf(owned))
+		require.NoError(t, t.own(s, "ann").Err(), "the first claim lasts")
+	})
 }

@@ -3,6 +3,7 @@
 //
 // Package balancer assigns partitions to processes and runs handlers for them. Use package etcdstore directly if your
 // program does its own assignment. Package etcdstore/checkpointstore adapts it to the Processor of the Event Hubs SDK.
+// To share a list of work that ends, use package balancer/job.
 //
 // # Usage
 //
@@ -17,11 +18,6 @@
 //		err = o.Checkpoint(o.Context(), position) // rejected if the partition has another owner
 //	}
 //	err = store.Close(ctx) // releases everything
-//
-// # Sharing a list of work
-//
-// Each goroutine calls [Store.ClaimNext] in a loop, and [Claim.Finish] when its partition is done. The goroutines of a
-// process share one store and one owner. The example of ClaimNext is a complete program.
 //
 // # Writing a balancer
 //
