@@ -49,7 +49,6 @@ linters:
             - "**/balancer/*.go"
             - "**/balancer/balancertest/*.go"
             - "**/balancer/job/*.go"
-            - "**/balancer/router/*.go"
             - "**/balancer/consumer/*.go"
             - "**/balancer/consumer/internal/*/*.go"
             - "**/balancer/internal/*/*.go"

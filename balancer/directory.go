@@ -20,8 +20,12 @@ import (
 // job. It is independent of the process's [Member], so it also works before and after Run. It is safe for concurrent
 // use.
 //
-// To forward HTTP requests to the owner, use [github.com/tenure-go/tenure/balancer/router], which implements both the
-// sender and the receiver. For other protocols, see [Directory.Do].
+// To send a request to the owner, use [Directory.Do]. In the repository, examples/chat does so with HTTP.
+//
+// A directory does not call the [Source]. It learns of a new partition only after a member has refreshed its source,
+// which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. A partition that the
+// source no longer lists stays known, without an owner, until an operator runs "tenure partition remove". Until then,
+// Do waits for an owner.
 //
 // A directory usually sees a claim within milliseconds. While etcd is unreachable, it serves its last known state. If
 // its watch stalls without an error, or etcd is restored from a snapshot, it catches up about 3 s after Do starts
@@ -59,7 +63,7 @@ var (
 	// ErrNotDelivered means that [Directory.Do] gave up, and that the request had no effect.
 	ErrNotDelivered = errors.New("request not delivered")
 
-	// ErrUnknownPartition means that the group's members do not list the partition. They can take up to
+	// ErrUnknownPartition means that the partition is not in the group's list. The members can take up to
 	// [Options].SourceInterval to add a partition that is new in their [Source].
 	ErrUnknownPartition = errors.New("unknown partition")
 
@@ -108,8 +112,8 @@ const (
 
 // Do calls send with ctx and the partition's owner, and returns send's error. If that error matches [ErrNotOwner], Do
 // retries: as soon as the owner changes, or after at most 250 ms if it does not. While the partition is unowned, Do
-// waits. That takes up to a lease TTL after a crash, and forever for a paused or finished partition, so give ctx a
-// deadline.
+// waits. That takes up to a lease TTL after a crash, and forever for a partition that is paused, finished or no
+// longer in the source, so give ctx a deadline.
 //
 // The receiver must execute the request only while it is running the partition's handler. Otherwise it must reject the
 // request, and never forward it: two processes whose directories disagree would send it back and forth. The owner can

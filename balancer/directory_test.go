@@ -160,6 +160,35 @@ func TestDoRepeatsOnlyRequestsWithoutEffect(t *testing.T) {
 	})
 }
 
+// The directory follows the group's list, which members extend when they refresh their source, and never shorten.
+func TestDirectory_KnowsPartitionsFromARefreshUntilTheirRemoval(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, f *fleet) {
+		var listed atomic.Pointer[[]string]
+		listed.Store(&[]string{"0"})
+		source := func(context.Context) ([]string, error) { return *listed.Load(), nil }
+		f.make("a", source, idleHandler, withAddress).run()
+		d := f.directory(f.connect())
+		awaitOwner(t, d, "0", "a")
+		do := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer cancel()
+			return d.Do(ctx, "1", onlyTo("a"))
+		}
+
+		listed.Store(&[]string{"0", "1"})
+		require.ErrorIs(t, do(), ErrUnknownPartition)
+		awaitOwner(t, d, "1", "a")
+		require.NoError(t, do())
+
+		listed.Store(&[]string{"0"})
+		awaitOwner(t, d, "1", "")
+		require.ErrorIs(t, do(), context.DeadlineExceeded)
+
+		require.NoError(t, f.observer.RemovePartitions(soon(t), f.group, []string{"1"}))
+		require.ErrorIs(t, do(), ErrUnknownPartition)
+	})
+}
+
 func TestDoReportsWhyItCannotSend(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		d := f.directory(f.connect())

@@ -6,8 +6,7 @@
 //	err = member.Run(ctx) // blocks until ctx is canceled
 //
 // To process events, use package consumer; for finite work, use package job. Both are built on this package. Package
-// balancertest tests handlers without etcd. To send requests to the owner of a partition, use package
-// [github.com/tenure-go/tenure/balancer/router] for HTTP, and a [Directory] for other protocols.
+// balancertest tests handlers without etcd. To send requests to the owner of a partition, use a [Directory].
 //
 // # Handlers
 //

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// A request reaches the handler of its partition over a custom protocol. For HTTP, package router does all this.
+// A request reaches the handler of its partition over a custom protocol. For HTTP, see examples/chat.
 func ExampleDirectory_Do() {
 	client, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()}) // in a program: your etcd
 	if err != nil {

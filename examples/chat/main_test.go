@@ -24,8 +24,10 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/balancertest"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
 // asServer is the variable that makes the test's binary run the program.
@@ -58,7 +60,13 @@ type service struct {
 	addresses map[string]string // of the servers that listen, by name
 	printed   []message
 	answered  []message // without the server
-	failures  []string
+	failures  []failure
+}
+
+// failure is a request that a server has accepted, but not answered with a number.
+type failure struct {
+	status int // 0 without a response
+	detail string
 }
 
 func (s *service) update(change func()) {
@@ -124,6 +132,20 @@ func (s *service) stop(name string) {
 	s.update(func() { delete(s.addresses, name) })
 }
 
+// kill makes a server crash.
+func (s *service) kill(name string) {
+	s.processes[name].Kill()
+	delete(s.processes, name)
+	s.update(func() { delete(s.addresses, name) })
+}
+
+// lastSpeaker returns the server that has given the latest number.
+func (s *service) lastSpeaker() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.printed[len(s.printed)-1].server
+}
+
 // awaitAllRooms waits until each room has answered another request.
 func (s *service) awaitAllRooms() {
 	s.t.Helper()
@@ -154,8 +176,10 @@ func (s *service) post(client *http.Client, room string) {
 	request, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader("hello"))
 	request.Header.Set("Expect", "100-continue")
 	var text []byte
+	var status int
 	response, err := client.Do(request)
 	if err == nil {
+		status = response.StatusCode
 		text, err = io.ReadAll(response.Body)
 		_ = response.Body.Close()
 	}
@@ -164,7 +188,7 @@ func (s *service) post(client *http.Client, room string) {
 	case invalid == nil:
 		s.update(func() { s.answered = append(s.answered, message{room: room, number: number}) })
 	case accepted.Load():
-		s.update(func() { s.failures = append(s.failures, fmt.Sprintf("%s: %q, %v", url, text, err)) })
+		s.update(func() { s.failures = append(s.failures, failure{status, fmt.Sprintf("%s: %q, %v", url, text, err)}) })
 	}
 }
 
@@ -210,36 +234,56 @@ func (s *service) numbersOf(messages *[]message) map[string][]int {
 	return numbers
 }
 
-func TestDeploysFailNoRequestAndCrashesRepeatNoNumber(t *testing.T) {
+func TestChat_KeepsItsGuaranteesThroughHandoversAndCrashes(t *testing.T) {
 	s := &service{
 		t: t, processes: make(map[string]*child.Process), changed: make(chan struct{}), addresses: make(map[string]string),
 	}
 	servers := []string{"a", "b", "c"}
+
+	// Rooms move to each new server. No server exits, so no request fails.
 	stopLoad := s.load()
 	for _, name := range servers {
 		s.start(name)
 	}
+	s.awaitAllRooms()
+	stopLoad()
+	require.Empty(t, s.failures)
+
+	// A deploy can fail a request that is being sent to a server as it exits, but it leaves no gap.
+	stopLoad = s.load()
 	for _, name := range servers {
 		s.stop(name)
 		s.start(name)
 	}
 	s.awaitAllRooms()
 	stopLoad()
-	require.Empty(t, s.failures)
+	for _, f := range s.failures {
+		require.Equal(t, http.StatusBadGateway, f.status, f.detail)
+	}
 	for room, numbers := range s.numbersOf(&s.answered) {
 		for i, number := range numbers {
 			require.Equal(t, i+1, number, "room %s has a gap or a repetition: %v", room, numbers)
 		}
 	}
+	t.Logf("%d messages; the deploy has failed %d requests", len(s.answered), len(s.failures))
 
+	// A server crashes under load, which may fail the requests in flight.
 	stopLoad = s.load()
 	s.awaitAllRooms()
-	s.processes["b"].Kill()
-	s.update(func() { delete(s.addresses, "b") })
+	s.kill("b")
 	s.start("b")
 	s.awaitAllRooms()
 	stopLoad()
-	for _, name := range servers {
+
+	// A server that owns rooms is dead, and does not return. New messages wait until its lease has expired.
+	s.failures = nil
+	s.kill(s.lastSpeaker())
+	stopLoad = s.load()
+	s.awaitAllRooms()
+	stopLoad()
+	require.Empty(t, s.failures)
+
+	for _, name := range slices.Collect(maps.Keys(s.processes)) {
 		s.stop(name)
 	}
 	for _, messages := range []*[]message{&s.answered, &s.printed} {
@@ -247,15 +291,73 @@ func TestDeploysFailNoRequestAndCrashesRepeatNoNumber(t *testing.T) {
 			require.Equal(t, slices.Compact(slices.Clone(numbers)), numbers, "room %s repeats a number", room)
 		}
 	}
-	t.Logf("%d messages; the crash has failed %d requests", len(s.answered), len(s.failures))
 }
 
-func TestAFailedCheckpointDoesNotClaimToHaveNoEffect(t *testing.T) {
-	tea, w := balancertest.NewPartition("tea", nil), httptest.NewRecorder()
+func TestForward_RetriesOnlyMessagesWithoutEffect(t *testing.T) {
+	// The owner rejects the first attempt. It reads the second, and breaks the connection as if it had crashed.
+	var attempts atomic.Int64
+	owner := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		switch attempts.Add(1) {
+		case 1:
+			w.WriteHeader(http.StatusMisdirectedRequest)
+		case 2:
+			panic(http.ErrAbortHandler)
+		default:
+			_, _ = fmt.Fprintln(w, 1)
+		}
+	}))
+	defer owner.Close()
+
+	etcd := etcdtest.NewClient(t, etcdtest.Shared())
+	group := harness.Group(t)
+	store, err := etcdstore.New(t.Context(), etcd, nil)
+	require.NoError(t, err)
+	defer func() { _ = store.Close(t.Context()) }()
+	_, err = store.Claim(t.Context(), group, "a", []string{"tea"},
+		&etcdstore.ClaimOptions{Address: owner.Listener.Addr().String()})
+	require.NoError(t, err)
+	directory, err := balancer.OpenDirectory(t.Context(), etcd, group, nil)
+	require.NoError(t, err)
+	defer directory.Close()
+	s := newServer("b", directory)
+
+	require.Equal(t, http.StatusBadGateway, statusOf(t.Context(), s.forward))
+	require.EqualValues(t, 2, attempts.Load())
+
+	// A message whose time is up before it is sent has had no effect, and the status says so.
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Equal(t, http.StatusServiceUnavailable, statusOf(ctx, s.forward))
+	require.EqualValues(t, 2, attempts.Load())
+}
+
+func TestReceive_RejectsOnlyMessagesWithoutEffect(t *testing.T) {
+	s := newServer("a", nil)
+	require.Equal(t, http.StatusMisdirectedRequest, statusOf(t.Context(), s.receive), "the room is not hosted")
+
+	var lost, closed int
+	tea := balancertest.NewPartition("tea", nil)
 	_ = tea.Run(func(_ context.Context, p *balancer.Partition) error {
+		hosted := &room{partition: p}
+		s.rooms.Store("tea", hosted)
 		tea.Lose()
-		(&room{partition: p}).ServeHTTP(w, nil)
+		lost = statusOf(t.Context(), s.receive)
+
+		hosted.close()
+		closed = statusOf(t.Context(), s.receive)
 		return nil
 	})
-	require.Equal(t, http.StatusBadGateway, w.Code)
+
+	require.Equal(t, http.StatusBadGateway, lost, "a failed checkpoint may have been stored")
+	require.Equal(t, http.StatusMisdirectedRequest, closed)
+}
+
+// statusOf returns the status with which a handler responds to a message for the room "tea".
+func statusOf(ctx context.Context, handler http.HandlerFunc) int {
+	request := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", strings.NewReader("hello"))
+	request.SetPathValue("room", "tea")
+	response := httptest.NewRecorder()
+	handler(response, request)
+	return response.Code
 }
