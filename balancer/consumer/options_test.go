@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -30,6 +31,40 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, 2000, filled.ReadAhead)
 	require.Equal(t, &Options{SkipAfter: 3}, given)
 	require.NoError(t, problems.Err())
+}
+
+// numbering is a stream that states whether its numbers are dense.
+type numbering struct {
+	Stream[int]
+
+	isDense bool
+}
+
+func (n numbering) HasDenseNumbers() bool { return n.isDense }
+
+func TestNew_BalancesByLoadOnlyIfNumbersAreDense(t *testing.T) {
+	t.Parallel()
+	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
+	silent := Poll(tenure.NewGroup("orders", "billing"), balancer.Fixed("0"), time.Second,
+		func(context.Context, string, tenure.Position) (Page[int], error) { return Page[int]{}, nil })
+	handler := Each(func(context.Context, Event[int]) error { return nil })
+
+	for name, test := range map[string]struct {
+		stream  Stream[int]
+		options balancer.Options
+		byLoad  bool
+	}{
+		"dense":             {numbering{silent, true}, balancer.Options{Lag: lag}, true},
+		"dense without lag": {numbering{silent, true}, balancer.Options{}, false},
+		"dense, by count":   {numbering{silent, true}, balancer.Options{Lag: lag, BalanceBy: balancer.ByCount}, false},
+		"sparse":            {numbering{silent, false}, balancer.Options{Lag: lag}, false},
+		"unstated":          {silent, balancer.Options{Lag: lag}, false},
+		"unstated, by load": {silent, balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}, true},
+	} {
+		c, err := New(&clientv3.Client{}, test.stream, handler, &Options{Options: test.options})
+		require.NoError(t, err, name)
+		require.Equal(t, test.byLoad, c.options.BalanceBy == balancer.ByLoad, name)
+	}
 }
 
 func TestEveryProblemIsReported(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 func TestEveryProblemIsReported(t *testing.T) {
@@ -20,4 +21,15 @@ func TestEveryProblemIsReported(t *testing.T) {
 	for _, field := range []string{"SilenceLimit", "StartPositions.Default", `StartPositions.PerPartition["3"]`} {
 		require.ErrorContains(t, err, "Options."+field)
 	}
+}
+
+// Without these two, a consumer of an event hub would silently balance by count.
+func TestStream_IsDenseAndKnowsItsLag(t *testing.T) {
+	t.Parallel()
+	var stream interface {
+		consumer.Dense
+		consumer.Lagger
+	} = new(Stream)
+
+	require.True(t, stream.HasDenseNumbers())
 }

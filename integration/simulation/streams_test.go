@@ -24,6 +24,7 @@ import (
 func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
+	byLoad := balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}
 	for name, size := range map[string]struct {
 		pods    int
 		streams []int
@@ -34,7 +35,7 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 		"one by one":        {pods: 4, streams: streamsOf(3, 2), pause: 5 * time.Second},
 		"single partitions": {pods: 4, streams: streamsOf(12, 1)},
 		"different sizes":   {pods: 5, streams: []int{1, 3, 7, 12}, pause: time.Second},
-		"by load":           {pods: 4, streams: streamsOf(3, 2), pause: 5 * time.Second, options: balancer.Options{Lag: lag}},
+		"by load":           {pods: 4, streams: streamsOf(3, 2), pause: 5 * time.Second, options: byLoad},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateFleet(t, rand.Uint64(), size.streams, func(_ *testing.T, f *fleet) {
