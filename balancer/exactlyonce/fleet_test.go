@@ -171,7 +171,7 @@ func counted(t *testing.T, metrics prometheus.Collector, name string) (n int) {
 func (w *world) runJob(ctx context.Context, etcd *clientv3.Client, handler job.Handler, parts ...string) error {
 	w.t.Helper()
 	j, err := job.New(etcd, w.group, balancer.Fixed(parts...), handler, &job.Options{
-		Options: balancer.Options{Logger: zap.NewNop()}, MaxAttempts: 2, Parallelism: 2,
+		Options: balancer.Options{Logger: zap.NewNop(), Capacity: 2}, MaxAttempts: 2,
 	})
 	require.NoError(w.t, err)
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -298,8 +298,8 @@ func TestDrain_WaitingCallsAreHandedBack(t *testing.T) {
 			steps := db.steps("effects", func(ctx context.Context, do execute, part job.Part, _ *int) (bool, error) {
 				return true, f(ctx, do, part.ID)
 			})
-			return job.New(etcd, w.group, balancer.Fixed(ids...), steps,
-				&job.Options{Options: o, MaxAttempts: 1, Parallelism: len(ids)})
+			o.Capacity = len(ids)
+			return job.New(etcd, w.group, balancer.Fixed(ids...), steps, &job.Options{Options: o, MaxAttempts: 1})
 		},
 	}
 

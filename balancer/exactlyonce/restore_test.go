@@ -335,7 +335,7 @@ func (w *world) loggedJob(etcd *clientv3.Client, step applyStep, parts ...string
 	w.t.Helper()
 	core, logs := observer.New(zap.WarnLevel)
 	j, err := job.New(etcd, w.group, balancer.Fixed(parts...), w.open().steps("rows", step),
-		&job.Options{Options: balancer.Options{Logger: zap.New(core)}, Parallelism: 1})
+		&job.Options{Options: balancer.Options{Logger: zap.New(core), Capacity: 1}})
 	require.NoError(w.t, err)
 	require.NoError(w.t, j.Run(w.t.Context()))
 	return logs

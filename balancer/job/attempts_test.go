@@ -233,7 +233,7 @@ func TestWaitingParts_KeepTheirLastAttempts(t *testing.T) {
 	slowly := Whole(func(ctx context.Context, _ Part) error { return work(ctx, time.Minute) })
 	options := func(o *Options) {
 		o.MaxAttempts = 3
-		o.Parallelism = 1
+		o.Capacity = 1
 		o.Grace = 2 * time.Minute
 	}
 

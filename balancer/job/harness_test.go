@@ -96,7 +96,7 @@ type process struct {
 	err   error
 }
 
-func parallelism(n int) func(*Options) { return func(o *Options) { o.Parallelism = n } }
+func parallelism(n int) func(*Options) { return func(o *Options) { o.Capacity = n } }
 func maxAttempts(n int) func(*Options) { return func(o *Options) { o.MaxAttempts = n } }
 
 // start starts a process with the fleet's parts.
@@ -110,7 +110,7 @@ func (f *fleet) startWith(
 ) *process {
 	f.t.Helper()
 	observed, logs := observer.New(zap.InfoLevel)
-	options := Options{Parallelism: 2}
+	options := Options{Options: balancer.Options{Capacity: 2}}
 	options.OwnerID = id
 	options.Logger = zap.New(zapcore.NewTee(observed, zaptest.NewLogger(f.t, zaptest.Level(zap.WarnLevel)).Core()))
 	for _, change := range changes {

@@ -175,13 +175,13 @@ func TestJobRunsAgainWithMoreParts(t *testing.T) {
 
 func TestNewReportsAllProblems(t *testing.T) {
 	t.Parallel()
-	options := &Options{Parallelism: -1, MaxAttempts: -1, RetryDelay: -1}
-	options.Capacity, options.Weight = 2, -1
+	options := &Options{MaxAttempts: -1, RetryDelay: -1}
+	options.Capacity, options.Weight = -1, -1
 	_, err := New(nil, tenure.NewGroup("a", "b"), nil, Whole(nil), options)
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	for _, field := range []string{
-		"Options.Parallelism is", "Options.MaxAttempts is", "Options.RetryDelay is", "Options.Weight is", "parts is",
-		"handler is", "set Options.Parallelism instead",
+		"Options.Capacity is", "Options.MaxAttempts is", "Options.RetryDelay is", "Options.Weight is", "parts is",
+		"handler is",
 	} {
 		require.ErrorContains(t, err, field)
 	}

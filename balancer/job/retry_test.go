@@ -101,7 +101,7 @@ func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {
 	})
 }
 
-// While a part waits for its retry, its process works on others, but never exceeds Parallelism.
+// While a part waits for its retry, its process works on others, but never exceeds Capacity.
 func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally

@@ -384,7 +384,8 @@ func endOfJob(etcd *apart, parts, last int) candidate {
 			return nil
 		})
 
-		j, err := job.New(etcd.client, group, balancer.Fixed(ids...), work, &job.Options{Parallelism: 2})
+		j, err := job.New(etcd.client, group, balancer.Fixed(ids...), work,
+			&job.Options{Options: balancer.Options{Capacity: 2}})
 		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()

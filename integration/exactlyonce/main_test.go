@@ -142,7 +142,8 @@ func consumeWith[Tx any](
 	})
 
 	// Each kill uses an attempt, so MaxAttempts cannot be 1. The test looks for this key, as for a skipped event.
-	options := &job.Options{Options: member, MaxAttempts: 100, Parallelism: parts}
+	options := &job.Options{Options: member, MaxAttempts: 100}
+	options.Capacity = parts
 	options.OnEvent = func(e balancer.Event) {
 		isCallError := e.Kind == balancer.EventFailed && e.Reason == "retrying"
 		if class, _ := retry.ClassOf(e.Err); isCallError && class != retry.Transient {

@@ -79,8 +79,9 @@ func steps(t *testing.T, p *program) func(context.Context) error {
 		*cursor++
 		return false, nil
 	})
-	j, err := job.New(p.client, group, balancer.Fixed(p.partitions...), handler,
-		&job.Options{Options: p.options, Parallelism: len(p.partitions)})
+	options := &job.Options{Options: p.options}
+	options.Capacity = len(p.partitions)
+	j, err := job.New(p.client, group, balancer.Fixed(p.partitions...), handler, options)
 	require.NoError(t, err)
 	return j.Run
 }
