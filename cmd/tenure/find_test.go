@@ -19,7 +19,7 @@ func TestWhatIsNotThereIsNamed(t *testing.T) {
 		"group lsit":                                       {`there is no command "group lsit"`, "Did you mean list?"},
 		"member show orders/billing pod":                   {`no member "pod" in local/orders/billing`, "pod-2 or pod-3"},
 		"partition show orders/billing 12":                 {`there is no partition "12" in local/orders`, "\n  See:"},
-		"checkpoint show orders/billing 2":                 {`there is no checkpoint of partition "2"`},
+		"checkpoint show orders/billing 2":                 {"Did you mean list?"},
 		"partition list":                                   {"tenure partition list takes GROUP", "--help"},
 		"member list orders/billing -o xml":                {`--output is "xml"`, "table or json"},
 		"partition list orders/billing -o xml":             {`--output is "xml"`, "table, wide or json"},

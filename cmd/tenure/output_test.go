@@ -119,7 +119,7 @@ func TestAFleetIsSeen(t *testing.T) {
 		"partition-show.txt":   "partition show orders/billing 1",
 		"partition-show.json":  "partition show orders/billing 1 -o json",
 		"checkpoint-list.txt":  "checkpoint list orders/billing",
-		"checkpoint-show.json": "checkpoint show orders/billing 0 -o json",
+		"checkpoint-list.json": "checkpoint list orders/billing -o json",
 		"foreign.txt":          "partition list NS.servicebus.windows.net/Orders/$Default",
 	} {
 		r := s.command(strings.Fields(args)...)

@@ -231,7 +231,7 @@ func (f *fleet) endAll(pods []pod) {
 	}
 	for _, id := range f.ids {
 		beats := f.read(id)
-		shown := f.operate("checkpoint show orders/billing " + id + " -o json")
+		shown := f.operate("partition show orders/billing " + id + " -o json")
 		require.Contains(f.t, shown.stdout, fmt.Sprintf(`"sequence_number": %d`, beats[len(beats)-1].n),
 			filepath.Join(f.beats, id))
 	}
