@@ -77,7 +77,7 @@ func requireLost(t *testing.T, owned ...*Claim) {
 	t.Helper()
 	for _, o := range owned {
 		require.ErrorIs(t, o.Checkpoint(harness.Context(t), tenure.At(1)), tenure.ErrOwnershipLost)
-		<-o.Lost()
+		<-o.Context().Done()
 		require.Error(t, o.Err())
 	}
 }
@@ -256,8 +256,8 @@ func TestAnOwnerLearnsThatItHasLost(t *testing.T) {
 	take(t, b, "b", owned[0])
 	_, err := client.Delete(harness.Context(t), a.session.Keys.Key(group, record.KindOwnership, "1"))
 	require.NoError(t, err)
-	<-owned[0].Lost()
-	<-owned[1].Lost()
+	<-owned[0].Context().Done()
+	<-owned[1].Context().Done()
 	require.ErrorIs(t, owned[0].Err(), tenure.ErrOwnershipLost)
 	require.ErrorContains(t, owned[0].Err(), "taken by b")
 	require.ErrorIs(t, context.Cause(owned[1].Context()), tenure.ErrOwnershipLost)

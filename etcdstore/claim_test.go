@@ -38,7 +38,7 @@ func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
 	confirmed, err := ann.Claim(harness.Context(t), group, "ann", ids, keep())
 	require.NoError(t, err)
 	require.Empty(t, confirmed)
-	<-owned[0].Lost()
+	<-owned[0].Context().Done()
 }
 
 func TestOneOfAnOwnersClaimsWins(t *testing.T) {

@@ -70,18 +70,9 @@ func (o *Claim) Start() (tenure.Position, error) {
 // which may be stale.
 func (o *Claim) Fence() clientv3.Cmp { return txn.Unchanged(o.key, o.revision) }
 
-// Lost returns a channel that is closed when the claim ends. [Claim.Err] returns the reason:
-//
-//   - The lease can no longer be trusted. This happens before another owner can acquire the partition.
-//   - Another client took the partition. The store notices this within a third of the lease's TTL.
-//   - The owner released or restarted the claim.
-//
-// The channel is closed by a timer, which may fire late after the process was paused. Call Err where that matters.
-func (o *Claim) Lost() <-chan struct{} { return o.ctx.Done() }
-
 // Err returns nil while the claim can be trusted. Afterwards it returns the reason: the error of [lease.Term.Err] for a
-// lost lease, and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. Unlike [Claim.Lost], it reads
-// the clock, so call it before each event.
+// lost lease, and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. Unlike [Claim.Context], it
+// reads the clock, so call it before each event.
 func (o *Claim) Err() error {
 	if err := o.term.Err(); err != nil {
 		o.end(err)
@@ -89,7 +80,14 @@ func (o *Claim) Err() error {
 	return context.Cause(o.ctx)
 }
 
-// Context returns a context that is canceled when the claim ends. [context.Cause] returns the reason.
+// Context returns a context that is canceled when the claim ends. [context.Cause] returns the reason:
+//
+//   - The lease can no longer be trusted. This happens before another owner can acquire the partition.
+//   - Another client took the partition. The store notices this within a third of the lease's TTL.
+//   - The owner released or restarted the claim.
+//
+// The context is canceled by a timer, which may fire late after the process was paused. Call [Claim.Err] where that
+// matters.
 func (o *Claim) Context() context.Context { return o.ctx }
 
 // Release gives up the partition, so that other owners can claim it immediately. If last is not zero, it is written as

@@ -40,7 +40,7 @@ var rules = []struct {
 		require.NoError(t, first[1].Err(), "nobody has asked etcd yet")
 		left := t.claim(t.a, "ann", ids...)
 		require.Equal(t, []*Claim{first[0], first[2]}, left)
-		<-first[1].Lost()
+		<-first[1].Context().Done()
 		require.ErrorIs(t, first[1].Err(), tenure.ErrOwnershipLost)
 	}},
 	{"a partition whose record was deleted is claimed again", func(t *rulesTest) {
