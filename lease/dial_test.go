@@ -76,7 +76,7 @@ func awaitRenewal(t *testing.T, term *lease.Term) {
 	start := time.Now()
 	poll := time.NewTicker(10 * time.Millisecond)
 	defer poll.Stop()
-	for term.TrustedUntil().Sub(start) < term.TTL()*9/10 {
+	for time.Since(start)+term.Remaining() < term.TTL()*9/10 {
 		require.NoError(t, term.Err())
 		select {
 		case <-poll.C:

@@ -85,7 +85,7 @@ func requireRenewed(t *testing.T, term *Term) {
 	ctx := soon(t)
 	poll := time.NewTicker(10 * time.Millisecond)
 	defer poll.Stop()
-	for term.TrustedUntil().Sub(start) < term.ttl-term.margin {
+	for trustedUntil(term).Sub(start) < term.ttl-term.margin {
 		require.NoError(t, term.Err())
 		select {
 		case <-poll.C:
@@ -105,12 +105,12 @@ func TestTermOutlivesItsTTLAndCloseRevokes(t *testing.T) {
 	for start := time.Now(); time.Since(start) < 2*ttl; {
 		requireRenewed(t, term)
 	}
-	require.True(t, term.TrustedUntil().After(time.Now()))
+	require.True(t, trustedUntil(term).After(time.Now()))
 	requireKey(t, client, true)
 	require.NoError(t, k.Close(soon(t)))
 	requireKey(t, client, false)
 	require.ErrorIs(t, term.Err(), ErrKeeperClosed)
-	require.False(t, term.TrustedUntil().After(time.Now()))
+	require.False(t, trustedUntil(term).After(time.Now()))
 	_, err := k.Term(soon(t))
 	require.ErrorIs(t, err, ErrKeeperClosed)
 }

@@ -97,7 +97,7 @@ func TestTrustIsDatedFromTheSend(t *testing.T) {
 		granting := time.Now()
 		k := fakeKeeper(t, f, clock.now)
 		term := currentTerm(t, k)
-		require.Equal(t, granting.Add(9*time.Second), term.TrustedUntil())
+		require.Equal(t, granting.Add(9*time.Second), trustedUntil(term))
 
 		f.set(func() {
 			f.answer = func(request string, _ *pb.ResponseHeader) error {
@@ -109,7 +109,7 @@ func TestTrustIsDatedFromTheSend(t *testing.T) {
 		})
 		pause(t.Context(), 6*time.Second)
 		synctest.Wait()
-		require.Equal(t, granting.Add(9*time.Second), term.TrustedUntil())
+		require.Equal(t, granting.Add(9*time.Second), trustedUntil(term))
 	})
 }
 
@@ -120,12 +120,12 @@ func TestSilenceEndsTheTermWhenTrustDoes(t *testing.T) {
 		term := currentTerm(t, k)
 		pause(t.Context(), time.Minute)
 		f.set(func() { f.silent = true })
-		until := term.TrustedUntil()
+		until := trustedUntil(term)
 		waitEnd(t, term)
 		require.Equal(t, until, time.Now())
 		require.ErrorIs(t, term.Err(), tenure.ErrUnreachable)
 		require.True(t, f.alive(term.ID()), "the margin")
-		require.False(t, term.TrustedUntil().After(time.Now()))
+		require.False(t, trustedUntil(term).After(time.Now()))
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -150,7 +150,7 @@ func TestEachUseLooksAtTheClock(t *testing.T) {
 		require.NoError(t, term.Err())
 		clock.suspended.Add(int64(time.Second))
 		require.ErrorIs(t, term.Err(), tenure.ErrUnreachable, "no timer has run")
-		require.False(t, term.TrustedUntil().After(time.Now()))
+		require.False(t, trustedUntil(term).After(time.Now()))
 		ended := time.Now()
 		require.NotEqual(t, term.ID(), currentTerm(t, k).ID())
 		require.Equal(t, ended, time.Now())
@@ -262,15 +262,15 @@ func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
 		k := fakeKeeper(t, f, clock.now)
 		term := currentTerm(t, k)
 		f.set(func() { f.header.RaftTerm++ })
-		granted := term.TrustedUntil()
-		for !term.TrustedUntil().After(granted) {
+		granted := trustedUntil(term)
+		for !trustedUntil(term).After(granted) {
 			require.NoError(t, term.Err())
 			pause(t.Context(), time.Millisecond)
 			synctest.Wait()
 		}
 		require.Equal(t, 2, f.count("keepAlive"))
 		require.LessOrEqual(t, time.Until(granted), 9*time.Second*2/3, "with the first renewal")
-		require.Greater(t, time.Until(term.TrustedUntil()), 9*time.Second-2*time.Millisecond, "and at once")
+		require.Greater(t, time.Until(trustedUntil(term)), 9*time.Second-2*time.Millisecond, "and at once")
 		pause(t.Context(), time.Minute)
 		require.InDelta(t, 1+60*3/10, f.count("keepAlive"), 4)
 	})
@@ -301,7 +301,7 @@ func TestTheRenewalAfterARestartDoesNotWaitForTheBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
-		back := term.TrustedUntil().Add(-time.Second - time.Millisecond) // leaves time for one retry
+		back := trustedUntil(term).Add(-time.Second - time.Millisecond) // leaves time for one retry
 		var renewals []time.Time
 		f.set(func() {
 			f.header.RaftTerm++
@@ -326,7 +326,7 @@ func TestANewLeaderIsNotTheReasonOfALapse(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
-		back := term.TrustedUntil().Add(-2 * time.Second)
+		back := trustedUntil(term).Add(-2 * time.Second)
 		f.set(func() {
 			f.header.RaftTerm++
 			f.answer = func(request string, _ *pb.ResponseHeader) error {
@@ -354,7 +354,7 @@ func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
 		for range 300 {
 			pause(t.Context(), f.ttl+rand.N(f.ttl))
-			elected, until := time.Now().Add(2*electionTimeout), term.TrustedUntil()
+			elected, until := time.Now().Add(2*electionTimeout), trustedUntil(term)
 			f.set(func() {
 				f.header.RaftTerm++
 				f.answer = func(string, *pb.ResponseHeader) error {
@@ -365,7 +365,7 @@ func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
 				}
 			})
 			pause(t.Context(), time.Until(until)-f.ttl/10)
-			require.True(t, term.TrustedUntil().After(until))
+			require.True(t, trustedUntil(term).After(until))
 		}
 	})
 }
@@ -383,7 +383,7 @@ func TestLeaderThatNeverAgreesEndsTheTerm(t *testing.T) {
 				return nil
 			}
 		})
-		until := term.TrustedUntil()
+		until := trustedUntil(term)
 		waitEnd(t, term)
 		require.Equal(t, until, time.Now())
 		require.ErrorIs(t, term.Err(), tenure.ErrNoLeader)
@@ -588,7 +588,7 @@ func TestFailuresAreRetriedWithinTheThird(t *testing.T) {
 		f.set(func() { f.answer = nil })
 		pause(t.Context(), time.Second+time.Millisecond) // the longest wait between retries
 		synctest.Wait()
-		require.Greater(t, time.Until(term.TrustedUntil()), 7*time.Second)
+		require.Greater(t, time.Until(trustedUntil(term)), 7*time.Second)
 	})
 }
 
@@ -607,7 +607,7 @@ func TestTheReasonOfALapseIsTheLastFailure(t *testing.T) {
 				f.set(func() {
 					f.answer = func(string, *pb.ResponseHeader) error { return test.failure }
 				})
-				until := term.TrustedUntil()
+				until := trustedUntil(term)
 				waitEnd(t, term)
 				require.Equal(t, until, time.Now(), "nothing is given up before trust ends")
 				require.ErrorIs(t, term.Err(), test.reason)
@@ -695,3 +695,6 @@ func TestAProcessThatHangsLosesItsLease(t *testing.T) {
 		require.NotEqual(t, term.ID(), currentTerm(t, k).ID())
 	})
 }
+
+// trustedUntil returns the time at which a term's trust expires, unless a renewal extends it.
+func trustedUntil(term *Term) time.Time { return time.Now().Add(term.Remaining()) }

@@ -65,13 +65,6 @@ func (t *Term) Err() error {
 	return t.err
 }
 
-// TrustedUntil returns the time at which trust expires unless a renewal extends it. It is in the past once the term has
-// ended. Do not compare it with [time.Now] to check the term: that ignores time the machine spent suspended. Err
-// accounts for it.
-func (t *Term) TrustedUntil() time.Time {
-	return time.Now().Add(t.Remaining())
-}
-
 // Remaining returns how long the term can still be trusted unless a renewal extends it. It uses the same clock as Err.
 // It is zero or negative once the term has ended.
 func (t *Term) Remaining() time.Duration {
