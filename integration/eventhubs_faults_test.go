@@ -255,7 +255,7 @@ func TestAnotherReceiverTakesTheLink(t *testing.T) {
 	require.NoError(t, err)
 	_, err = other.ReceiveEvents(t.Context(), 1, nil)
 	require.NoError(t, err)
-	require.ErrorContains(t, failed.await(t, eventhubs.ErrLinkStolen), "partition 1 of")
+	require.ErrorContains(t, failed.await(t, consumer.ErrTakenOver), "partition 1 of")
 	s.hub.Append("1", 10)
 	require.NoError(t, other.Close(t.Context()))
 	s.awaitAll()

@@ -240,7 +240,7 @@ func testStolenLink(t *testing.T, s *hubTest, hub *reservedHub) {
 	require.NoError(t, err)
 	_, err = other.ReceiveEvents(t.Context(), 1, nil)
 	require.NoError(t, err)
-	require.ErrorContains(t, failed.await(t, eventhubs.ErrLinkStolen), "partition 1 of")
+	require.ErrorContains(t, failed.await(t, consumer.ErrTakenOver), "partition 1 of")
 	require.NoError(t, hub.send(t.Context(), 10))
 	require.NoError(t, other.Close(t.Context()))
 	hub.awaitAll(s)

@@ -2,13 +2,11 @@ package eventhubs
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
 
@@ -17,12 +15,6 @@ import (
 var (
 	// ErrStartRefused means that Event Hubs rejected the partition's start position. The error text includes a remedy.
 	ErrStartRefused = errors.New("event hubs rejects the start position")
-
-	// ErrLinkStolen means that another reader in the consumer group has taken over the partition's link, or holds it
-	// with a higher owner level. That is usually the partition's next owner, or an SDK processor in a mixed group. If
-	// this consumer still owns the partition in etcd, the reader is another program, which needs its own consumer
-	// group. The error matches [consumer.ErrTakenOver].
-	ErrLinkStolen = fmt.Errorf("%w's link", consumer.ErrTakenOver)
 
 	// ErrNoConsumerGroup means that the consumer group does not exist. It makes the consumer's Run return, unless the
 	// stream has already read events. In that case the group was deleted, and the partitions wait until it is

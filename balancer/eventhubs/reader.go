@@ -93,8 +93,8 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	case isForeignOffset(err): // Only the first page of an ownership can go back.
 		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))
 	case isLinkStolen(err):
-		return tenure.Permanent(fmt.Errorf("%w: %s; other programs need their own consumer groups: %w",
-			ErrLinkStolen, what, err))
+		return tenure.Permanent(fmt.Errorf("%w's link: %s; other programs need their own consumer groups: %w",
+			consumer.ErrTakenOver, what, err))
 	case isNotFound(err):
 		return tenure.Permanent(r.notFound(ctx, err))
 	case isStartRefused(err):

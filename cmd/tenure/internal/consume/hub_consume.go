@@ -67,7 +67,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 		options.OnEvent = func(e balancer.Event) {
 			count(e)
 			// A process that is refused from the start exits. One that has printed events waits: the other reader may leave.
-			if errors.Is(e.Err, eventhubs.ErrLinkStolen) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
+			if errors.Is(e.Err, consumer.ErrTakenOver) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
 				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
 					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
 			}
