@@ -10,7 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -107,7 +107,7 @@ func isLoopback(address string) bool {
 }
 
 func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
-	if f.secrets.Hub, err = consume.FindConnectionString("", a.lookup.get, a.log); err != nil {
+	if f.secrets.Hub, err = hubconn.FindCredentials("", a.lookup.get, a.log); err != nil {
 		return err
 	}
 	secure, logins, err := f.protect(given, a.log)

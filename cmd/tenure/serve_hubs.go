@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
@@ -19,15 +19,15 @@ const hubTimeout = 5 * time.Second
 // hubClients queries the event hubs of the groups that "tenure serve" serves. Its clients stay connected until the
 // process exits.
 type hubClients struct {
-	from consume.Hub // may have no connection string
+	from hubconn.Credentials // may have no connection string
 	log  *zap.Logger
 
 	mu      sync.Mutex
-	clients map[tenure.Group]*consume.Client // by namespace and event hub; nil after an error, which is logged once
+	clients map[tenure.Group]*hubconn.Client // by namespace and event hub; nil after an error, which is logged once
 }
 
 // client returns the client for a group's event hub, or nil if the connection string does not cover that hub.
-func (h *hubClients) client(group tenure.Group) *consume.Client {
+func (h *hubClients) client(group tenure.Group) *hubconn.Client {
 	if h.from.ConnectionString == "" {
 		return nil
 	}
@@ -37,12 +37,12 @@ func (h *hubClients) client(group tenure.Group) *consume.Client {
 	client, found := h.clients[hub]
 	if !found {
 		var err error
-		if client, err = h.from.Client(group, ""); err != nil {
+		if client, err = h.from.Open(group, ""); err != nil {
 			h.log.Warn("connection string is for another event hub, checkpoints will lack the hub's creation time",
 				zap.String("namespace", group.Namespace), zap.String("event_hub", group.Stream))
 		}
 		if h.clients == nil {
-			h.clients = make(map[tenure.Group]*consume.Client)
+			h.clients = make(map[tenure.Group]*hubconn.Client)
 		}
 		h.clients[hub] = client
 	}
@@ -77,7 +77,7 @@ func (h *hubClients) generation(ctx context.Context, group tenure.Group) string 
 }
 
 // latestPosition returns the position of a partition's last event.
-func latestPosition(ctx context.Context, client *consume.Client, id string) (tenure.Position, error) {
+func latestPosition(ctx context.Context, client *hubconn.Client, id string) (tenure.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 	end, err := client.GetPartitionProperties(ctx, id, nil)

@@ -44,7 +44,7 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 }
 
 func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error {
-	stream, err := c.openStream(eventhubs.Options{
+	stream, err := c.OpenStream(eventhubs.Options{
 		StartPositions: azeventhubs.StartPositions{Default: c.from}, SkipUndecodable: config.SkipUndecodable,
 	})
 	if err != nil {

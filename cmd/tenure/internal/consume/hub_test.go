@@ -14,80 +14,20 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 )
 
-//nolint:gosec // These are not real credentials.
-const (
-	secret = "c2VjcmV0LWtleQ=="
-	whole  = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey=" + secret
-)
+const connectionString = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey=k"
 
-func TestHubSettings(t *testing.T) {
-	t.Parallel()
-	keyed := func(text string) string { return text + secret }
-	for name, test := range map[string]struct {
-		connectionString string
-		group            tenure.Group
-		words            string
-	}{
-		"nothing":            {"", tenure.Group{Stream: "orders"}, "EVENTHUB_CONNECTION_STRING"},
-		"short namespace":    {"", hubGroup("ns", "orders"), "Write it in full"},
-		"namespace as a URL": {"", hubGroup("sb://ns.servicebus.windows.net", "orders"), "not a host name"},
-		"another hub":        {whole + ";EntityPath=a", hubGroup("", "b"), `"b", but the connection string is for "a"`},
-		"another namespace":  {whole, hubGroup("other.servicebus.windows.net", "b"), "is for ns.servicebus.windows.net"},
-		"garbage":            {keyed(""), hubGroup("", "a"), "no part Endpoint="},
-		"no key name": {
-			keyed("Endpoint=sb://a.b/;SharedAccessKey="), hubGroup("", "a"), "no part SharedAccessKeyName=",
-		},
-		"semicolon missing": {
-			keyed("Endpoint=sb://a.b/SharedAccessKeyName=n;SharedAccessKey="), hubGroup("", "a"),
-			"no part SharedAccessKeyName=",
-		},
-		"semicolon missing at the end": {
-			keyed("Endpoint=sb://a.b/;SharedAccessKeyName=n;UseDevelopmentEmulator=true SharedAccessKey="), hubGroup("", "a"),
-			"no part SharedAccessKey=",
-		},
-		"key in the emulator flag": {keyed(whole + ";UseDevelopmentEmulator="), hubGroup("", "a"), "cannot be read"},
-		"key in the endpoint": {
-			keyed("SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true;Endpoint=http://"), hubGroup("", "a"),
-			"cannot be read",
-		},
-		"quoted": {`"` + whole + `"`, hubGroup("", "a"), "without quotation marks"},
-		"storage account": {
-			keyed("DefaultEndpointsProtocol=https;AccountName=a;AccountKey="), hubGroup("", "a"), "storage account",
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			_, err := Hub{ConnectionString: test.connectionString}.Client(test.group, "")
-			require.ErrorContains(t, err, test.words)
-			require.Equal(t, problem.Usage, problem.KindOf(err))
-			require.NotContains(t, err.Error(), secret)
-		})
-	}
-	for name, test := range map[string]struct {
-		connectionString string
-		group            tenure.Group
-	}{
-		"string of the namespace": {whole, hubGroup("", "orders")},
-		"string of the hub":       {whole + ";EntityPath=orders", hubGroup("", "Orders")},
-		"group with a namespace":  {whole, hubGroup("NS.servicebus.windows.net:5671", "orders")},
-		"identity":                {"", hubGroup("ns.servicebus.windows.net", "orders")},
-		"string of the page":      {whole + ";", hubGroup("", "orders")},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			client, err := Hub{ConnectionString: test.connectionString}.Client(test.group, "me")
-			require.NoError(t, err)
-			require.Equal(t, hubGroup("ns.servicebus.windows.net", "orders"), client.Group())
-			require.Equal(t, "me", client.InstanceID())
-		})
-	}
-}
+func openOrders(t *testing.T, connectionString string) *Client {
+	t.Helper()
 
-func hubGroup(namespace, hub string) tenure.Group {
-	return tenure.Group{Namespace: namespace, Stream: hub, Name: "billing"}
+	group := tenure.Group{Stream: "orders", Name: "billing"}
+	client, err := hubconn.Credentials{ConnectionString: connectionString}.Open(group, "")
+	require.NoError(t, err)
+
+	return &Client{Client: client, log: zap.NewNop()}
 }
 
 // answered is like the SDK's internal error for a management response.
@@ -98,9 +38,8 @@ func (a answered) RPCCode() int  { return a.code }
 
 func TestServiceErrors(t *testing.T) {
 	t.Parallel()
-	client, err := Hub{ConnectionString: whole}.Client(hubGroup("", "orders"), "")
-	require.NoError(t, err)
-	client.address = "ns:5671"
+	client := openOrders(t, connectionString)
+	client.Endpoint = "ns:5671"
 	for words, err := range map[string]error{
 		`there is no event hub "orders" in ns.servicebus.windows.net`: answered{404},
 		"Check the name of the group":                                 errors.New("*Error{Condition: amqp:not-found}"),
@@ -149,10 +88,8 @@ func TestNobodyListens(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, listener.Close())
 	address := listener.Addr().String()
-	client, err := Hub{ConnectionString: "Endpoint=sb://" + address + ";SharedAccessKeyName=n;SharedAccessKey=k;" +
-		"UseDevelopmentEmulator=true"}.Client(hubGroup("", "orders"), "")
-	require.NoError(t, err)
-	client.log = zap.NewNop()
+	client := openOrders(t, "Endpoint=sb://"+address+";SharedAccessKeyName=n;SharedAccessKey=k;"+
+		"UseDevelopmentEmulator=true")
 	err = client.Check(t.Context())
 	require.ErrorContains(t, err, "nothing listens at "+address)
 	require.Equal(t, problem.EventHubs, problem.KindOf(err))
@@ -163,25 +100,10 @@ func TestNobodyListens(t *testing.T) {
 
 func TestLagReportsErrors(t *testing.T) {
 	t.Parallel()
-	client, err := Hub{ConnectionString: whole}.Client(hubGroup("", "orders"), "")
-	require.NoError(t, err)
+	client := openOrders(t, connectionString)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = client.Lag(ended, "0", tenure.Position{}, nil)
+	_, err := client.Lag(ended, "0", tenure.Position{}, nil)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, problem.EventHubs, problem.KindOf(err))
-}
-
-func TestAddresses(t *testing.T) {
-	t.Parallel()
-	for connectionString, address := range map[string]string{
-		whole: "ns.servicebus.windows.net:5671",
-		"Endpoint=sb://localhost;SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true":      "localhost:5672",
-		"Endpoint=sb://localhost:7000;SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true": "localhost:7000",
-		"Endpoint=sb://[::1];SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true":          "[::1]:5672",
-	} {
-		client, err := Hub{ConnectionString: connectionString}.Client(hubGroup("", "orders"), "")
-		require.NoError(t, err)
-		require.Equal(t, address, client.address)
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/seqset"
 )
@@ -72,7 +73,7 @@ type Flags struct{ source, connectionStringFile string }
 
 // Define defines the flags. value is the default of --source.
 func (f *Flags) Define(flags *pflag.FlagSet, value, purpose string) {
-	DefineConnectionString(flags, &f.connectionStringFile)
+	hubconn.DefineFlag(flags, &f.connectionStringFile)
 	flags.StringVar(&f.source, "source", value, purpose+": eventhubs or files:DIR")
 }
 

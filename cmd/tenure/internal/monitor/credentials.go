@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -21,7 +21,7 @@ type Secrets struct {
 	Folder string
 
 	// Hub optionally provides one more connection string.
-	Hub consume.Hub
+	Hub hubconn.Credentials
 
 	// Identity enables this machine's Azure identity for hubs without a connection string.
 	Identity bool
@@ -42,7 +42,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	}
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
-			if client, err := hub.Client(group, ""); err == nil { // It is for the group's hub.
+			if client, err := hub.Open(group, ""); err == nil { // It is for the group's hub.
 				return client, nil
 			}
 		}
@@ -55,7 +55,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		return nil, fmt.Errorf("%s is not an Event Hubs namespace, and must not receive an Azure identity token",
 			group.Namespace)
 	}
-	client, err := consume.Hub{}.Client(group, "")
+	client, err := hubconn.Credentials{}.Open(group, "")
 	if err != nil {
 		return nil, err // not client, which would be a nil pointer in an interface
 	}
@@ -63,8 +63,8 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 }
 
 // hubs returns all connection strings.
-func (s Secrets) hubs() ([]consume.Hub, error) {
-	all := []consume.Hub{s.Hub}
+func (s Secrets) hubs() ([]hubconn.Credentials, error) {
+	all := []hubconn.Credentials{s.Hub}
 	if s.Folder == "" {
 		return all, nil
 	}
@@ -79,7 +79,7 @@ func (s Secrets) hubs() ([]consume.Hub, error) {
 		if strings.HasPrefix(file.Name(), ".") {
 			continue // Kubernetes keeps the versions of a Secret there.
 		}
-		hub := consume.Hub{File: filepath.Join(s.Folder, file.Name())}
+		hub := hubconn.Credentials{File: filepath.Join(s.Folder, file.Name())}
 		if text, err := os.ReadFile(hub.File); err == nil {
 			hub.ConnectionString = trim.Space(string(text))
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 )
 
 // Credentials are found by their hub, and never sent to another host.
@@ -34,7 +34,7 @@ func TestCredentialsAreFound(t *testing.T) {
 			return "", err
 		}
 		require.NoError(t, client.Close(t.Context()))
-		of, is := client.(*consume.Client)
+		of, is := client.(*hubconn.Client)
 		require.True(t, is)
 		return of.Address(), nil
 	}

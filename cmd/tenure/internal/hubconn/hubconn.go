@@ -1,0 +1,151 @@
+// Package hubconn connects a command to an event hub. It finds the credentials in the command's flags and environment,
+// and checks them against the group. Its errors never quote a connection string.
+package hubconn
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/spf13/pflag"
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/eventhubs"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/trim"
+)
+
+// DefineFlag defines --connection-string-file.
+func DefineFlag(flags *pflag.FlagSet, file *string) {
+	flags.StringVar(file, "connection-string-file", "", "`file` containing the Event Hubs connection string "+
+		"(default: $EVENTHUB_CONNECTION_STRING or, if that is not set, this machine's Azure identity)")
+}
+
+// Credentials authenticate a client to Event Hubs.
+type Credentials struct {
+	// ConnectionString is a secret. If it is empty, clients use the environment's Azure identity.
+	ConnectionString string
+
+	// File is the path that the connection string was read from, or empty. Clients reload it when Event Hubs rejects the
+	// connection string.
+	File string
+}
+
+// FindCredentials reads the connection string from file or, if file is empty, from the environment. A missing
+// connection string is not an error.
+func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
+	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
+	hub, used := Credentials{File: cmp.Or(file, lookup(fileVariable))}, fileVariable
+	if hub.File == "" {
+		hub.ConnectionString, used = lookup(variable), variable
+	}
+	if hub.File != "" {
+		text, err := os.ReadFile(hub.File)
+		if err != nil {
+			return hub, &problem.Error{Kind: problem.Usage, What: "the file with the connection string cannot be read", Err: err,
+				Do: "Check --connection-string-file or " + fileVariable + "."}
+		}
+		hub.ConnectionString = string(text)
+	}
+	if file == "" && hub.ConnectionString != "" {
+		log.Info("environment variable used", zap.String("variable", used))
+	}
+	hub.ConnectionString = trim.Space(hub.ConnectionString)
+	return hub, nil
+}
+
+// Client is a client of one event hub.
+type Client struct {
+	*hubclient.Client
+
+	// Endpoint is the namespace's host and port, for messages.
+	Endpoint string
+
+	// OpenStream opens the same hub as a consumer's stream, with the same credentials.
+	OpenStream func(eventhubs.Options) (*eventhubs.Stream, error)
+}
+
+// Open returns a client for a group's event hub, without connecting. The namespace defaults to the connection
+// string's. Invalid settings are reported as a [problem.Error].
+func (c Credentials) Open(group tenure.Group, ownerID string) (*Client, error) {
+	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
+	namespace := group.Namespace
+	if c.ConnectionString == "" {
+		switch {
+		case namespace == "":
+			return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
+				"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
+				"name the group as NAMESPACE/HUB/GROUP.")
+		case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
+			return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
+				"Write it in full, such as NAME.servicebus.windows.net.")
+		}
+		credential, err := azidentity.NewDefaultAzureCredential(nil)
+		if err != nil {
+			return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
+		}
+		client, err := hubclient.NewClient(namespace, group.Stream, group.Name, credential, options)
+		if err != nil {
+			return nil, err
+		}
+		openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
+			o.Client = *options
+			return eventhubs.New(namespace, group.Stream, group.Name, credential, &o)
+		}
+		return &Client{Client: client, OpenStream: openStream, Endpoint: client.Address()}, nil
+	}
+
+	parsed, err := azeventhubs.ParseConnectionString(c.ConnectionString)
+	if err != nil {
+		return nil, invalidConnectionString(c.ConnectionString) // The SDK's error can quote a key if a semicolon is missing.
+	}
+	of := hubrules.Fold(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
+	if namespace != "" && of != hubrules.Fold(group).Namespace {
+		return nil, problem.Misuse(fmt.Sprintf("the connection string is for %s, but the group belongs to %s", of, namespace),
+			"Give the connection string of "+namespace+".")
+	}
+	name := group.Stream
+	if parsed.EntityPath != nil {
+		if !strings.EqualFold(name, *parsed.EntityPath) {
+			return nil, problem.Misuse(
+				fmt.Sprintf("the group's event hub is %q, but the connection string is for %q", name, *parsed.EntityPath),
+				"Use the connection string of that event hub or of the namespace.")
+		}
+		name = "" // The SDK rejects a name given twice.
+	}
+	open, stream, from := hubclient.NewClientFromConnectionString, eventhubs.FromConnectionString, c.ConnectionString
+	if c.File != "" {
+		open, stream, from = hubclient.NewClientFromFile, eventhubs.FromFile, c.File
+	}
+	client, err := open(from, name, group.Name, options)
+	if err != nil {
+		return nil, invalidConnectionString(c.ConnectionString)
+	}
+	openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
+		o.Client = *options
+		return stream(from, name, group.Name, &o)
+	}
+	address := cmp.Or(client.Address(), parsed.FullyQualifiedNamespace)
+	return &Client{Client: client, OpenStream: openStream, Endpoint: address}, nil
+}
+
+// invalidConnectionString returns an error that does not quote the connection string, which is a secret.
+func invalidConnectionString(text string) error {
+	missing := ""
+	for _, part := range []string{"Endpoint", "SharedAccessKeyName", "SharedAccessKey"} {
+		if !strings.Contains(";"+strings.ToLower(text), ";"+strings.ToLower(part)+"=") {
+			missing = ": it has no part " + part + "="
+			break
+		}
+	}
+	return problem.Misuse("the connection string cannot be read"+missing,
+		"Copy the full connection string of the Event Hubs namespace or hub, without quotation marks: "+
+			"Endpoint=sb://NAME.servicebus.windows.net/;SharedAccessKeyName=...;SharedAccessKey=... "+
+			"A connection string with an AccountKey belongs to a storage account.")
+}

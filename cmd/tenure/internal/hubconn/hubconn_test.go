@@ -1,0 +1,97 @@
+package hubconn
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+)
+
+//nolint:gosec // These are not real credentials.
+const (
+	secret = "c2VjcmV0LWtleQ=="
+	whole  = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey=" + secret
+)
+
+func TestOpen_ChecksCredentialsAgainstTheGroup(t *testing.T) {
+	t.Parallel()
+	keyed := func(text string) string { return text + secret }
+	for name, test := range map[string]struct {
+		connectionString string
+		group            tenure.Group
+		words            string
+	}{
+		"nothing":            {"", tenure.Group{Stream: "orders"}, "EVENTHUB_CONNECTION_STRING"},
+		"short namespace":    {"", hubGroup("ns", "orders"), "Write it in full"},
+		"namespace as a URL": {"", hubGroup("sb://ns.servicebus.windows.net", "orders"), "not a host name"},
+		"another hub":        {whole + ";EntityPath=a", hubGroup("", "b"), `"b", but the connection string is for "a"`},
+		"another namespace":  {whole, hubGroup("other.servicebus.windows.net", "b"), "is for ns.servicebus.windows.net"},
+		"garbage":            {keyed(""), hubGroup("", "a"), "no part Endpoint="},
+		"no key name": {
+			keyed("Endpoint=sb://a.b/;SharedAccessKey="), hubGroup("", "a"), "no part SharedAccessKeyName=",
+		},
+		"semicolon missing": {
+			keyed("Endpoint=sb://a.b/SharedAccessKeyName=n;SharedAccessKey="), hubGroup("", "a"),
+			"no part SharedAccessKeyName=",
+		},
+		"semicolon missing at the end": {
+			keyed("Endpoint=sb://a.b/;SharedAccessKeyName=n;UseDevelopmentEmulator=true SharedAccessKey="), hubGroup("", "a"),
+			"no part SharedAccessKey=",
+		},
+		"key in the emulator flag": {keyed(whole + ";UseDevelopmentEmulator="), hubGroup("", "a"), "cannot be read"},
+		"key in the endpoint": {
+			keyed("SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true;Endpoint=http://"), hubGroup("", "a"),
+			"cannot be read",
+		},
+		"quoted": {`"` + whole + `"`, hubGroup("", "a"), "without quotation marks"},
+		"storage account": {
+			keyed("DefaultEndpointsProtocol=https;AccountName=a;AccountKey="), hubGroup("", "a"), "storage account",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "")
+			require.ErrorContains(t, err, test.words)
+			require.Equal(t, problem.Usage, problem.KindOf(err))
+			require.NotContains(t, err.Error(), secret)
+		})
+	}
+	for name, test := range map[string]struct {
+		connectionString string
+		group            tenure.Group
+	}{
+		"string of the namespace": {whole, hubGroup("", "orders")},
+		"string of the hub":       {whole + ";EntityPath=orders", hubGroup("", "Orders")},
+		"group with a namespace":  {whole, hubGroup("NS.servicebus.windows.net:5671", "orders")},
+		"identity":                {"", hubGroup("ns.servicebus.windows.net", "orders")},
+		"string of the page":      {whole + ";", hubGroup("", "orders")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			client, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "me")
+			require.NoError(t, err)
+			require.Equal(t, hubGroup("ns.servicebus.windows.net", "orders"), client.Group())
+			require.Equal(t, "me", client.InstanceID())
+		})
+	}
+}
+
+func hubGroup(namespace, hub string) tenure.Group {
+	return tenure.Group{Namespace: namespace, Stream: hub, Name: "billing"}
+}
+
+func TestOpen_CompletesTheEndpoint(t *testing.T) {
+	t.Parallel()
+	for connectionString, address := range map[string]string{
+		whole: "ns.servicebus.windows.net:5671",
+		"Endpoint=sb://localhost;SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true":      "localhost:5672",
+		"Endpoint=sb://localhost:7000;SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true": "localhost:7000",
+		"Endpoint=sb://[::1];SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true":          "[::1]:5672",
+	} {
+		client, err := Credentials{ConnectionString: connectionString}.Open(hubGroup("", "orders"), "")
+		require.NoError(t, err)
+		require.Equal(t, address, client.Endpoint)
+	}
+}
