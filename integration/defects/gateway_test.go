@@ -49,9 +49,9 @@ func gateway() []Defect {
 			edit(serve, "gateway.go", `Truncate(time.Second).Add(time.Second)`, `Truncate(time.Second)`),
 		}, Finder{serve, "TestGateway_RefusesRequestsSignedBeforeItsStart"}},
 		{"Strangers evict a request that has already arrived", []build.Edit{
-			edit("cmd/tenure/internal/connlimit", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
+			edit("cmd/tenure/internal/limits", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
 				`socket, ok := any(nil).(syscall.Conn)`),
-		}, Finder{"cmd/tenure/internal/connlimit", "TestGate_NeverEvictsARequestThatHasArrived"}},
+		}, Finder{"cmd/tenure/internal/limits", "TestGate_NeverEvictsARequestThatHasArrived"}},
 		{"The signature does not cover a request's metadata", []build.Edit{
 			edit("cmd/tenure/internal/blobapi", "auth.go", `strings.HasPrefix(name, "x-ms-") {`,
 				`strings.HasPrefix(name, "x-ms-") && !strings.HasPrefix(name, "x-ms-meta-") {`),

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -90,7 +90,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 	}
 	ctx, cancel := context.WithTimeout(request.Context(), historyTimeout)
 	defer cancel()
-	answer, err := h.get(ctx, connlimit.Client(ctx), historyKey{of, visible != h.page.Groups})
+	answer, err := h.get(ctx, limits.ClientOf(ctx), historyKey{of, visible != h.page.Groups})
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return

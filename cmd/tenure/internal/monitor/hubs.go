@@ -15,7 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/blocking"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
@@ -96,7 +96,7 @@ type Hubs struct {
 	cancel      context.CancelFunc
 	running     sync.WaitGroup // the goroutines of Start and Close
 
-	unknown    *connlimit.Limit // queries of hubs without a group
+	unknown    *limits.Connections // queries of hubs without a group
 	unknownLog *zap.Logger
 
 	mu   sync.Mutex
@@ -128,7 +128,7 @@ func NewHubs(ctx context.Context, credentials Credentials, groups *Groups, log *
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	return &Hubs{
 		credentials: credentials, groups: groups, log: log, ctx: ctx, cancel: cancel,
-		unknown: connlimit.New(maxUnknownHubs), unknownLog: log.Named("unknown"), // rate-limited separately
+		unknown: limits.NewConnections(maxUnknownHubs), unknownLog: log.Named("unknown"), // rate-limited separately
 		hubs: make(map[hubName]*hub),
 	}
 }
@@ -154,7 +154,7 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 		log := h.log
 		if !own {
 			log = h.unknownLog
-			defer h.unknown.Add(connlimit.Client(ctx), cancel)()
+			defer h.unknown.Add(limits.ClientOf(ctx), cancel)()
 		}
 		one.err = h.query(bounded, group, one, log)
 		if one.err != nil || !own {
@@ -214,7 +214,7 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, one *hub, log *zap
 	if err != nil {
 		if (one.err == nil || one.err.Error() != err.Error()) && h.ctx.Err() == nil {
 			log.Warn("reading an event hub's lag failed (will retry)", zap.String("namespace", group.Namespace),
-				zap.String("event_hub", connlimit.Truncate(group.Stream)), zap.Error(err))
+				zap.String("event_hub", limits.Truncate(group.Stream)), zap.Error(err))
 		}
 		return err
 	}

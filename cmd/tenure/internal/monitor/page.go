@@ -20,8 +20,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 )
@@ -166,8 +166,8 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 		return
 	}
 	now := p.latest(groups, group)
-	connlimit.Use(request.Context(), len(now.text))
-	defer connlimit.Use(request.Context(), 0)
+	limits.Charge(request.Context(), len(now.text))
+	defer limits.Charge(request.Context(), 0)
 	response.Header().Set("Content-Type", "application/json")
 	response.Header().Set("Content-Encoding", "gzip")
 	response.Header().Set("ETag", now.etag)

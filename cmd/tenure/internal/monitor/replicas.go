@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -60,7 +60,7 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 	}
 	if err != nil {
 		// KEDA logs only the status.
-		p.Hubs.unknownLog.Warn("request for replicas failed", zap.String("error", connlimit.Truncate(err.Error())))
+		p.Hubs.unknownLog.Warn("request for replicas failed", zap.String("error", limits.Truncate(err.Error())))
 		if errors.Is(err, errHubFailed) {
 			err = errHubFailed
 		}

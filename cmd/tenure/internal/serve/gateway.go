@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/processorstore"
 )
@@ -104,7 +104,7 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 	}
 
 	tcp, _ := listener.(*net.TCPListener)
-	if err := connlimit.LimitQueue(tcp); err != nil {
+	if err := limits.BoundQueue(tcp); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
 
@@ -138,7 +138,7 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 		}
 		_ = server.Close() // Serve reports the listener's errors.
 	})
-	err := server.Serve(connlimit.NewGate(serving, listener, connlimit.GateConfig{
+	err := server.Serve(limits.NewGate(serving, listener, limits.GateConfig{
 		Refuse: g.refuseStranger, MaxWaiting: maxWaitingConnections, MaxHeaderBytes: maxHeaderBytes, Timeout: helloTimeout,
 	}))
 	stopDraining()
@@ -162,7 +162,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
 	}
 
-	limit := connlimit.New(maxGatewayConnections)
+	limit := limits.NewConnections(maxGatewayConnections)
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		state := &connection{uncount: limit.Add(netip.Prefix{}, func() { _ = conn.Close() })}
 		g.connections.Store(conn, state)
@@ -377,7 +377,7 @@ func (g *gateway) fail(r *http.Request, q *blobapi.Request, err error) *blobapi.
 	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
 		level = zap.DebugLevel
 	}
-	g.server.log.Log(level, "request refused", zap.String("request", connlimit.Truncate(r.Method+" "+r.URL.Path)),
+	g.server.log.Log(level, "request refused", zap.String("request", limits.Truncate(r.Method+" "+r.URL.Path)),
 		zap.String("reason", response.Message))
 	if q.Operation == blobapi.Claim {
 		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.

@@ -18,8 +18,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
@@ -82,7 +81,7 @@ func (s *Server) Serve(ctx context.Context, conn Conn, remote bool) {
 	}
 	defer sess.calls.close()
 	if from, ok := conn.(net.Conn); ok {
-		sess.network = connlimit.Network(from.RemoteAddr())
+		sess.network = limits.Network(from.RemoteAddr())
 	}
 	sess.serve(ctx, remote)
 }
@@ -145,7 +144,7 @@ func (s *session) handshake(ctx context.Context) bool {
 	})
 	defer authenticated()
 	line, err := s.readLine(ctx, maxHello)
-	if errors.Is(err, lines.ErrTooLong) {
+	if errors.Is(err, limits.ErrLineTooLong) {
 		s.respond(nil, nil, invalidRequest.failf("the first call: %v", err))
 	}
 	if err != nil {
@@ -160,8 +159,8 @@ func (s *session) handshake(ctx context.Context) bool {
 		failed = s.server.checkHello(s.conn, call.Params, &hello)
 	}
 	fields := []zap.Field{
-		zap.String("client", connlimit.Truncate(hello.Client.Language)),
-		zap.String("host", connlimit.Truncate(hello.Client.Host)),
+		zap.String("client", limits.Truncate(hello.Client.Language)),
+		zap.String("host", limits.Truncate(hello.Client.Host)),
 		zap.Int("process", hello.Client.ProcessID),
 	}
 	if failed == nil {
@@ -176,7 +175,7 @@ func (s *session) handshake(ctx context.Context) bool {
 	}
 	if failed != nil {
 		s.server.log.Warn("client rejected",
-			append(fields, zap.String("reason", connlimit.Truncate(failed.Message)))...)
+			append(fields, zap.String("reason", limits.Truncate(failed.Message)))...)
 		s.respond(call.ID, nil, failed)
 		return false
 	}
@@ -190,7 +189,7 @@ func (s *session) handshake(ctx context.Context) bool {
 }
 
 // readLine returns the next line. It fails if the line does not arrive within the session timeout, or with
-// [lines.ErrTooLong].
+// [limits.ErrLineTooLong].
 func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
 	if s.lines.Buffered() == 0 { // The timeout starts when the session starts waiting for the client.
 		_ = s.conn.SetReadDeadline(time.Now().Add(s.timeout)) // Regular files have no deadlines, and never block.
@@ -198,7 +197,7 @@ func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
 	if ctx.Err() != nil { // This deadline may have replaced the one that Serve set when ctx was canceled.
 		return nil, context.Cause(ctx)
 	}
-	line, err := lines.Read(s.lines, limit)
+	line, err := limits.ReadLine(s.lines, limit)
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -215,7 +214,7 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 		}
 		line, err := s.readLine(ctx, maxLine)
 		switch {
-		case errors.Is(err, lines.ErrTooLong):
+		case errors.Is(err, limits.ErrLineTooLong):
 			s.respond(nil, nil, invalidRequest.failf("%v", err))
 			continue
 		case err != nil:

@@ -23,7 +23,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/balancer/health"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/authfail"
 )
 
@@ -42,7 +42,7 @@ const (
 )
 
 // MaxConnections returns the maximum number of connections of a server.
-func MaxConnections() int { return connlimit.Clamp(connectionLimit) }
+func MaxConnections() int { return limits.ClampConnections(connectionLimit) }
 
 // Source provides what a server serves.
 type Source struct {
@@ -114,7 +114,7 @@ func serve(ctx context.Context, listener net.Listener, access Access, log *zap.L
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 	}
-	connlimit.New(connectionLimit).Attach(s.server)
+	limits.NewConnections(connectionLimit).Attach(s.server)
 	if access.TLS != nil {
 		s.url = "https://" + listener.Addr().String()
 		listener = tls.NewListener(listener, access.TLS)
@@ -148,8 +148,8 @@ type countedResponse struct {
 }
 
 func (r countedResponse) Write(text []byte) (int, error) {
-	connlimit.Use(r.request.Context(), cap(text))
-	defer connlimit.Use(r.request.Context(), 0)
+	limits.Charge(r.request.Context(), cap(text))
+	defer limits.Charge(r.request.Context(), 0)
 	return r.ResponseWriter.Write(text) //nolint:wrapcheck // It is an io.Writer.
 }
 

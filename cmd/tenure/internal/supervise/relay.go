@@ -16,8 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/connlimit"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lines"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -108,8 +107,8 @@ func newRelay(log *zap.Logger, secrets *redact.Environment) *relay {
 func (r *relay) readLines(from io.Reader) {
 	reader := bufio.NewReader(from)
 	for {
-		line, err := lines.Read(reader, maxLine)
-		if err != nil && !errors.Is(err, lines.ErrTooLong) {
+		line, err := limits.ReadLine(reader, maxLine)
+		if err != nil && !errors.Is(err, limits.ErrLineTooLong) {
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				r.log.Warn("closed descriptor 3, which a process outside the worker's process group had open")
 			}
@@ -155,8 +154,8 @@ func (r *relay) noteInvalid(line []byte) {
 
 // shown redacts and truncates a worker's text for logging. The worker may have written its own log to descriptor 3.
 func (r *relay) shown(text string) string {
-	const enough = 2000 // more than connlimit.Truncate keeps
-	return connlimit.Truncate(r.secrets.Hide(text[:min(len(text), enough)]))
+	const enough = 2000 // more than limits.Truncate keeps
+	return limits.Truncate(r.secrets.Hide(text[:min(len(text), enough)]))
 }
 
 // addLine adds a report, or an invalid line with its error. At maxRuns runs, it drops the oldest answers, first waiting

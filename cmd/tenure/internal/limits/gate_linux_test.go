@@ -1,4 +1,4 @@
-package connlimit
+package limits
 
 import (
 	"bufio"
@@ -26,7 +26,7 @@ func listen(t *testing.T) *net.TCPListener {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
-	require.NoError(t, LimitQueue(listener))
+	require.NoError(t, BoundQueue(listener))
 
 	return listener
 }
@@ -134,7 +134,7 @@ func TestGate_AdmitsAHeaderThatArrivesInPieces(t *testing.T) {
 	}
 }
 
-func TestLimitQueue_BoundsTheKernelsMemory(t *testing.T) {
+func TestBoundQueue_BoundsTheKernelsMemory(t *testing.T) {
 	t.Parallel()
 	listener := listen(t)
 	connect(t, listener, unfinishedRequest)

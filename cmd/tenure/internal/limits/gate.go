@@ -1,4 +1,4 @@
-package connlimit
+package limits
 
 import (
 	"bufio"
@@ -46,7 +46,7 @@ type gate struct {
 	net.Listener
 
 	config   GateConfig
-	waiting  *Limit
+	waiting  *Connections
 	parsing  sync.Mutex // held while a parsed header is in memory
 	accepted chan accepted
 	closed   chan struct{} // closed once the gate holds no connection
@@ -64,7 +64,7 @@ type accepted struct {
 // closes listener too.
 func NewGate(ctx context.Context, listener net.Listener, config GateConfig) net.Listener {
 	g := &gate{
-		Listener: listener, config: config, waiting: New(config.MaxWaiting),
+		Listener: listener, config: config, waiting: NewConnections(config.MaxWaiting),
 		accepted: make(chan accepted), closed: make(chan struct{}),
 	}
 	g.stop = background.Start(ctx, g.run)

@@ -1,4 +1,4 @@
-package connlimit
+package limits
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // At the limit, the client with the most connections loses its oldest one.
 func TestClientWithMostConnections(t *testing.T) {
 	t.Parallel()
-	limit := newLimit(10)
+	limit := newConnections(10)
 	var closed []string
 	add := func(name, address string) (remove func()) {
 		from, err := net.ResolveTCPAddr("tcp", address)
@@ -44,7 +44,7 @@ func TestClientWithMostConnections(t *testing.T) {
 // All loopback addresses count as one client.
 func TestLoopbackAddresses(t *testing.T) {
 	t.Parallel()
-	limit := newLimit(2)
+	limit := newConnections(2)
 	var closed []string
 	for _, address := range []string{"127.0.0.1:1", "[::1]:2", "127.0.0.9:3", "[::ffff:127.0.0.1]:4"} {
 		from, err := net.ResolveTCPAddr("tcp", address)
@@ -57,7 +57,7 @@ func TestLoopbackAddresses(t *testing.T) {
 // A connection that holds a lot of server memory counts as several.
 func TestMemory(t *testing.T) {
 	t.Parallel()
-	limit := newLimit(10)
+	limit := newConnections(10)
 	var closed []string
 	open := func(name string) context.Context {
 		return context.WithValue(t.Context(), connectionKey{}, limit.add(Network(&net.TCPAddr{}), func() {
@@ -65,19 +65,19 @@ func TestMemory(t *testing.T) {
 		}))
 	}
 	small, unread, another := open("small"), open("unread"), open("another")
-	Use(small, bytesPerConnection-1)
-	Use(unread, 4*bytesPerConnection)
+	Charge(small, bytesPerConnection-1)
+	Charge(unread, 4*bytesPerConnection)
 	for range 3 { // responses that the client reads
-		Use(another, 3*bytesPerConnection)
-		Use(another, 0)
+		Charge(another, 3*bytesPerConnection)
+		Charge(another, 0)
 	}
 	require.Empty(t, closed)
-	Use(another, 4*bytesPerConnection)
+	Charge(another, 4*bytesPerConnection)
 	require.Equal(t, []string{"unread"}, closed)
-	Use(another, 100*bytesPerConnection)
+	Charge(another, 100*bytesPerConnection)
 	require.Equal(t, []string{"unread", "another"}, closed)
-	Use(another, 0)
-	Use(small, 100*bytesPerConnection)
+	Charge(another, 0)
+	Charge(small, 100*bytesPerConnection)
 	require.Len(t, closed, 2, "nobody else needs the memory")
 }
 
@@ -89,7 +89,7 @@ func TestAttach(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			limit := newLimit(2)
+			limit := newConnections(2)
 			count := func() int {
 				limit.mu.Lock()
 				defer limit.mu.Unlock()

@@ -1,4 +1,4 @@
-package lines
+package limits
 
 import (
 	"bufio"
@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Read returns each line unchanged, or ErrTooLong if it is too long.
-func FuzzRead(f *testing.F) {
+// ReadLine returns each line unchanged, or ErrLineTooLong if it is too long.
+func FuzzReadLine(f *testing.F) {
 	const limit = 32
 	for _, seed := range []string{
 		"", "\n", "a\nb", "a\r\n\n", string(bytes.Repeat([]byte("x"), limit)) + "\ny\n",
@@ -22,15 +22,15 @@ func FuzzRead(f *testing.F) {
 		from := bufio.NewReaderSize(bytes.NewReader(written), 16)
 		want := bytes.SplitAfter(written, []byte("\n"))
 		for _, line := range want[:len(want)-1] {
-			got, err := Read(from, limit)
+			got, err := ReadLine(from, limit)
 			if len(line) > limit {
-				require.ErrorIs(t, err, ErrTooLong)
+				require.ErrorIs(t, err, ErrLineTooLong)
 				continue
 			}
 			require.NoError(t, err)
 			require.Equal(t, string(line), string(got))
 		}
-		rest, err := Read(from, limit)
+		rest, err := ReadLine(from, limit)
 		require.ErrorIs(t, err, io.EOF, "the rest has no newline")
 		if last := want[len(want)-1]; len(last) <= limit {
 			require.Equal(t, string(last), string(rest))

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package connlimit
+package limits
 
 // deferAccept does nothing: only Linux can keep back a connection until its client has sent something.
 func deferAccept(int) {}

@@ -1,4 +1,4 @@
-package connlimit
+package limits
 
 import (
 	"errors"
@@ -17,9 +17,9 @@ const (
 	queuedBuffer = 2 << 10
 )
 
-// LimitQueue limits the kernel's memory for the connections that a listener has not accepted yet. By default, Linux
+// BoundQueue limits the kernel's memory for the connections that a listener has not accepted yet. By default, Linux
 // queues 4,096 connections with 128 KiB each, for example while the server is still starting. Use it with [NewGate].
-func LimitQueue(listener *net.TCPListener) error {
+func BoundQueue(listener *net.TCPListener) error {
 	var err error
 	pipes.Control(listener, func(fd int) {
 		err = errors.Join(

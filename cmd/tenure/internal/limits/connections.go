@@ -1,13 +1,4 @@
-// Package connlimit limits the connections of a server and the memory that it uses for them, so that unauthenticated
-// clients cannot exhaust the process's memory and file descriptors.
-//
-// At the limit, a new connection evicts another one: the largest connection of the client address that uses the most.
-// Among connections of equal size, it evicts the one that has had that size longest, because its client may have
-// stopped reading. A single machine can therefore only displace its own connections, and health checks still get
-// through.
-//
-// A server whose clients must all authenticate uses [NewGate], so that the others never reach it.
-package connlimit
+package limits
 
 import (
 	"cmp"
@@ -18,7 +9,6 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
@@ -31,8 +21,13 @@ const bytesPerConnection = 256 << 10
 // socketBuffer is the size of a connection's kernel buffers in each direction. Linux doubles it.
 const socketBuffer = 64 << 10
 
-// Limit is a maximum number of connections. Its methods are safe for concurrent use.
-type Limit struct {
+// Connections limits the connections of a server. Its methods are safe for concurrent use.
+//
+// At the limit, a new connection evicts another one: the largest connection of the client address that uses the most.
+// Among connections of equal size, it evicts the one that has had that size longest, because its client may have
+// stopped reading. A single machine can therefore only displace its own connections, and health checks still get
+// through.
+type Connections struct {
 	max int
 
 	mu          sync.Mutex
@@ -40,27 +35,29 @@ type Limit struct {
 }
 
 type connection struct {
-	limit  *Limit
+	limit  *Connections
 	client netip.Prefix
 	close  func()
 	count  int // how many connections it counts as; 0 once closed
 }
 
-// New returns a limit of this many connections, reduced by [Clamp].
-func New(connections int) *Limit { return newLimit(Clamp(connections)) }
+// NewConnections returns a limit of this many connections, reduced by [ClampConnections].
+func NewConnections(connections int) *Connections {
+	return newConnections(ClampConnections(connections))
+}
 
-func newLimit(connections int) *Limit { return &Limit{max: connections} }
+func newConnections(connections int) *Connections { return &Connections{max: connections} }
 
-// Clamp caps a number of connections at a quarter of the process's file descriptor limit.
-func Clamp(connections int) int { return min(connections, max(1, pipes.MaxFiles()/4)) }
+// ClampConnections caps a number of connections at a quarter of the process's file descriptor limit.
+func ClampConnections(connections int) int { return min(connections, max(1, pipes.MaxFiles()/4)) }
 
 // Add counts a connection until remove is called. If that exceeds the limit, Add evicts a connection by calling its
 // closeConnection, which must not block.
-func (l *Limit) Add(client netip.Prefix, closeConnection func()) (remove func()) {
+func (l *Connections) Add(client netip.Prefix, closeConnection func()) (remove func()) {
 	return l.add(client, closeConnection).remove
 }
 
-func (l *Limit) add(client netip.Prefix, closeConnection func()) *connection {
+func (l *Connections) add(client netip.Prefix, closeConnection func()) *connection {
 	added := &connection{limit: l, client: client, close: closeConnection}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +98,7 @@ func (c *connection) resize(count int) {
 type connectionKey struct{}
 
 // Attach makes an HTTP server count its connections.
-func (l *Limit) Attach(server *http.Server) {
+func (l *Connections) Attach(server *http.Server) {
 	var open sync.Map
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		raw := conn
@@ -129,17 +126,17 @@ func setBuffers(conn net.Conn) {
 	}
 }
 
-// Client returns the client of an HTTP request. ctx is the request's context.
-func Client(ctx context.Context) netip.Prefix {
+// ClientOf returns the client of an HTTP request. ctx is the request's context.
+func ClientOf(ctx context.Context) netip.Prefix {
 	if c, found := ctx.Value(connectionKey{}).(*connection); found {
 		return c.client
 	}
 	return netip.Prefix{}
 }
 
-// Use records how much memory the server holds for the client of an HTTP/1.1 request, such as a response that the
+// Charge records how much memory the server holds for the client of an HTTP/1.1 request, such as a response that the
 // client reads slowly. ctx is the request's context.
-func Use(ctx context.Context, bytes int) {
+func Charge(ctx context.Context, bytes int) {
 	if c, found := ctx.Value(connectionKey{}).(*connection); found {
 		c.limit.mu.Lock()
 		defer c.limit.mu.Unlock()
@@ -166,13 +163,4 @@ func Network(client net.Addr) netip.Prefix {
 	}
 	network, _ := address.Prefix(bits) // It only fails if the address has fewer bits.
 	return network
-}
-
-// Truncate shortens client-supplied text to 200 bytes for logging.
-func Truncate(text string) string {
-	const maxBytes = 200
-	if len(text) <= maxBytes {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxBytes], "") + "…"
 }
