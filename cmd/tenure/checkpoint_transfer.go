@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -38,8 +37,8 @@ func isContainer(file string) bool {
 	return strings.HasPrefix(file, "https://") || strings.HasPrefix(file, "http://")
 }
 
-func (a *app) openBlobs(address string) (*blobs.Container, error) {
-	container, err := blobs.Open(address, a.lookup.get("AZURE_STORAGE_CONNECTION_STRING"))
+func (a *app) openBlobs(address string) (*transfer.Container, error) {
+	container, err := transfer.OpenContainer(address, a.lookup.get("AZURE_STORAGE_CONNECTION_STRING"))
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "FILE is not a container", Err: err}
 	}
@@ -82,7 +81,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 				case isContainer(file):
 					return s.exportToBlobs(file, snapshot, exactNames, dryRun)
 				case file == "-":
-					return transfer.Write(s.stdout, snapshot)
+					return transfer.WriteLines(s.stdout, snapshot)
 				}
 				return s.exportToFile(file, snapshot)
 			})
@@ -107,7 +106,7 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
-	err = errors.Join(transfer.Write(file, snapshot), file.Sync(), file.Close())
+	err = errors.Join(transfer.WriteLines(file, snapshot), file.Sync(), file.Close())
 	for n := 1; err == nil && former != nil; n++ {
 		kept := fmt.Sprintf("%s.%d", name, n)
 		if _, free := os.Lstat(kept); free != nil {
@@ -156,7 +155,7 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 		return err
 	}
 	wanted := sorted(snapshot.Checkpoints)
-	withoutOffset, err := blobs.Check(wanted)
+	withoutOffset, err := transfer.CheckForContainer(wanted)
 	if err != nil {
 		return &problem.Error{
 			What: "Event Hubs clients need a sequence number in each checkpoint; nothing was written", Err: err,
@@ -311,7 +310,7 @@ func readFile(name string) (_ []tenure.Checkpoint, err error) {
 		}
 		defer file.Close() //nolint:errcheck // It is only read.
 	}
-	wanted, err := transfer.Read(file)
+	wanted, err := transfer.ReadLines(file)
 	if err != nil {
 		return nil, &problem.Error{
 			Kind: problem.Usage, What: name + " is not an export of checkpoints; nothing was changed", Err: err,

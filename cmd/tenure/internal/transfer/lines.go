@@ -33,8 +33,8 @@ type line struct {
 	Ledger           string    `json:"ledger,omitzero"`
 }
 
-// Write writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
-func Write(w io.Writer, s *groups.Snapshot) error {
+// WriteLines writes the checkpoints of a snapshot, in the natural order of their partitions (2 before 10).
+func WriteLines(w io.Writer, s *groups.Snapshot) error {
 	out := bufio.NewWriter(w)
 	encoder := jsontext.NewEncoder(screen.Escaping(out))
 	for _, id := range inspect.Sorted(s.Checkpoints) {
@@ -56,9 +56,9 @@ func Write(w io.Writer, s *groups.Snapshot) error {
 // most six.
 const maxLine = 2 << 20
 
-// Read reads the checkpoints in a file, which must all belong to the same group. If any lines are invalid, it returns
-// no checkpoints and an error that lists up to twenty of them.
-func Read(r io.Reader) ([]tenure.Checkpoint, error) {
+// ReadLines reads the checkpoints in a file, which must all belong to the same group. If any lines are invalid, it
+// returns no checkpoints and an error that lists up to twenty of them.
+func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 	var all []tenure.Checkpoint
 	var invalid []error
 	const maxErrors = 20

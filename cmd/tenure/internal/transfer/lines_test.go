@@ -36,8 +36,8 @@ func TestReadReturnsWhatWriteWrote(t *testing.T) {
 			s.Checkpoints[id] = c
 		}
 		var file bytes.Buffer
-		require.NoError(t, Write(&file, s))
-		read, err := Read(&file)
+		require.NoError(t, WriteLines(&file, s))
+		read, err := ReadLines(&file)
 		require.NoError(t, err)
 		require.Len(t, read, len(s.Checkpoints))
 		for _, c := range read {
@@ -46,7 +46,7 @@ func TestReadReturnsWhatWriteWrote(t *testing.T) {
 	})
 }
 
-// Read rejects a whole file with an invalid line, and names the line.
+// ReadLines rejects a whole file with an invalid line, and names the line.
 func TestInvalidLines(t *testing.T) {
 	t.Parallel()
 	const valid = `{"group":"local/orders/billing","partition":"0","sequence_number":1}`
@@ -63,19 +63,19 @@ func TestInvalidLines(t *testing.T) {
 		"{\"group\":\"local/orders/billing\",\"partition\":\"\xff\",\"offset\":\"\"}": "invalid UTF-8",
 		valid: `partition "0" is already in line 1`,
 	} {
-		_, err := Read(strings.NewReader(valid + "\n\n" + invalid + "\n"))
+		_, err := ReadLines(strings.NewReader(valid + "\n\n" + invalid + "\n"))
 		require.ErrorContains(t, err, want, invalid)
 		require.ErrorContains(t, err, "line 3: ")
 	}
-	_, err := Read(strings.NewReader(`{"group":"ns/a/b","partition":"1","offset":"no offset"}`))
+	_, err := ReadLines(strings.NewReader(`{"group":"ns/a/b","partition":"1","offset":"no offset"}`))
 	require.ErrorContains(t, err, "neither sequence_number nor offset")
 }
 
-func FuzzRead(f *testing.F) {
+func FuzzReadLines(f *testing.F) {
 	f.Add([]byte(`{"group":"local/orders/billing","partition":"0","sequence_number":1,"offset":"a"}`))
 	f.Add([]byte("{\"group\":\"a/b\",\"partition\":\"0\",\"offset\":\"\",\"owner_id\":\"x\"}\n\n{}"))
 	f.Fuzz(func(t *testing.T, file []byte) {
-		read, err := Read(bytes.NewReader(file))
+		read, err := ReadLines(bytes.NewReader(file))
 		if err != nil {
 			require.Empty(t, read)
 			return
@@ -86,8 +86,8 @@ func FuzzRead(f *testing.F) {
 		}
 		require.Len(t, s.Checkpoints, len(read), "each partition once")
 		var again bytes.Buffer
-		require.NoError(t, Write(&again, s))
-		reread, err := Read(&again)
+		require.NoError(t, WriteLines(&again, s))
+		reread, err := ReadLines(&again)
 		require.NoError(t, err)
 		require.Len(t, reread, len(read))
 		for _, c := range reread {

@@ -1,4 +1,4 @@
-package blobs
+package transfer
 
 import (
 	"context"
@@ -31,10 +31,10 @@ type Container struct {
 	name   string // the URL without a SAS token
 }
 
-// Open returns the container at address, without sending a request. It authenticates with the first of these that is
-// available: the SAS token in the URL, the account key or SAS token in connectionString, or this machine's Azure
-// identity.
-func Open(address, connectionString string) (*Container, error) {
+// OpenContainer returns the container at address, without sending a request. It authenticates with the first of these
+// that is available: the SAS token in the URL, the account key or SAS token in connectionString, or this machine's
+// Azure identity.
+func OpenContainer(address, connectionString string) (*Container, error) {
 	parsed, err := url.Parse(address)
 	path := ""
 	if err == nil {
@@ -91,9 +91,9 @@ func (c *Container) explain(ctx context.Context, err error) error {
 // parallelWrites is how many blobs Write writes at a time.
 const parallelWrites = 16
 
-// Check returns an error that lists all checkpoints without a sequence number. It also returns the partitions whose
-// blobs would have no offset, which only the clients for Java and .NET can read.
-func Check(all []tenure.Checkpoint) (withoutOffset []string, err error) {
+// CheckForContainer returns an error that lists all checkpoints without a sequence number. It also returns the
+// partitions whose blobs would have no offset, which only the clients for Java and .NET can read.
+func CheckForContainer(all []tenure.Checkpoint) (withoutOffset []string, err error) {
 	var problems []error
 	for _, c := range all {
 		switch {

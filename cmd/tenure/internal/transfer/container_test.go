@@ -1,4 +1,4 @@
-package blobs
+package transfer
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 func TestErrorsDoNotContainTheToken(t *testing.T) {
 	t.Parallel()
 	const address = "http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0"
-	c, err := Open(address, "")
+	c, err := OpenContainer(address, "")
 	require.NoError(t, err)
 	err = c.explain(t.Context(), &url.Error{Op: "Get", URL: address, Err: errors.New("nothing listens there")})
 	require.ErrorContains(t, err, "http://127.0.0.1:1/checkpoints cannot be used: nothing listens there")
@@ -23,10 +23,10 @@ func TestErrorsDoNotContainTheToken(t *testing.T) {
 func TestTheConnectionStringCanHaveAToken(t *testing.T) {
 	t.Parallel()
 	const connection = "BlobEndpoint=http://127.0.0.1:1/;SharedAccessSignature=sv=1&sig=c2VjcmV0"
-	c, err := Open("http://127.0.0.1:1/checkpoints", connection)
+	c, err := OpenContainer("http://127.0.0.1:1/checkpoints", connection)
 	require.NoError(t, err)
 	require.Equal(t, "http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0", c.client.URL())
-	_, err = Open("http://127.0.0.1:2/checkpoints", connection)
+	_, err = OpenContainer("http://127.0.0.1:2/checkpoints", connection)
 	require.EqualError(t, err,
 		"AZURE_STORAGE_CONNECTION_STRING is for http://127.0.0.1:1/checkpoints, not for http://127.0.0.1:2/checkpoints")
 }
