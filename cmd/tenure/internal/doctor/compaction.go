@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/quota"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -24,20 +24,20 @@ const (
 )
 
 // sample takes a sample of etcd's database, and reports whether any partition has an owner.
-func (e *examination) sample(ctx context.Context, previous quota.Sample) (s quota.Sample, owned bool, err error) {
+func (e *examination) sample(ctx context.Context, previous cluster.Sample) (s cluster.Sample, owned bool, err error) {
 	all, err := e.Store.ListGroups(ctx)
 	if err != nil {
 		return s, false, err
 	}
 	bounded, cancel := context.WithTimeout(ctx, 2*answerTimeout) // for up to 64 small requests
 	defer cancel()
-	s, err = quota.Take(bounded, e.Client, e.Prefix+"/", all, previous)
+	s, err = cluster.TakeSample(bounded, e.Client, e.Prefix+"/", all, previous)
 	return s, slices.ContainsFunc(all, func(s *groups.Snapshot) bool { return len(s.Ownerships) > 0 }), err
 }
 
 // compaction checks whether etcd compacts its history and, if not, how soon it will reach its quota.
 func (e *examination) compaction(ctx context.Context) {
-	first, owned, err := e.sample(ctx, quota.Sample{})
+	first, owned, err := e.sample(ctx, cluster.Sample{})
 	last := first
 	if err == nil && owned && background.Pause(ctx, writeWindow-time.Since(first.At)) {
 		last, _, err = e.sample(ctx, first)
@@ -46,10 +46,10 @@ func (e *examination) compaction(ctx context.Context) {
 		e.found(inspect.Warning, "compaction", "cannot be examined: "+err.Error(), "")
 		return
 	}
-	e.findings = append(e.findings, judgeCompaction(quota.Between(first, last)))
+	e.findings = append(e.findings, judgeCompaction(cluster.NewForecast(first, last)))
 }
 
-func judgeCompaction(f quota.Forecast) inspect.Finding {
+func judgeCompaction(f cluster.Forecast) inspect.Finding {
 	found := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
 	retention := "1h"
 	if f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota) { // etcd keeps up to twice its retention.

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/quota"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -27,7 +27,7 @@ type Quota struct {
 	Log    *zap.Logger
 
 	mu      sync.Mutex
-	samples []quota.Sample // oldest first
+	samples []cluster.Sample // oldest first
 }
 
 // Follow takes samples until ctx is canceled. The groups must already be loaded, or all their checkpoints would count
@@ -44,7 +44,7 @@ func (q *Quota) sample(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
 	previous, _ := q.forecast()
-	s, err := quota.Take(ctx, q.Store.Client, q.Store.Keys.Prefix+"/", q.Groups.snapshots(), previous.Sample)
+	s, err := cluster.TakeSample(ctx, q.Store.Client, q.Store.Keys.Prefix+"/", q.Groups.snapshots(), previous.Sample)
 	if err != nil {
 		return err
 	}
@@ -55,13 +55,13 @@ func (q *Quota) sample(ctx context.Context) error {
 	return nil
 }
 
-func (q *Quota) forecast() (f quota.Forecast, known bool) {
+func (q *Quota) forecast() (f cluster.Forecast, known bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.samples) == 0 {
 		return f, false
 	}
-	return quota.Between(q.samples[0], q.samples[len(q.samples)-1]), true
+	return cluster.NewForecast(q.samples[0], q.samples[len(q.samples)-1]), true
 }
 
 func (q *Quota) collect(to chan<- prometheus.Metric) {

@@ -1,4 +1,4 @@
-package quota
+package cluster
 
 import (
 	"math"
@@ -29,7 +29,7 @@ func TestTheCompactedRevisionIsFoundFromAnyGuess(t *testing.T) {
 			require.NoError(t, err)
 		}
 		for guess := range int64(latest + 3) { // After a restore, it may be in the future.
-			s, err := Take(t.Context(), client, "/tenure/v1/", nil, Sample{Compacted: guess})
+			s, err := TakeSample(t.Context(), client, "/tenure/v1/", nil, Sample{Compacted: guess})
 			require.NoError(t, err)
 			require.Equal(t, compacted, s.Compacted, "guess %d", guess)
 		}
@@ -47,7 +47,7 @@ func TestCheckpointsPredictTheGrowthOfTheDatabase(t *testing.T) {
 		etcd.Member(0).Server().Server.Backend().ForceCommit()
 		all, err := store.ListGroups(t.Context())
 		require.NoError(t, err)
-		s, err := Take(t.Context(), client, "/tenure/v1/", all, Sample{})
+		s, err := TakeSample(t.Context(), client, "/tenure/v1/", all, Sample{})
 		require.NoError(t, err)
 		return s
 	}
@@ -64,7 +64,7 @@ func TestCheckpointsPredictTheGrowthOfTheDatabase(t *testing.T) {
 	to := take()
 	grown := to.Used - from.Used
 	from.At, from.Used = to.At.Add(-time.Second), to.Used
-	require.InEpsilon(t, grown, Between(from, to).BytesPerSecond, 0.2)
+	require.InEpsilon(t, grown, NewForecast(from, to).BytesPerSecond, 0.2)
 }
 
 func TestForecasts(t *testing.T) {
@@ -96,7 +96,7 @@ func TestForecasts(t *testing.T) {
 		"no quota":                 {after(1, 0), unlimited, math.Inf(1), true},
 		"restored":                 {after(5, 1), idle, math.Inf(1), true},
 	} {
-		f := Between(test.from, test.to)
+		f := NewForecast(test.from, test.to)
 		require.InDelta(t, test.hoursLeft*hour, f.SecondsLeft, 1, name)
 		require.Equal(t, test.compacts, f.Compacts(), name)
 	}

@@ -1,7 +1,4 @@
-// Package quota determines whether etcd compacts its history and, if not, when it will reach its quota. etcd does not
-// report its flags, so both are derived from two samples. The package only reads: Tenure never compacts an etcd that it
-// did not start.
-package quota
+package cluster
 
 import (
 	"context"
@@ -47,9 +44,9 @@ type Sample struct {
 	writes map[tenure.Group]groups.Writes
 }
 
-// Take takes a sample. The client's user must be allowed to read key. all holds the current snapshots of all groups.
-// previous may be zero, but passing the last sample saves requests.
-func Take(
+// TakeSample takes a sample. The client's user must be allowed to read key. all holds the current snapshots of all
+// groups. previous may be zero, but passing the last sample saves requests.
+func TakeSample(
 	ctx context.Context, client *clientv3.Client, key string, all []*groups.Snapshot, previous Sample,
 ) (Sample, error) {
 	s := Sample{At: time.Now(), writes: make(map[tenure.Group]groups.Writes, len(all))}
@@ -118,9 +115,9 @@ type Forecast struct {
 	HistorySeconds float64
 }
 
-// Between returns the forecast from two samples. It uses the checkpoints that the groups wrote, or the growth of the
-// database if that is larger, as on an etcd shared with other programs.
-func Between(from, to Sample) Forecast {
+// NewForecast returns the forecast from two samples. It uses the checkpoints that the groups wrote, or the growth of
+// the database if that is larger, as on an etcd shared with other programs.
+func NewForecast(from, to Sample) Forecast {
 	f := Forecast{Sample: to, SecondsLeft: math.Inf(1)}
 	var written float64
 	for group, now := range to.writes {
