@@ -19,7 +19,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
@@ -62,7 +61,7 @@ func (f *gatewayFlags) define(flags *pflag.FlagSet) {
 
 	flags.StringVar(&f.listen, "blob-listen", "", "run the Blob gateway on this loopback `address`, as a sidecar")
 	flags.StringVar(&f.keyFile, "account-key-file", "",
-		"--blob-listen: `file` with the key of the storage account \""+blobapi.Account+"\", in base64")
+		"--blob-listen: `file` with the key of the storage account \""+serve.BlobAccount+"\", in base64")
 	flags.DurationVar(&f.drainTimeout, "drain-timeout", memberctx.DefaultDrainTimeout,
 		"time for the gateway's client to write its last checkpoints and exit after a stop signal")
 }
@@ -263,10 +262,10 @@ func (f *gatewayFlags) environment(inherited []string) []string {
 func (f *gatewayFlags) storageVariables() []string {
 	address := f.listener.Addr().String()
 	values := map[string]string{
-		storageConnectionString: blobapi.ConnectionString(address, f.key),
-		storageAccountName:      blobapi.Account,
+		storageConnectionString: serve.BlobConnectionString(address, f.key),
+		storageAccountName:      serve.BlobAccount,
 		storageAccountKey:       base64.StdEncoding.EncodeToString(f.key),
-		storageEndpoint:         "http://" + address + "/" + blobapi.Account,
+		storageEndpoint:         "http://" + address + "/" + serve.BlobAccount,
 	}
 
 	return lists.Map(f.variables, func(variable string) string {

@@ -19,7 +19,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -199,7 +199,7 @@ func TestServeAsASidecar(t *testing.T) {
 		"--drain-timeout", "0s")
 	require.Eventually(t, func() bool { return strings.Contains(p.log.String(), "serving") }, time.Minute,
 		time.Millisecond)
-	_, checkpoint := consumeThrough(t, blobapi.ConnectionString(address, key))
+	_, checkpoint := consumeThrough(t, serve.BlobConnectionString(address, key))
 	checkpoint(7)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	p.requireExit(t, exitOK)
@@ -236,7 +236,7 @@ func TestTheProgramsEnvironment(t *testing.T) {
 	require.NoError(t, err)
 	f := gatewayFlags{variables: []string{"STORAGE"}, listener: listener, key: []byte("key")}
 	defer f.close()
-	storage := "STORAGE=" + blobapi.ConnectionString(listener.Addr().String(), f.key)
+	storage := "STORAGE=" + serve.BlobConnectionString(listener.Addr().String(), f.key)
 	require.Equal(t, []string{"A=1", "NO_PROXY=.svc,127.0.0.1", "no_proxy=.svc,127.0.0.1", storage},
 		f.environment([]string{"STORAGE=azure", "A=1", "no_proxy=.svc", "TENURE_PASSWORD=secret"}))
 	require.Equal(t, []string{"NO_PROXY=*", "no_proxy=*", storage}, f.environment([]string{"NO_PROXY=*"}))

@@ -14,7 +14,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -40,7 +40,7 @@ func TestServe_SidecarRefusesOnlyRequestsFromBeforeItsStart(t *testing.T) {
 		options := azcore.ClientOptions{
 			Retry: policy.RetryOptions{MaxRetries: -1}, PerCallPolicies: []policy.Policy{signedAt(date)},
 		}
-		blobs, err := container.NewClientFromConnectionString(blobapi.ConnectionString(address, key), "checkpoints",
+		blobs, err := container.NewClientFromConnectionString(serve.BlobConnectionString(address, key), "checkpoints",
 			&container.ClientOptions{ClientOptions: options})
 		require.NoError(t, err)
 

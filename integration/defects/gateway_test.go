@@ -28,10 +28,10 @@ func gateway() []Defect {
 			edit(store, "renewal.go", `age := ages[claimID{o.PartitionID, o.ETag}]`, `age := time.Duration(0)`),
 		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
-			edit(serve, "gateway.go", `response = blobapi.Rejected("%s", response.Message)`, ``),
+			edit(serve, "gateway.go", `response = blobRejected("%s", response.Message)`, ``),
 		}, Finder{serve, "TestGatewayResponses"}},
 		{"The gateway answers a fenced checkpoint with a status that the SDKs retry", []build.Edit{
-			edit("cmd/tenure/internal/blobapi", "error.go", `errors.Is(err, tenure.ErrOwnershipLost), `, ``),
+			edit(serve, "blob_error.go", `errors.Is(err, tenure.ErrOwnershipLost), `, ``),
 		}, Finder{serve, "TestGatewayFencesCheckpoints"}},
 		{"The gateway takes Java's existence check for the start of a reader", []build.Edit{
 			edit(serve, "sdk.go", `probesCheckpoints: true`, `probesCheckpoints: false`),
@@ -53,8 +53,8 @@ func gateway() []Defect {
 				`socket, ok := any(nil).(syscall.Conn)`),
 		}, Finder{"cmd/tenure/internal/limits", "TestGate_NeverEvictsARequestThatHasArrived"}},
 		{"The signature does not cover a request's metadata", []build.Edit{
-			edit("cmd/tenure/internal/blobapi", "auth.go", `strings.HasPrefix(name, "x-ms-") {`,
+			edit(serve, "blob_auth.go", `strings.HasPrefix(name, "x-ms-") {`,
 				`strings.HasPrefix(name, "x-ms-") && !strings.HasPrefix(name, "x-ms-meta-") {`),
-		}, Finder{"cmd/tenure/internal/blobapi", "TestRequestsOfTheGoSDK"}},
+		}, Finder{serve, "TestRequestsOfTheGoSDK"}},
 	}
 }

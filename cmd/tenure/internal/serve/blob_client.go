@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
@@ -63,14 +62,14 @@ const (
 )
 
 // admit returns an error if a request would exceed the limits. Otherwise the group's state exists afterwards.
-func (c *blobClient) admit(q *blobapi.Request) error {
+func (c *blobClient) admit(q *blobRequest) error {
 	c.blobMu.Lock()
 	defer c.blobMu.Unlock()
 
 	g := c.blobGroups[q.Group]
 	if g == nil {
 		if len(c.blobGroups) == maxGroups {
-			return blobapi.Unsupported("the client already uses %d consumer groups, which is the limit", maxGroups)
+			return blobUnsupported("the client already uses %d consumer groups, which is the limit", maxGroups)
 		}
 
 		g = &blobGroup{
@@ -82,10 +81,10 @@ func (c *blobClient) admit(q *blobapi.Request) error {
 		c.blobGroups[q.Group] = g
 	}
 
-	isListing := q.Operation == blobapi.ListOwnership || q.Operation == blobapi.ListCheckpoints
+	isListing := q.Operation == opListOwnership || q.Operation == opListCheckpoints
 	if _, found := g.claims[q.PartitionID]; !found && !isListing {
 		if len(g.claims) == maxPartitions {
-			return blobapi.Unsupported("the client already uses %d partitions of the group, which is the limit", maxPartitions)
+			return blobUnsupported("the client already uses %d partitions of the group, which is the limit", maxPartitions)
 		}
 		g.claims[q.PartitionID] = succeeded
 	}
@@ -111,7 +110,7 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *connec
 
 	// The store would write the claim, find the checkpoint unusable again, and delete the claim.
 	if last != succeeded && c.processorStore.IsUnclaimable(ctx, o.Group, o.PartitionID) {
-		return o, blobapi.Rejected("the checkpoint of partition %q is corrupt or has no offset", o.PartitionID)
+		return o, blobRejected("the checkpoint of partition %q is corrupt or has no offset", o.PartitionID)
 	}
 
 	won, err := c.processorStore.ClaimOwnership(ctx, []tenure.Ownership{o})
@@ -133,7 +132,7 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *connec
 
 	g.claims[o.PartitionID] = failed
 
-	return o, blobapi.Rejected("partition %q was not claimed", o.PartitionID)
+	return o, blobRejected("partition %q was not claimed", o.PartitionID)
 }
 
 // release releases a partition. As on Blob storage, the etag must match: Python releases a partition whenever a reader
@@ -141,7 +140,7 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *connec
 func (c *blobClient) release(ctx context.Context, o tenure.Ownership) error {
 	released, err := c.processorStore.Release(ctx, o)
 	if released == 0 {
-		return blobapi.Rejected("this client does not own partition %q with that etag", o.PartitionID)
+		return blobRejected("this client does not own partition %q with that etag", o.PartitionID)
 	}
 
 	c.blobMu.Lock()
@@ -231,7 +230,7 @@ func (c *blobClient) noteContainer(ctx context.Context, group tenure.Group, cont
 }
 
 // list returns a group's ownerships.
-func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blobapi.Blob, error) {
+func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, error) {
 	l, err := c.listOwnership(ctx, group)
 	if err != nil {
 		return nil, err
@@ -246,12 +245,12 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blobapi.Bl
 		l.expireExcess()
 	}
 
-	blobs := make([]blobapi.Blob, 0, len(l.entries))
+	blobs := make([]blob, 0, len(l.entries))
 	for _, o := range l.sorted() {
 		if o.OwnerID == "" {
 			o.LastModifiedTime = l.at.Add(-processorstore.ExpiredAge)
 		}
-		blobs = append(blobs, blobapi.Ownership(*o, o.LastModifiedTime))
+		blobs = append(blobs, ownershipBlob(*o, o.LastModifiedTime))
 	}
 
 	return blobs, nil
@@ -315,25 +314,25 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 
 // listCheckpoints returns a group's checkpoints. For SDKs that need an offset it omits those without one, which
 // would fail the whole listing. These SDKs cannot claim such a partition.
-func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blobapi.Blob, error) {
+func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blob, error) {
 	listed, err := c.processorStore.ListCheckpoints(ctx, group)
-	var blobs []blobapi.Blob
+	var blobs []blob
 	for _, cp := range listed {
 		if c.sdk.startsWithoutOffset || record.NullableOffset(cp) != nil {
-			blobs = append(blobs, blobapi.Checkpoint(cp))
+			blobs = append(blobs, checkpointBlob(cp))
 		}
 	}
 	return blobs, err
 }
 
-func (c *blobClient) readCheckpoint(ctx context.Context, group tenure.Group, id string) (blobapi.Blob, error) {
+func (c *blobClient) readCheckpoint(ctx context.Context, group tenure.Group, id string) (blob, error) {
 	read := c.processorStore.ReadCheckpoint
 	if c.sdk.probesCheckpoints {
 		read = c.processorStore.PeekCheckpoint
 	}
 	cp, found, err := read(ctx, group, id)
 	if err == nil && !found {
-		err = blobapi.NotFound()
+		err = blobNotFound()
 	}
-	return blobapi.Checkpoint(cp), err
+	return checkpointBlob(cp), err
 }

@@ -13,4 +13,10 @@
 //
 // The SDKs balance partitions themselves, in rounds: a Processor lists the ownerships, renews its own, and claims those
 // that it considers expired. The only way to influence it is what a [listing] shows.
+//
+// On Blob storage, the SDKs keep each record as the metadata of an empty blob. The gateway implements the subset of the
+// REST API that they use for this, see [parseBlobRequest]:
+//
+//	/ACCOUNT/CONTAINER/NAMESPACE/HUB/GROUP/ownership/PARTITION     ownerid
+//	/ACCOUNT/CONTAINER/NAMESPACE/HUB/GROUP/checkpoint/PARTITION    sequencenumber, offset
 package serve

@@ -18,7 +18,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/processorstore"
@@ -266,12 +265,12 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
 		_ = control.SetReadDeadline(time.Now().Add(transferTimeout))  // net/http reads a part of the refused body.
 		w.Header().Set("Connection", "close")
-		refusal.Respond(w)
+		refusal.respond(w)
 		return
 	}
 
-	var blobs []blobapi.Blob
-	q, err := blobapi.Parse(r)
+	var blobs []blob
+	q, err := parseBlobRequest(r)
 	if err == nil {
 		err = background.Contain(g.server.log, func() (err error) {
 			blobs, err = g.perform(r, &q)
@@ -287,29 +286,29 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Ms-Version", r.Header.Get("X-Ms-Version"))
 	switch {
 	case err != nil:
-		g.fail(r, &q, err).Respond(w)
-	case q.Operation == blobapi.ListNothing, q.Operation == blobapi.ListOwnership, q.Operation == blobapi.ListCheckpoints:
-		q.RespondList(w, blobs)
+		g.fail(r, &q, err).respond(w)
+	case q.Operation == opListNothing, q.Operation == opListOwnership, q.Operation == opListCheckpoints:
+		q.respondList(w, blobs)
 	default:
-		q.Respond(w, blobs[0])
+		q.respond(w, blobs[0])
 	}
 }
 
 // authenticate checks a request's signature and date. It returns the error response, or nil if both are valid.
-func (g *gateway) authenticate(r *http.Request) *blobapi.Error {
-	if err := blobapi.CheckSignature(r, g.options.Key); err != nil {
-		return g.fail(r, &blobapi.Request{}, err)
+func (g *gateway) authenticate(r *http.Request) *blobError {
+	if err := checkSignature(r, g.options.Key); err != nil {
+		return g.fail(r, &blobRequest{}, err)
 	}
 
 	// Even a claim gets the status that the SDKs retry. With 412, a program whose sidecar has restarted would take its
 	// partition for lost.
 	now := time.Now()
-	if err := blobapi.CheckSignedSince(r, g.options.NotBefore, now); err != nil {
-		return g.fail(r, &blobapi.Request{}, err)
+	if err := checkSignedSince(r, g.options.NotBefore, now); err != nil {
+		return g.fail(r, &blobRequest{}, err)
 	}
 
-	if err := blobapi.CheckDate(r, now); err != nil {
-		q, _ := blobapi.Parse(r) // It only matters whether the request is a claim.
+	if err := checkDate(r, now); err != nil {
+		q, _ := parseBlobRequest(r) // It only matters whether the request is a claim.
 		return g.fail(r, &q, err)
 	}
 
@@ -325,21 +324,21 @@ func (g *gateway) refuseStranger(r *http.Request) *http.Response {
 		return nil
 	})
 	if err != nil {
-		return blobapi.ErrorOf(err).Response(r.Method)
+		return blobErrorOf(err).response(r.Method)
 	}
 
 	return nil
 }
 
 // perform performs an authenticated request. Except for listings, it returns one blob.
-func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, error) {
+func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	ctx := r.Context()
 	from, _ := ctx.Value(connectionKey{}).(*connection)
-	if q.Operation == blobapi.ListNothing {
+	if q.Operation == opListNothing {
 		return nil, nil
 	}
-	if q.Operation == blobapi.Acknowledge {
-		return []blobapi.Blob{blobapi.Empty(time.Now())}, nil
+	if q.Operation == opAcknowledge {
+		return []blob{emptyBlob(time.Now())}, nil
 	}
 	c, err := g.client(ctx, sdkOf(r.UserAgent()))
 	if err == nil {
@@ -348,40 +347,40 @@ func (g *gateway) perform(r *http.Request, q *blobapi.Request) ([]blobapi.Blob, 
 	if err != nil {
 		return nil, err
 	}
-	if q.Operation == blobapi.Claim || q.Operation == blobapi.WriteCheckpoint {
+	if q.Operation == opClaim || q.Operation == opWriteCheckpoint {
 		c.noteContainer(ctx, q.Group, q.Container)
 	}
 	switch q.Operation {
-	case blobapi.ListOwnership:
+	case opListOwnership:
 		return c.list(ctx, q.Group)
-	case blobapi.ListCheckpoints:
+	case opListCheckpoints:
 		return c.listCheckpoints(ctx, q.Group)
-	case blobapi.Claim:
+	case opClaim:
 		claim := tenure.Ownership{Group: q.Group, PartitionID: q.PartitionID, OwnerID: q.OwnerID, ETag: q.ETag}
 		won, err := c.claim(ctx, claim, from)
-		return []blobapi.Blob{blobapi.Ownership(won, time.Now())}, err // .NET schedules its renewals by this time.
-	case blobapi.ReadCheckpoint:
-		blob, err := c.readCheckpoint(ctx, q.Group, q.PartitionID)
-		return []blobapi.Blob{blob}, err
+		return []blob{ownershipBlob(won, time.Now())}, err // .NET schedules its renewals by this time.
+	case opReadCheckpoint:
+		found, err := c.readCheckpoint(ctx, q.Group, q.PartitionID)
+		return []blob{found}, err
 	default:
 		at := tenure.Checkpoint{Group: q.Group, PartitionID: q.PartitionID, Position: q.Position}
 		err := c.processorStore.UpdateCheckpoint(ctx, at)
-		return []blobapi.Blob{blobapi.Empty(time.Now())}, err
+		return []blob{emptyBlob(time.Now())}, err
 	}
 }
 
 // fail logs why a request failed, and returns the response.
-func (g *gateway) fail(r *http.Request, q *blobapi.Request, err error) *blobapi.Error {
-	response, level := blobapi.ErrorOf(err), zap.WarnLevel
-	isLostClaim := q.Operation == blobapi.Claim && response.Status == http.StatusPreconditionFailed
+func (g *gateway) fail(r *http.Request, q *blobRequest, err error) *blobError {
+	response, level := blobErrorOf(err), zap.WarnLevel
+	isLostClaim := q.Operation == opClaim && response.Status == http.StatusPreconditionFailed
 	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
 		level = zap.DebugLevel
 	}
 	g.server.log.Log(level, "request refused", zap.String("request", limits.Truncate(r.Method+" "+r.URL.Path)),
 		zap.String("reason", response.Message))
-	if q.Operation == blobapi.Claim {
+	if q.Operation == opClaim {
 		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.
-		response = blobapi.Rejected("%s", response.Message)
+		response = blobRejected("%s", response.Message)
 	}
 	return response
 }

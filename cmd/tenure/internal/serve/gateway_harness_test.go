@@ -29,7 +29,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
@@ -233,7 +232,7 @@ func (p *program) another(owner, key string) *program {
 	next := *p
 	next.owner, next.transport = owner, &http.Transport{DialContext: p.listener.dial}
 	p.Cleanup(next.transport.CloseIdleConnections)
-	credential, err := container.NewSharedKeyCredential(blobapi.Account, base64.StdEncoding.EncodeToString([]byte(key)))
+	credential, err := container.NewSharedKeyCredential(BlobAccount, base64.StdEncoding.EncodeToString([]byte(key)))
 	require.NoError(p, err)
 	next.blobs, err = container.NewClientWithSharedKeyCredential("http://gateway/tenure/checkpoints", credential,
 		&container.ClientOptions{ClientOptions: azcore.ClientOptions{

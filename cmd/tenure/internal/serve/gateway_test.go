@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -330,7 +329,7 @@ func TestGatewayLimits(t *testing.T) {
 
 	c := &blobClient{blobGroups: make(map[tenure.Group]*blobGroup)}
 	claim := func(id string) error {
-		return c.admit(&blobapi.Request{Operation: blobapi.Claim, Group: testGroup, PartitionID: id})
+		return c.admit(&blobRequest{Operation: opClaim, Group: testGroup, PartitionID: id})
 	}
 	for _, id := range numbers(0, maxPartitions) {
 		require.NoError(t, claim(id))

@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/blobapi"
 )
 
 // connectStranger opens a connection to the program's gateway, and sends text.
@@ -64,7 +63,7 @@ func TestGateway_RefusesRequestsSignedBeforeItsStart(t *testing.T) {
 
 		// Unlike the other programs of these tests, this one retries as the SDK does by default.
 		key := base64.StdEncoding.EncodeToString([]byte(accountKey))
-		credential, err := container.NewSharedKeyCredential(blobapi.Account, key)
+		credential, err := container.NewSharedKeyCredential(BlobAccount, key)
 		require.NoError(f, err)
 		blobs, err := container.NewClientWithSharedKeyCredential("http://gateway/tenure/checkpoints", credential,
 			&container.ClientOptions{ClientOptions: azcore.ClientOptions{Transport: transport}})
@@ -167,7 +166,7 @@ func TestGateway_RefusesLargeContentsWithTheReason(t *testing.T) {
 		}
 	})()
 
-	storage := blobapi.ConnectionString(listener.Addr().String(), []byte(accountKey))
+	storage := BlobConnectionString(listener.Addr().String(), []byte(accountKey))
 	blobs, err := container.NewClientFromConnectionString(storage, "data", nil)
 	require.NoError(t, err)
 	_, err = blobs.NewBlockBlobClient("report").UploadBuffer(f.ctx, make([]byte, 1<<20), nil)

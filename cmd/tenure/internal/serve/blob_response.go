@@ -1,4 +1,4 @@
-package blobapi
+package serve
 
 import (
 	"bytes"
@@ -14,48 +14,48 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// Blob is an ownership or a checkpoint as a client sees it.
-type Blob struct {
+// blob is an ownership or a checkpoint as a client sees it.
+type blob struct {
 	partitionID string
 	revision    int64
 	modified    time.Time
-	metadata    metadata
+	metadata    blobMetadata
 }
 
-// metadata holds the fields that a blob has.
-type metadata struct {
+// blobMetadata holds the fields that a blob has.
+type blobMetadata struct {
 	OwnerID        *string `xml:"ownerid"`
 	SequenceNumber *int64  `xml:"sequencenumber"`
 	Offset         *string `xml:"offset"`
 }
 
-// Empty returns a blob without metadata.
-func Empty(modified time.Time) Blob { return Blob{modified: modified} }
+// emptyBlob returns a blob without metadata.
+func emptyBlob(modified time.Time) blob { return blob{modified: modified} }
 
-// Ownership returns the blob of an ownership. Its etag is the record's ModRevision, or 0 if there is no record.
-func Ownership(o tenure.Ownership, modified time.Time) Blob {
+// ownershipBlob returns the blob of an ownership. Its etag is the record's ModRevision, or 0 if there is no record.
+func ownershipBlob(o tenure.Ownership, modified time.Time) blob {
 	revision, _ := record.ParseETag(o.ETag)
-	return Blob{o.PartitionID, revision, modified, metadata{OwnerID: &o.OwnerID}}
+	return blob{o.PartitionID, revision, modified, blobMetadata{OwnerID: &o.OwnerID}}
 }
 
-// Checkpoint returns the blob of a checkpoint. A missing sequence number becomes -1, because it would fail the whole
-// listing in most SDKs. No SDK uses the etag.
-func Checkpoint(c tenure.Checkpoint) Blob {
-	return Blob{c.PartitionID, 0, c.LastModifiedTime,
-		metadata{SequenceNumber: new(c.Position.SequenceNumber()), Offset: record.NullableOffset(c)}}
+// checkpointBlob returns the blob of a checkpoint. A missing sequence number becomes -1, because it would fail the
+// whole listing in most SDKs. No SDK uses the etag.
+func checkpointBlob(c tenure.Checkpoint) blob {
+	return blob{c.PartitionID, 0, c.LastModifiedTime,
+		blobMetadata{SequenceNumber: new(c.Position.SequenceNumber()), Offset: record.NullableOffset(c)}}
 }
 
-func (b Blob) etag() string { return fmt.Sprintf("0x%X", b.revision) }
+func (b blob) etag() string { return fmt.Sprintf("0x%X", b.revision) }
 
-func (b Blob) lastModified() string { return b.modified.UTC().Format(http.TimeFormat) }
+func (b blob) lastModified() string { return b.modified.UTC().Format(http.TimeFormat) }
 
-// Respond writes the response to a successful request other than a listing.
-func (q *Request) Respond(w http.ResponseWriter, b Blob) {
+// respond writes the response to a successful request other than a listing.
+func (q *blobRequest) respond(w http.ResponseWriter, b blob) {
 	header := w.Header()
 	header.Set("ETag", `"`+b.etag()+`"`)
 	header.Set("Last-Modified", b.lastModified())
 	header.Set("Content-Length", "0")
-	if q.Operation == ReadCheckpoint {
+	if q.Operation == opReadCheckpoint {
 		header.Set("X-Ms-Blob-Type", "BlockBlob")
 		// Clients take the case of metadata names from the headers, so these must not be canonicalized.
 		set := func(name, value string) { header["x-ms-meta-"+name] = []string{value} }
@@ -68,7 +68,7 @@ func (q *Request) Respond(w http.ResponseWriter, b Blob) {
 }
 
 type (
-	listing struct {
+	listingBody struct {
 		XMLName    xml.Name `xml:"EnumerationResults"`
 		Endpoint   string   `xml:"ServiceEndpoint,attr"`
 		Container  string   `xml:"ContainerName,attr"`
@@ -80,12 +80,12 @@ type (
 		All []listedBlob `xml:"Blob"`
 	}
 	listedBlob struct {
-		Name         string   `xml:"Name"`
-		LastModified string   `xml:"Properties>Last-Modified"`
-		ETag         string   `xml:"Properties>Etag"`
-		Length       int      `xml:"Properties>Content-Length"`
-		Type         string   `xml:"Properties>BlobType"`
-		Metadata     metadata `xml:"Metadata"`
+		Name         string       `xml:"Name"`
+		LastModified string       `xml:"Properties>Last-Modified"`
+		ETag         string       `xml:"Properties>Etag"`
+		Length       int          `xml:"Properties>Content-Length"`
+		Type         string       `xml:"Properties>BlobType"`
+		Metadata     blobMetadata `xml:"Metadata"`
 	}
 	errorBody struct {
 		XMLName xml.Name `xml:"Error"`
@@ -94,10 +94,10 @@ type (
 	}
 )
 
-// RespondList writes a listing as a single page. Names start with the prefix as the client spelled it, because the Java
+// respondList writes a listing as a single page. Names start with the prefix as the client spelled it, because the Java
 // SDK compares them with its own.
-func (q *Request) RespondList(w http.ResponseWriter, blobs []Blob) {
-	page := listing{Container: q.Container, Prefix: q.prefix}
+func (q *blobRequest) respondList(w http.ResponseWriter, blobs []blob) {
+	page := listingBody{Container: q.Container, Prefix: q.prefix}
 	folder := strings.TrimSuffix(strings.TrimSuffix(q.prefix, q.PartitionID), "/") + "/"
 	for _, b := range blobs {
 		if strings.HasPrefix(b.partitionID, q.PartitionID) {
@@ -108,14 +108,14 @@ func (q *Request) RespondList(w http.ResponseWriter, blobs []Blob) {
 	writeXML(w, q.status, page)
 }
 
-// Respond writes the error.
-func (e *Error) Respond(w http.ResponseWriter) {
+// respond writes the error.
+func (e *blobError) respond(w http.ResponseWriter) {
 	w.Header().Set("X-Ms-Error-Code", e.Code)
 	writeXML(w, e.Status, errorBody{Code: e.Code, Message: e.Message})
 }
 
-// Response returns what [Error.Respond] writes, for a request that no [http.Server] handles.
-func (e *Error) Response(method string) *http.Response {
+// response returns what [blobError.respond] writes, for a request that no [http.Server] handles.
+func (e *blobError) response(method string) *http.Response {
 	body := bytes.NewBufferString(xml.Header)
 	_ = xml.NewEncoder(body).Encode(errorBody{Code: e.Code, Message: e.Message}) // Strings can always be encoded.
 

@@ -1,4 +1,4 @@
-package blobapi
+package serve
 
 import (
 	"cmp"
@@ -15,25 +15,25 @@ import (
 	"time"
 )
 
-// Account is the name of the only storage account.
-const Account = "tenure"
+// BlobAccount is the name of the only storage account.
+const BlobAccount = "tenure"
 
 // maxSkew is how far the date of a request may be from the server's clock. Blob storage has the same limit. Clients are
 // on the same machine, so both times come from one clock.
 const maxSkew = 15 * time.Minute
 
-// ConnectionString returns the storage connection string for a server at address, which is HOST:PORT.
-func ConnectionString(address string, key []byte) string {
+// BlobConnectionString returns the storage connection string for a server at address, which is HOST:PORT.
+func BlobConnectionString(address string, key []byte) string {
 	return fmt.Sprintf("DefaultEndpointsProtocol=http;AccountName=%s;AccountKey=%s;BlobEndpoint=http://%s/%[1]s",
-		Account, base64.StdEncoding.EncodeToString(key), address)
+		BlobAccount, base64.StdEncoding.EncodeToString(key), address)
 }
 
-// CheckSignature returns an [*Error] unless the request has a valid Shared Key signature for key.
-func CheckSignature(r *http.Request, key []byte) error {
-	signature, found := strings.CutPrefix(r.Header.Get("Authorization"), "SharedKey "+Account+":")
+// checkSignature returns an [*blobError] unless the request has a valid Shared Key signature for key.
+func checkSignature(r *http.Request, key []byte) error {
+	signature, found := strings.CutPrefix(r.Header.Get("Authorization"), "SharedKey "+BlobAccount+":")
 	if !found {
-		return unauthenticated("want a Shared Key signature for the account %q; "+
-			"SAS tokens and Azure identities are not supported", Account)
+		return blobUnauthenticated("want a Shared Key signature for the account %q; "+
+			"SAS tokens and Azure identities are not supported", BlobAccount)
 	}
 	query, err := parseQuery(r)
 	if err != nil {
@@ -42,23 +42,23 @@ func CheckSignature(r *http.Request, key []byte) error {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(stringToSign(r, query)))
 	if !hmac.Equal([]byte(signature), base64.StdEncoding.AppendEncode(nil, mac.Sum(nil))) {
-		return unauthenticated("the signature does not match; check AccountKey in the connection string")
+		return blobUnauthenticated("the signature does not match; check AccountKey in the connection string")
 	}
 	return nil
 }
 
-// CheckDate returns an [*Error] unless the request was signed recently. This limits how long it can be replayed.
-func CheckDate(r *http.Request, now time.Time) error {
+// checkDate returns an [*blobError] unless the request was signed recently. This limits how long it can be replayed.
+func checkDate(r *http.Request, now time.Time) error {
 	if date, err := http.ParseTime(dateOf(r)); err != nil || now.Sub(date).Abs() > maxSkew {
-		return unauthenticated("x-ms-date is %.40q, want a time within %v of %s",
+		return blobUnauthenticated("x-ms-date is %.40q, want a time within %v of %s",
 			dateOf(r), maxSkew, now.UTC().Format(http.TimeFormat))
 	}
 	return nil
 }
 
-// CheckSignedSince returns an [*Error] if the request is dated before start, which is a whole second. Such a request
-// may have been recorded by a process that had the port before the server. The SDKs retry it with a new date.
-func CheckSignedSince(r *http.Request, start, now time.Time) error {
+// checkSignedSince returns an [*blobError] if the request is dated before start, which is a whole second. Such a
+// request may have been recorded by a process that had the port before the server. The SDKs retry it with a new date.
+func checkSignedSince(r *http.Request, start, now time.Time) error {
 	// If the clock has been set back to before the start, new requests look like recorded ones. Refusing them would stop
 	// the program until the clock has caught up.
 	if now.Before(start) {
@@ -67,7 +67,7 @@ func CheckSignedSince(r *http.Request, start, now time.Time) error {
 
 	// CheckDate reports a malformed date.
 	if date, err := http.ParseTime(dateOf(r)); err == nil && date.Before(start) {
-		return &Error{http.StatusServiceUnavailable, "ServerBusy", fmt.Sprintf(
+		return &blobError{http.StatusServiceUnavailable, "ServerBusy", fmt.Sprintf(
 			"x-ms-date is %.40q, want %s or later, when the gateway started; sign the request again",
 			dateOf(r), start.UTC().Format(http.TimeFormat))}
 	}
@@ -79,8 +79,8 @@ func dateOf(r *http.Request) string {
 	return cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date")) // The Java SDK sends Date.
 }
 
-// stringToSign returns the canonical form of a request. It covers everything that [Parse] reads. Of a repeated header,
-// both use only the first value.
+// stringToSign returns the canonical form of a request. It covers everything that [parseBlobRequest] reads. Of a
+// repeated header, both use only the first value.
 func stringToSign(r *http.Request, query map[string]string) string {
 	header, length, date := r.Header.Get, "", ""
 	if r.ContentLength > 0 {
@@ -105,7 +105,7 @@ func stringToSign(r *http.Request, query map[string]string) string {
 		lines = append(lines, name+":"+header(name))
 	}
 	path, _, _ := strings.Cut(r.RequestURI, "?") // Clients sign the path as they escaped it.
-	lines = append(lines, "/"+Account+path)
+	lines = append(lines, "/"+BlobAccount+path)
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		lines = append(lines, name+":"+query[name])
 	}
@@ -116,12 +116,12 @@ func stringToSign(r *http.Request, query map[string]string) string {
 func parseQuery(r *http.Request) (map[string]string, error) {
 	all, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, invalid("InvalidUri", "the query is malformed: %v", err)
+		return nil, blobInvalid("InvalidUri", "the query is malformed: %v", err)
 	}
 	query := make(map[string]string, len(all))
 	for name, values := range all {
 		if len(values) > 1 || strings.ContainsAny(name, ":\n") || strings.Contains(values[0], "\n") {
-			return nil, invalid("InvalidQueryParameterValue",
+			return nil, blobInvalid("InvalidQueryParameterValue",
 				"the query parameter %.40q is repeated or contains a separator", name)
 		}
 		query[name] = values[0]

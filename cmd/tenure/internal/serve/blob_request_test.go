@@ -1,4 +1,4 @@
-package blobapi
+package serve
 
 import (
 	"bufio"
@@ -14,7 +14,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
+	sdkstore "github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/checkpoints"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 
@@ -22,12 +22,12 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-var key = []byte("0123456789abcdef")
+var signingKey = []byte("0123456789abcdef")
 
-// recorder is a transport that records requests as they are sent.
-type recorder struct{ requests [][]byte }
+// requestRecorder is a transport that records requests as they are sent.
+type requestRecorder struct{ requests [][]byte }
 
-func (r *recorder) Do(request *http.Request) (*http.Response, error) {
+func (r *requestRecorder) Do(request *http.Request) (*http.Response, error) {
 	var wire bytes.Buffer
 	err := request.Write(&wire)
 	r.requests = append(r.requests, wire.Bytes())
@@ -45,13 +45,14 @@ func (fixedDate) Do(request *policy.Request) (*http.Response, error) {
 // sdkRequests returns a first claim, a renewal, a checkpoint and a listing, as the Go SDK signs and sends them.
 func sdkRequests(tb testing.TB) [][]byte {
 	tb.Helper()
-	var sent recorder
-	blobs, err := container.NewClientFromConnectionString(ConnectionString("127.0.0.1:10000", key), "checkpoints",
+	var sent requestRecorder
+	storage := BlobConnectionString("127.0.0.1:10000", signingKey)
+	blobs, err := container.NewClientFromConnectionString(storage, "checkpoints",
 		&container.ClientOptions{ClientOptions: azcore.ClientOptions{
 			Transport: &sent, Retry: policy.RetryOptions{MaxRetries: -1}, PerCallPolicies: []policy.Policy{fixedDate{}},
 		}})
 	require.NoError(tb, err)
-	store, err := checkpoints.NewBlobStore(blobs, nil)
+	store, err := sdkstore.NewBlobStore(blobs, nil)
 	require.NoError(tb, err)
 	for _, etag := range []*azcore.ETag{nil, new(azcore.ETag(`"0x2A"`))} {
 		_, _ = store.ClaimOwnership(tb.Context(), []azeventhubs.Ownership{{
@@ -68,8 +69,8 @@ func sdkRequests(tb testing.TB) [][]byte {
 	return sent.requests
 }
 
-// receive returns a request as a server gets it, or nil if net/http rejects it.
-func receive(wire []byte) *http.Request {
+// receiveRequest returns a request as a server gets it, or nil if net/http rejects it.
+func receiveRequest(wire []byte) *http.Request {
 	r, _ := http.ReadRequest(bufio.NewReader(bytes.NewReader(wire)))
 	return r
 }
@@ -77,47 +78,47 @@ func receive(wire []byte) *http.Request {
 func TestRequestsOfTheGoSDK(t *testing.T) {
 	t.Parallel()
 	group := tenure.Group{Namespace: "ns", Stream: "hub", Name: "$default"}
-	want := []Request{
-		{Operation: Claim, Group: group, PartitionID: "0", OwnerID: "ann", status: 201},
-		{Operation: Claim, Group: group, PartitionID: "0", OwnerID: "ann", ETag: "42", status: 200},
-		{Operation: WriteCheckpoint, Group: group, PartitionID: "0", Position: tenure.At(7).WithOffset("700"), status: 200},
+	want := []blobRequest{
+		{Operation: opClaim, Group: group, PartitionID: "0", OwnerID: "ann", status: 201},
+		{Operation: opClaim, Group: group, PartitionID: "0", OwnerID: "ann", ETag: "42", status: 200},
+		{Operation: opWriteCheckpoint, Group: group, PartitionID: "0", Position: tenure.At(7).WithOffset("700"), status: 200},
 		{
-			Operation: ListOwnership, Group: group, status: 200,
+			Operation: opListOwnership, Group: group, status: 200,
 			prefix: "NS:5671/Hub/$Default/ownership/",
 		},
 	}
 	for i, wire := range sdkRequests(t) {
-		r := receive(wire)
-		require.NoError(t, CheckSignature(r, key))
-		require.ErrorContains(t, CheckSignature(r, []byte("another key")), "does not match")
-		got, err := Parse(r)
+		r := receiveRequest(wire)
+		require.NoError(t, checkSignature(r, signingKey))
+		require.ErrorContains(t, checkSignature(r, []byte("another key")), "does not match")
+		got, err := parseBlobRequest(r)
 		require.NoError(t, err)
 		want[i].Container = "checkpoints"
 		require.Equal(t, want[i], got)
 		r.Header.Del("Authorization")
-		require.ErrorContains(t, CheckSignature(r, key), "want a Shared Key signature")
+		require.ErrorContains(t, checkSignature(r, signingKey), "want a Shared Key signature")
 	}
 }
 
-func TestDates(t *testing.T) {
+func TestCheckDate(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for _, name := range []string{"X-Ms-Date", "Date"} {
 		for skew, isValid := range map[time.Duration]bool{0: true, -maxSkew: true, -time.Hour: false, time.Hour: false} {
 			r := &http.Request{Header: http.Header{name: {now.Add(skew).Format(http.TimeFormat)}}}
-			require.Equal(t, isValid, CheckDate(r, now) == nil, skew)
+			require.Equal(t, isValid, checkDate(r, now) == nil, skew)
 		}
 	}
-	require.Error(t, CheckDate(&http.Request{}, now))
+	require.Error(t, checkDate(&http.Request{}, now))
 }
 
-func TestPlaceholders(t *testing.T) {
+func TestParseBlobRequest_Placeholders(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[[2]string]tenure.Position{
 		{"7", "no offset"}: tenure.At(7), {"7", ""}: tenure.At(7), {"7", "null"}: tenure.At(7),
 		{"None", "700"}: tenure.AtOffset("700"), {"-9223372036854775808", "700"}: tenure.AtOffset("700"),
 	} {
-		var q Request
+		var q blobRequest
 		require.NoError(t, q.parseCheckpoint(http.Header{
 			"X-Ms-Meta-Sequencenumber": {fields[0]}, "X-Ms-Meta-Offset": {fields[1]},
 		}))
@@ -126,28 +127,28 @@ func TestPlaceholders(t *testing.T) {
 }
 
 // Any request is either refused with a 4xx status, or has values that the store accepts.
-func FuzzParse(f *testing.F) {
+func FuzzParseBlobRequest(f *testing.F) {
 	for _, wire := range sdkRequests(f) {
 		f.Add(wire)
 	}
 	f.Add([]byte("DELETE /tenure/c/EventProcessorPermissionCheck/1 HTTP/1.1\r\n\r\n"))
 	f.Add([]byte("HEAD /tenure/c/a/b/c/checkpoint/0?timeout=5 HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		r := receive(wire)
+		r := receiveRequest(wire)
 		if r == nil {
 			return
 		}
-		q, err := Parse(r)
+		q, err := parseBlobRequest(r)
 		response := httptest.NewRecorder()
 		switch {
 		case err != nil:
-			ErrorOf(err).Respond(response)
+			blobErrorOf(err).respond(response)
 			require.Equal(t, 4, response.Code/100)
-		case q.Operation == Acknowledge, q.Operation == ListNothing:
+		case q.Operation == opAcknowledge, q.Operation == opListNothing:
 			return
-		case q.Operation == ListOwnership, q.Operation == ListCheckpoints:
+		case q.Operation == opListOwnership, q.Operation == opListCheckpoints:
 			require.NoError(t, record.Validate(q.Group).Err())
-			q.RespondList(response, []Blob{Ownership(tenure.Ownership{PartitionID: q.PartitionID + "0"}, time.Time{})})
+			q.respondList(response, []blob{ownershipBlob(tenure.Ownership{PartitionID: q.PartitionID + "0"}, time.Time{})})
 		default:
 			problems := record.Validate(q.Group)
 			problems.Name("PartitionID", q.PartitionID)
@@ -156,7 +157,7 @@ func FuzzParse(f *testing.F) {
 			require.NoError(t, problems.Err())
 			_, isValid := record.ParseETag(q.ETag)
 			require.True(t, isValid)
-			require.Equal(t, q.Operation == WriteCheckpoint, !q.Position.IsZero())
+			require.Equal(t, q.Operation == opWriteCheckpoint, !q.Position.IsZero())
 			return
 		}
 		require.NoError(t, xml.Unmarshal(response.Body.Bytes(), new(struct{})))
@@ -167,7 +168,7 @@ func FuzzParse(f *testing.F) {
 func FuzzSignature(f *testing.F) {
 	signed := make(map[string]*http.Request)
 	for _, wire := range sdkRequests(f) {
-		r := receive(wire)
+		r := receiveRequest(wire)
 		signed[r.Header.Get("Authorization")] = r
 		f.Add(wire)
 		for _, change := range [][2]string{
@@ -178,19 +179,19 @@ func FuzzSignature(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		r := receive(wire)
+		r := receiveRequest(wire)
 		if r == nil {
 			return
 		}
-		if err := CheckSignature(r, key); err != nil {
-			require.Equal(t, 4, ErrorOf(err).Status/100)
+		if err := checkSignature(r, signingKey); err != nil {
+			require.Equal(t, 4, blobErrorOf(err).Status/100)
 			return
 		}
 		original := signed[r.Header.Get("Authorization")]
 		require.NotNil(t, original, "a signature was forged")
 		require.Equal(t, original.Header.Get("X-Ms-Date"), r.Header.Get("X-Ms-Date"))
-		if got, err := Parse(r); err == nil {
-			want, _ := Parse(original)
+		if got, err := parseBlobRequest(r); err == nil {
+			want, _ := parseBlobRequest(original)
 			require.Equal(t, want, got)
 		}
 	})

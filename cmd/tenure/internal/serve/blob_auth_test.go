@@ -1,4 +1,4 @@
-package blobapi
+package serve
 
 import (
 	"net/http"
@@ -24,7 +24,7 @@ func TestCheckSignedSince_RefusesOnlyEarlierDates(t *testing.T) {
 	} {
 		for _, header := range []string{"X-Ms-Date", "Date"} {
 			r := &http.Request{Header: http.Header{header: {start.Add(test.signed).Format(http.TimeFormat)}}}
-			err := CheckSignedSince(r, start, start.Add(test.now))
+			err := checkSignedSince(r, start, start.Add(test.now))
 			require.Equal(t, test.isRefused, err != nil, "%s, in %s", name, header)
 		}
 	}

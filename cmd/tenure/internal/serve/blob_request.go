@@ -1,4 +1,4 @@
-package blobapi
+package serve
 
 import (
 	"cmp"
@@ -21,88 +21,90 @@ const (
 	// probePrefix starts the name of a blob that the .NET Processor writes and deletes to check its permissions.
 	probePrefix = "EventProcessorPermissionCheck/"
 
-	// maxText limits blob names, as Blob storage does, and metadata values, in bytes.
-	maxText = 1024
+	// maxBlobText limits blob names, as Blob storage does, and metadata values, in bytes.
+	maxBlobText = 1024
 )
 
-// Operation is what a request asks of the store.
-type Operation int
+// blobOperation is what a request asks of the store.
+type blobOperation int
 
 // The operations.
 const (
-	// Acknowledge succeeds without using the store: containers are not stored, and neither is .NET's probe.
-	Acknowledge Operation = iota
-	// ListNothing lists a prefix that matches neither a group's ownerships nor its checkpoints.
-	ListNothing
-	ListOwnership
-	ListCheckpoints
-	// Claim claims or renews a partition, or releases it if OwnerID is empty.
-	Claim
-	ReadCheckpoint
-	WriteCheckpoint
+	// opAcknowledge succeeds without using the store: containers are not stored, and neither is .NET's probe.
+	opAcknowledge blobOperation = iota
+	// opListNothing lists a prefix that matches neither a group's ownerships nor its checkpoints.
+	opListNothing
+	opListOwnership
+	opListCheckpoints
+	// opClaim claims or renews a partition, or releases it if OwnerID is empty.
+	opClaim
+	opReadCheckpoint
+	opWriteCheckpoint
 )
 
-// Request is a parsed request.
-type Request struct {
-	Operation   Operation
+// blobRequest is a parsed request of the Blob storage API.
+type blobRequest struct {
+	Operation   blobOperation
 	Container   string
 	Group       tenure.Group // with folded names
 	PartitionID string       // in a listing, a prefix of the IDs to list
 
-	OwnerID  string          // for Claim
-	ETag     string          // for Claim: the store's etag of the record to replace, or "" if there must be none
-	Position tenure.Position // for WriteCheckpoint
+	OwnerID  string          // for opClaim
+	ETag     string          // for opClaim: the store's etag of the record to replace, or "" if there must be none
+	Position tenure.Position // for opWriteCheckpoint
 
 	status int    // of a successful response
 	prefix string // for listings, as the client spelled it
 }
 
-// Parse parses a request. The error is an [*Error]. If a claim is invalid, the Operation is still Claim.
-func Parse(r *http.Request) (Request, error) {
+// parseBlobRequest parses a request of the Blob storage API. The error is an [*blobError]. If a claim is invalid, the
+// Operation is still opClaim.
+func parseBlobRequest(r *http.Request) (blobRequest, error) {
 	query, err := parseQuery(r)
 	if err != nil {
-		return Request{}, err
+		return blobRequest{}, err
 	}
-	path, found := strings.CutPrefix(r.URL.Path, "/"+Account+"/")
+	path, found := strings.CutPrefix(r.URL.Path, "/"+BlobAccount+"/")
 	container, name, _ := strings.Cut(path, "/")
 	switch {
 	case !found || container == "":
-		return Request{}, Unsupported("the path is %.100q, want /%s/CONTAINER or a blob in it; "+
-			"account operations are not supported", r.URL.Path, Account)
-	case len(container) > maxText:
-		return Request{}, checkText("InvalidResourceName", "the container name", container)
+		return blobRequest{}, blobUnsupported("the path is %.100q, want /%s/CONTAINER or a blob in it; "+
+			"account operations are not supported", r.URL.Path, BlobAccount)
+	case len(container) > maxBlobText:
+		return blobRequest{}, checkText("InvalidResourceName", "the container name", container)
 	case query["comp"] == "lease", r.Header.Get("X-Ms-Lease-Id") != "":
-		return Request{}, Unsupported("blob leases are not supported, so EventProcessorHost, Logstash and " +
+		return blobRequest{}, blobUnsupported("blob leases are not supported, so EventProcessorHost, Logstash and " +
 			"Azure Functions cannot use the Blob gateway")
 	case name == "":
-		return parseContainerRequest(r, container, query)
+		return parseRequestForContainer(r, container, query)
 	}
-	return parseBlobRequest(r, container, name, query)
+	return parseRequestForBlob(r, container, name, query)
 }
 
-func parseContainerRequest(r *http.Request, container string, query map[string]string) (Request, error) {
+func parseRequestForContainer(r *http.Request, container string, query map[string]string) (blobRequest, error) {
 	switch comp := query["comp"]; {
 	case query["restype"] != "container", r.ContentLength != 0:
 	case comp == "list" && r.Method == http.MethodGet:
-		q := Request{Operation: ListNothing, status: http.StatusOK, Container: container, prefix: query["prefix"]}
+		q := blobRequest{Operation: opListNothing, status: http.StatusOK, Container: container, prefix: query["prefix"]}
 		switch q.parseName(q.prefix) {
 		case kindOwnership:
-			q.Operation = ListOwnership
+			q.Operation = opListOwnership
 		case kindCheckpoint:
-			q.Operation = ListCheckpoints
+			q.Operation = opListCheckpoints
 		}
 		return q, checkText("InvalidQueryParameterValue", "prefix", q.prefix)
 	case comp == "" && r.Method == http.MethodPut:
-		return Request{status: http.StatusCreated}, nil
+		return blobRequest{status: http.StatusCreated}, nil
 	case comp == "" && isRead(r):
-		return Request{status: http.StatusOK}, nil
+		return blobRequest{status: http.StatusOK}, nil
 	}
-	return Request{}, Unsupported("%.20s %.100q is not supported: a container can only be created, checked and listed",
+	return blobRequest{}, blobUnsupported(
+		"%.20s %.100q is not supported: a container can only be created, checked and listed",
 		r.Method, r.URL.RawQuery)
 }
 
-func parseBlobRequest(r *http.Request, container, name string, query map[string]string) (Request, error) {
-	q := Request{Container: container, status: http.StatusOK}
+func parseRequestForBlob(r *http.Request, container, name string, query map[string]string) (blobRequest, error) {
+	q := blobRequest{Container: container, status: http.StatusOK}
 	kind := q.parseName(name)
 	if q.PartitionID == "" {
 		kind = ""
@@ -112,28 +114,28 @@ func parseBlobRequest(r *http.Request, container, name string, query map[string]
 		q.status = http.StatusCreated
 	}
 	if isPut && kind == kindOwnership {
-		q.Operation = Claim
+		q.Operation = opClaim
 	}
 	if err := cmp.Or(checkText("InvalidResourceName", "the blob name", name), checkPlain(r, query)); err != nil {
 		return q, err
 	}
 	switch {
-	case q.Operation == Claim:
+	case q.Operation == opClaim:
 		return q, q.parseClaim(r.Header)
 	case isPut && kind == kindCheckpoint:
-		q.Operation = WriteCheckpoint
+		q.Operation = opWriteCheckpoint
 		return q, q.parseCheckpoint(r.Header)
 	case isRead(r) && kind == kindCheckpoint:
-		q.Operation = ReadCheckpoint
+		q.Operation = opReadCheckpoint
 	case r.Method == http.MethodHead && kind == kindOwnership:
 		// Java asks whether the blob exists, and takes a partition over only if it does. The claim decides.
 	case isRead(r) && kind == "": // Clients look for checkpoints in older layouts.
-		return q, NotFound()
+		return q, blobNotFound()
 	case isProbe && isPut:
 	case isProbe && r.Method == http.MethodDelete:
 		q.status = http.StatusAccepted
 	default:
-		return q, Unsupported("%.20s of %.200q is not supported: the Blob gateway only serves the checkpoint stores of "+
+		return q, blobUnsupported("%.20s of %.200q is not supported: the Blob gateway only serves the checkpoint stores of "+
 			"the Event Hubs SDKs, which write NAMESPACE/HUB/GROUP/ownership/ID and NAMESPACE/HUB/GROUP/checkpoint/ID",
 			r.Method, name)
 	}
@@ -144,7 +146,7 @@ func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Metho
 
 // parseName sets the group and the partition from NAMESPACE/HUB/GROUP/KIND/PARTITION, and returns the kind. The
 // partition may be missing. For any other name it returns "".
-func (q *Request) parseName(name string) (kind string) {
+func (q *blobRequest) parseName(name string) (kind string) {
 	parts := strings.SplitN(name, "/", 6)
 	if len(parts) < 4 || len(parts) > 5 || parts[3] != kindOwnership && parts[3] != kindCheckpoint {
 		return ""
@@ -161,24 +163,24 @@ func (q *Request) parseName(name string) (kind string) {
 func checkPlain(r *http.Request, query map[string]string) error {
 	blobType := r.Header.Get("X-Ms-Blob-Type")
 	if r.ContentLength != 0 || r.Header.Get("X-Ms-Copy-Source") != "" || blobType != "" && blobType != "BlockBlob" {
-		return Unsupported("blob contents are not supported: the Blob gateway only stores ownerships and checkpoints, " +
+		return blobUnsupported("blob contents are not supported: the Blob gateway only stores ownerships and checkpoints, " +
 			"which are the metadata of empty block blobs")
 	}
 	for name, value := range query {
 		if name != "timeout" && (name != "comp" || value != "metadata") {
-			return Unsupported("%.40q is not supported: the Blob gateway only stores the metadata of blobs", name+"="+value)
+			return blobUnsupported("%.40q is not supported: the Blob gateway only stores the metadata of blobs", name+"="+value)
 		}
 	}
 	return nil
 }
 
-func (q *Request) parseClaim(header http.Header) error {
+func (q *blobRequest) parseClaim(header http.Header) error {
 	q.OwnerID = header.Get("X-Ms-Meta-Ownerid")
 	if etag := header.Get("If-Match"); etag != "" {
 		digits, found := strings.CutPrefix(strings.Trim(etag, `"`), "0x") // Some clients omit the quotes.
 		revision, err := strconv.ParseUint(digits, 16, 63)
 		if !found || err != nil {
-			return Rejected("If-Match is %.40q, want an etag from a listing or a claim", etag)
+			return blobRejected("If-Match is %.40q, want an etag from a listing or a claim", etag)
 		}
 		if revision > 0 {
 			q.ETag = strconv.FormatUint(revision, 10)
@@ -187,10 +189,10 @@ func (q *Request) parseClaim(header http.Header) error {
 	return checkText("InvalidMetadata", "ownerid", q.OwnerID)
 }
 
-func (q *Request) parseCheckpoint(header http.Header) error {
+func (q *blobRequest) parseCheckpoint(header http.Header) error {
 	for _, name := range []string{"If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since"} {
 		if header.Get(name) != "" {
-			return Unsupported("%s is not supported for checkpoints: they are fenced by the partition's ownership", name)
+			return blobUnsupported("%s is not supported for checkpoints: they are fenced by the partition's ownership", name)
 		}
 	}
 	number, offset := header.Get("X-Ms-Meta-Sequencenumber"), header.Get("X-Ms-Meta-Offset")
@@ -198,20 +200,21 @@ func (q *Request) parseCheckpoint(header http.Header) error {
 	if !slices.Contains([]string{"", "None", "null", "undefined"}, number) { // how the SDKs print a missing value
 		n, err := strconv.ParseInt(number, 10, 64)
 		if err != nil {
-			return invalid("InvalidMetadata", "sequencenumber is %.40q, want a 64-bit integer", number)
+			return blobInvalid("InvalidMetadata", "sequencenumber is %.40q, want a 64-bit integer", number)
 		}
 		at = tenure.At(n)
 	}
 	if q.Position = hubrules.Clean(at.WithOffset(offset)); q.Position.IsZero() {
-		return invalid("InvalidMetadata", "the checkpoint has no position, want sequencenumber, offset or both")
+		return blobInvalid("InvalidMetadata", "the checkpoint has no position, want sequencenumber, offset or both")
 	}
 	return checkText("InvalidMetadata", "offset", offset)
 }
 
 // checkText returns an error unless a text can be stored, and listed in XML.
 func checkText(code, field, text string) error {
-	if len(text) > maxText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-		return invalid(code, "%s is %.40q, want at most %d bytes of UTF-8 without control characters", field, text, maxText)
+	if len(text) > maxBlobText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+		return blobInvalid(code, "%s is %.40q, want at most %d bytes of UTF-8 without control characters",
+			field, text, maxBlobText)
 	}
 	return nil
 }
