@@ -21,7 +21,7 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 		return to, false, context.Cause(owned)
 	}
 	err = r.watch(goCall(func() (err error) {
-		to, done, err = step(memberctx.WithCall(owned, r), r.part, r.Position())
+		to, done, err = step(owned, r.part, r.position())
 		return err
 	}))
 	if owned.Err() != nil {
@@ -90,54 +90,34 @@ func (r *partRun) reported() memberctx.Trouble {
 	return r.trouble
 }
 
-// Draining implements [memberctx.Call].
-func (r *partRun) Draining() <-chan struct{} { return r.draining }
-
-// Position implements [memberctx.Call].
-func (r *partRun) Position() tenure.Position {
+// position returns the part's latest position, whether or not it is stored yet.
+func (r *partRun) position() tenure.Position {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.at
 }
 
-// Mark implements [memberctx.Call].
-func (r *partRun) Mark(at tenure.Position) {
-	if at != r.Position() { // A worker that repeats its position before each failure makes no progress.
-		r.succeeded(at)
-	}
+// progress returns the content of the part's next checkpoint.
+func (r *partRun) progress() memberctx.Progress { return memberctx.Progress{Position: r.position()} }
+
+// hasLeftStart reports whether the part has made progress during this ownership.
+func (r *partRun) hasLeftStart() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.leftStart
 }
 
 // succeeded records that the part has made progress, which gives it fresh attempts.
 func (r *partRun) succeeded(at tenure.Position) {
 	r.mu.Lock()
 	r.at = at
+	r.leftStart = true
 	r.hasProgressed = true
 	r.failures = 0
 	r.mu.Unlock()
 
 	r.report(memberctx.Trouble{})
 	r.run.Mark(func() memberctx.Progress { return memberctx.Progress{Position: at} })
-}
-
-// Checkpoint implements [memberctx.Call].
-func (r *partRun) Checkpoint(at tenure.Position) error {
-	// After a crash, a newer checkpoint counts as progress. So a worker that repeats its position must not rewrite it.
-	if at == r.Position() && r.run.Owned().Err() == nil {
-		r.restartTimers()
-		return nil
-	}
-
-	r.Mark(at)
-	return r.store(at)
-}
-
-// store writes a checkpoint.
-func (r *partRun) store(at tenure.Position) error {
-	if err := r.run.Checkpoint(func() memberctx.Progress { return memberctx.Progress{Position: at} }); err != nil {
-		return err
-	}
-	r.restartTimers()
-	return nil
 }
 
 // restartTimers makes watch time the current call from now.

@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -150,12 +149,12 @@ func TestRun_StepsResetTheCrashes(t *testing.T) {
 func TestRun_RepeatedPositionDoesNotResetTheCrashes(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		handler := func(crash func()) Handler {
-			return Whole(func(ctx context.Context, _ Part) error {
-				if err := memberctx.CallOf(ctx).Checkpoint(tenure.At(7)); err != nil {
-					return err
+			return Interruptible(func(ctx context.Context, _ Part, call *Call) (bool, error) {
+				if err := call.Checkpoint(tenure.At(7)); err != nil {
+					return false, err
 				}
 				crash()
-				return work(ctx, time.Hour)
+				return true, work(ctx, time.Hour)
 			})
 		}
 

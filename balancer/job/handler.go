@@ -31,11 +31,13 @@ func (p Part) Logger() *zap.Logger {
 	return p.log
 }
 
-// Handler does the work of a part. Create one with [Whole], [Steps] or [WithLedger]. Its function is called
-// concurrently for different parts.
+// Handler does the work of a part. Create one with [Whole], [Steps], [Interruptible] or [WithLedger]. Its function is
+// called concurrently for different parts.
 type Handler struct {
-	step       stepFunc
-	openLedger func(ctx context.Context, part Part) (Ledger, error) // instead of step
+	// Exactly one of these is set.
+	step          stepFunc
+	interruptible func(ctx context.Context, part Part, call *Call) (done bool, err error)
+	openLedger    func(ctx context.Context, part Part) (Ledger, error)
 
 	cursorProblems []string
 }

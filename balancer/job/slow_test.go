@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // hooks is the ledger of a part with one step. It calls hook with the name of each method.
@@ -70,12 +69,12 @@ func TestEveryCallThatHangsIsVisible(t *testing.T) {
 // A worker of "tenure run" is one call. It is slow only when it stores no checkpoints.
 func TestCheckpointsKeepACallFromBeingSlow(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
-		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+		p := f.start("a", Interruptible(func(ctx context.Context, _ Part, call *Call) (bool, error) {
 			for n, seconds := range []int{10, 10, 10, 15, 10} {
 				assert.NoError(t, work(ctx, time.Duration(seconds)*time.Second))
-				assert.NoError(t, memberctx.CallOf(ctx).Checkpoint(tenure.At(int64(n))))
+				assert.NoError(t, call.Checkpoint(tenure.At(int64(n))))
 			}
-			return nil
+			return true, nil
 		}))
 		require.NoError(t, p.result())
 		require.Equal(t, 1, p.logged("half of the drain timeout"))

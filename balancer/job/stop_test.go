@@ -6,13 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -95,12 +92,12 @@ func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
 		var ahead, calls atomic.Int64
 		now := f.clock
 		f.clock = func() time.Duration { return now() + time.Duration(ahead.Load()) }
-		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			if calls.Add(1) == 1 {
 				const stopTimeout = time.Second // a tenth of the TTL
-				ahead.Add(int64(memberctx.RunOf(ctx).Remaining() - stopTimeout*9/10))
+				ahead.Add(int64(call.Remaining() - stopTimeout*9/10))
 			}
-			return nil
+			return true, nil
 		}))
 		require.NoError(t, p.result())
 		require.EqualValues(t, 2, calls.Load())
@@ -125,53 +122,5 @@ func TestPartFinishesDuringOutage(t *testing.T) {
 		require.NoError(t, p.result())
 		require.EqualValues(t, 1, calls.Load())
 		require.Equal(t, 1, p.logged("part done"))
-	})
-}
-
-// A call made by the command sees the drain and stops midway. That neither completes its part nor counts as a failure.
-func TestCallStopsMidway(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		begun := make(chan struct{})
-		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
-			call := memberctx.CallOf(ctx)
-			//nolint:testifylint // require must not be called outside the test's goroutine.
-			assert.NoError(t, call.Checkpoint(tenure.At(3)))
-			close(begun)
-			<-call.Draining()
-			call.Mark(tenure.At(41))
-			return memberctx.ErrStopped
-		}), maxAttempts(1))
-		<-begun
-		first.stop()
-		require.EqualError(t, first.result(), "stopped before the job was done, 1 of 1 parts left (0)")
-		require.Zero(t, first.logged("part failed"))
-		require.NoError(t, f.start("b", Whole(func(ctx context.Context, _ Part) error {
-			assert.Equal(t, tenure.At(41), memberctx.CallOf(ctx).Position())
-			return nil
-		})).result())
-	})
-}
-
-// Checkpoints during a call keep it from stalling. They reset the attempts only if they have a new position.
-func TestCheckpointsDuringACall(t *testing.T) {
-	run(t, 2, func(t *testing.T, f *fleet) {
-		var calls tally
-		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
-			call, n := memberctx.CallOf(ctx), calls.add(part.ID)
-			at := tenure.At(7)
-			if part.ID == "1" {
-				at = tenure.At(call.Position().SequenceNumber() + 1)
-			}
-			for range 5 {
-				assert.NoError(t, work(ctx, 2*time.Second))
-				assert.NoError(t, call.Checkpoint(at))
-			}
-			if n == 5 {
-				return nil
-			}
-			return errBroken
-		}), maxAttempts(2), func(o *Options) { o.StallLimit = 3 * time.Second })
-		require.Equal(t, map[string]string{"0": "broken"}, p.failed())
-		require.Equal(t, map[string]int{"0": 2, "1": 5}, calls.all())
 	})
 }

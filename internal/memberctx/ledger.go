@@ -1,6 +1,10 @@
 package memberctx
 
-import "github.com/tenure-go/tenure"
+import (
+	"errors"
+
+	"github.com/tenure-go/tenure"
+)
 
 // Ledger is implemented by the ledgers of package exactlyonce. A consumer or a job calls Attach right after it has
 // opened one.
@@ -21,3 +25,7 @@ type LedgerOwner struct {
 	// Position returns a part's latest checkpoint. It is nil for a consumer.
 	Position func() tenure.Position
 }
+
+// ErrStopped is the result of a [Ledger]'s call that has not started its work because of a drain. The work is left to
+// the next owner, but the call has not failed.
+var ErrStopped = errors.New("stopped before the work was done")

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -53,7 +52,7 @@ func TestExampleWorkers(t *testing.T) {
 				add(fmt.Sprintf("ces\nline of round %d\n", round))
 				w.awaitLine(fmt.Sprintf("line of round %d", round))
 				w.drain()
-				require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+				require.ErrorIs(t, w.result(), ErrStopped)
 				want = append(want, w.printed.lines()...)
 				start = w.last()
 			}
@@ -83,7 +82,7 @@ func TestExampleJob(t *testing.T) {
 	first.awaitLine("line 0")
 	first.drain()
 	if err := first.result(); err != nil { // Otherwise the worker was faster than this test.
-		require.ErrorIs(t, err, memberctx.ErrStopped)
+		require.ErrorIs(t, err, ErrStopped)
 	}
 	p := newFakePartition("a")
 	p.start = first.last()

@@ -60,12 +60,12 @@ var errLost = errors.New("the partition was lost")
 
 // fakePartition is a [Partition] without a store.
 type fakePartition struct {
-	ownership tenure.Ownership
-	start     tenure.Position
-	trust     time.Duration // what Remaining returns
-	draining  chan struct{}
-	drain     func()
-	lose      context.CancelCauseFunc // cancels the context of Handle; startHandle sets it
+	id       string
+	start    tenure.Position
+	trust    time.Duration // what Remaining returns
+	draining chan struct{}
+	drain    func()
+	lose     context.CancelCauseFunc // cancels the context of Handle; startHandle sets it
 
 	// onCheckpoint is called before a checkpoint is stored. If it returns an error, so does Checkpoint.
 	onCheckpoint func(p position) error
@@ -77,20 +77,16 @@ type fakePartition struct {
 }
 
 func newFakePartition(id string) *fakePartition {
-	p := &fakePartition{trust: time.Hour, draining: make(chan struct{})}
+	p := &fakePartition{id: id, trust: time.Hour, draining: make(chan struct{})}
 	p.drain = sync.OnceFunc(func() { close(p.draining) })
-	p.ownership = tenure.Ownership{
-		Group:       tenure.NewGroup("orders", "all of them"),
-		PartitionID: id, OwnerID: "me", ETag: "4711",
-	}
 	return p
 }
 
-func (p *fakePartition) ID() string                  { return p.ownership.PartitionID }
-func (p *fakePartition) Ownership() tenure.Ownership { return p.ownership }
-func (p *fakePartition) Position() tenure.Position   { return p.start }
-func (p *fakePartition) Draining() <-chan struct{}   { return p.draining }
-func (p *fakePartition) Remaining() time.Duration    { return p.trust }
+func (p *fakePartition) ID() string                { return p.id }
+func (p *fakePartition) FencingToken() int64       { return 4711 }
+func (p *fakePartition) Position() tenure.Position { return p.start }
+func (p *fakePartition) Draining() <-chan struct{} { return p.draining }
+func (p *fakePartition) Remaining() time.Duration  { return p.trust }
 
 func (p *fakePartition) Checkpoint(at tenure.Position) error {
 	if p.onCheckpoint != nil {
@@ -104,10 +100,11 @@ func (p *fakePartition) Checkpoint(at tenure.Position) error {
 	return nil
 }
 
-func (p *fakePartition) Mark(at tenure.Position) {
+func (p *fakePartition) Mark(at tenure.Position) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.finished, p.stored = append(p.finished, position{at}.String()), at
+	return nil
 }
 
 // checkpoints returns all checkpoints in order. One from Mark comes last.
@@ -169,6 +166,7 @@ type workerTest struct {
 func options(t *testing.T, output *Output, path string, args ...string) Options {
 	t.Helper()
 	return Options{
+		Group: tenure.NewGroup("orders", "all of them"), OwnerID: "me",
 		GuardPath: os.Args[0], GuardArgs: []string{"test", "guard"}, Path: path, Args: append([]string{path}, args...),
 		Environment: os.Environ(), StopTimeout: time.Second, Finishes: true, Output: output,
 		Log: zaptest.NewLogger(t, zaptest.WrapOptions(zap.AddCaller())),

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -78,7 +77,7 @@ func TestInterruptibleWorkersReportCompletion(t *testing.T) {
 	w = runScript(t, newFakePartition("0"), `trap 'exit 0' TERM; echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+	require.ErrorIs(t, w.result(), ErrStopped)
 
 	require.ErrorIs(t, runScript(t, newFakePartition("0"), "exit 0", interruptible).result(), errUnreported)
 

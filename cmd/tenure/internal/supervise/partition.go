@@ -8,16 +8,23 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
-// Partition is an owned partition, or an owned part of a job.
+// Partition is an owned partition, or an owned part of a job. Its methods are those of [balancer.Partition] and
+// [job.Call].
 type Partition interface {
-	memberctx.Call
-
-	Ownership() tenure.Ownership
-	Remaining() time.Duration // how long the lease can still be trusted
+	ID() string
+	FencingToken() int64
+	Position() tenure.Position
+	Remaining() time.Duration
+	Draining() <-chan struct{}
+	Checkpoint(at tenure.Position) error
+	Mark(at tenure.Position) error
 }
+
+// ErrStopped is the result of a worker that has stopped midway, or has never started, because of a drain. Its work is
+// left to the next owner, but it has not failed.
+var ErrStopped = errors.New("stopped before the work was done")
 
 func isDraining(p Partition) bool {
 	select {
@@ -31,8 +38,8 @@ func isDraining(p Partition) bool {
 // Handler returns the handler for partitions that never finish. Options.Finishes must not be set.
 func (s *Supervisor) Handler() balancer.Handler {
 	return func(ctx context.Context, p *balancer.Partition) error {
-		err := s.Handle(p.Owned(), owned{streamCall{p, ctx.Done()}, memberctx.RunOf(ctx)})
-		if errors.Is(err, memberctx.ErrStopped) {
+		err := s.Handle(p.Owned(), streamPartition{Partition: p, draining: ctx.Done()})
+		if errors.Is(err, ErrStopped) {
 			return nil
 		}
 		return err
@@ -41,27 +48,36 @@ func (s *Supervisor) Handler() balancer.Handler {
 
 // JobHandler returns the handler for a job. Options.Finishes must be set.
 func (s *Supervisor) JobHandler() job.Handler {
-	return job.Whole(func(ctx context.Context, _ job.Part) error {
-		return s.Handle(ctx, owned{memberctx.CallOf(ctx), memberctx.RunOf(ctx)})
+	return job.Interruptible(func(ctx context.Context, part job.Part, call *job.Call) (done bool, err error) {
+		err = s.Handle(ctx, jobPart{Call: call, part: part})
+		if errors.Is(err, ErrStopped) {
+			return false, nil
+		}
+		return err == nil, err
 	})
 }
 
-// owned implements [Partition].
-type owned struct {
-	memberctx.Call
-
-	run memberctx.Run
-}
-
-func (o owned) Ownership() tenure.Ownership { return o.run.Ownership() }
-func (o owned) Remaining() time.Duration    { return o.run.Remaining() }
-
-// streamCall adapts a balancer.Handler's partition to [memberctx.Call].
-type streamCall struct {
+// streamPartition implements [Partition] for a member.
+type streamPartition struct {
 	*balancer.Partition
 
 	draining <-chan struct{}
 }
 
-func (c streamCall) Draining() <-chan struct{}           { return c.draining }
-func (c streamCall) Checkpoint(at tenure.Position) error { return c.Partition.Checkpoint(at) }
+func (p streamPartition) Draining() <-chan struct{}           { return p.draining }
+func (p streamPartition) Checkpoint(at tenure.Position) error { return p.Partition.Checkpoint(at) }
+
+func (p streamPartition) Mark(at tenure.Position) error {
+	p.Partition.Mark(at) // If the position cannot be stored, the member fails the handler.
+	return nil
+}
+
+// jobPart implements [Partition] for a job.
+type jobPart struct {
+	*job.Call
+
+	part job.Part
+}
+
+func (p jobPart) ID() string          { return p.part.ID }
+func (p jobPart) FencingToken() int64 { return p.part.FencingToken }

@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -24,6 +24,10 @@ type Options struct {
 	// Path is the worker's program, and Args are its arguments, starting with its name.
 	Path string
 	Args []string
+
+	// Group and OwnerID are those of the member. Workers get them in their environment.
+	Group   tenure.Group
+	OwnerID string
 
 	// Environment is the environment of all workers. Each worker also gets the variables that describe its partition.
 	Environment []string
@@ -90,14 +94,14 @@ func (s *Supervisor) Close() { s.guard.Close() }
 // Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
 // worker's process group have exited, or the guard has given up on them.
 //
-// It returns nil if the worker has finished its part of a job, and [memberctx.ErrStopped] if the worker stopped, or
+// It returns nil if the worker has finished its part of a job, and [ErrStopped] if the worker stopped, or
 // never started, because the partition is draining. If ctx is canceled, it returns the cause regardless of the exit
 // status. Any other error describes the worker's failure.
 func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	if err := s.awaitTurn(ctx, p); err != nil {
 		return err
 	}
-	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.Ownership().PartitionID)))
+	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.ID())))
 	if err != nil {
 		<-s.queued
 		return err
@@ -127,5 +131,5 @@ func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return memberctx.ErrStopped
+	return ErrStopped
 }

@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // newSupervisor returns a supervisor whose workers run a program, and print nothing.
@@ -64,7 +62,7 @@ func TestAWorkerThatWaitsIsStopped(t *testing.T) {
 		}
 		drained := newFakePartition("0")
 		drained.drain()
-		require.ErrorIs(t, s.Handle(t.Context(), drained), memberctx.ErrStopped)
+		require.ErrorIs(t, s.Handle(t.Context(), drained), ErrStopped)
 
 		ctx, lose := context.WithCancelCause(t.Context())
 		lose(errLost)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
@@ -53,7 +52,7 @@ print('{"sequence_number":1}', file=reports)`},
 					continue
 				}
 				w.drain()
-				require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+				require.ErrorIs(t, w.result(), ErrStopped)
 			}
 		})
 	}

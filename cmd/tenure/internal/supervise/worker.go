@@ -16,7 +16,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/pipes"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
@@ -80,11 +79,11 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 	if w.answers, err = newWorkerPipe(true); err != nil {
 		return w, err
 	}
-	stdout, stderr, started, err := s.options.Output.open(p.Ownership().PartitionID, w.stderrTail)
+	stdout, stderr, started, err := s.options.Output.open(p.ID(), w.stderrTail)
 	if err != nil {
 		return w, err
 	}
-	w.process, err = s.guard.Start(environment(p.Ownership(), w.from, w.checkpoints, w.answers),
+	w.process, err = s.guard.Start(s.environment(p, w.from, w.checkpoints, w.answers),
 		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.Remaining)
 	started()
 	_ = w.checkpoints.theirs.Close() // The guard has copies, and nothing was written.
@@ -100,13 +99,13 @@ const variablePrefix = "TENURE_WORKER_"
 const beforeFirst = -1
 
 // environment returns the variables that describe a worker's partition. docs/worker-protocol.md lists them.
-func environment(ownership tenure.Ownership, start tenure.Position, checkpoints, answers workerPipe) []string {
+func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints, answers workerPipe) []string {
 	var variables []string
 	add := func(name, value string) { variables = append(variables, variablePrefix+name+"="+value) }
-	add("GROUP", ownership.Group.String())
-	add("PARTITION", ownership.PartitionID)
-	add("OWNER_ID", ownership.OwnerID)
-	add("FENCE", ownership.ETag)
+	add("GROUP", s.options.Group.String())
+	add("PARTITION", p.ID())
+	add("OWNER_ID", s.options.OwnerID)
+	add("FENCE", strconv.FormatInt(p.FencingToken(), 10))
 	if start.SequenceNumber() != beforeFirst {
 		add("SEQUENCE_NUMBER", strconv.FormatInt(start.SequenceNumber(), 10))
 	}
@@ -251,7 +250,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		w.log.Info("worker finished")
 	case drained && wasStopped && !announced:
 		w.log.Debug("worker drained", zap.NamedError("status", ended))
-		result = memberctx.ErrStopped
+		result = ErrStopped
 	default:
 		if last != nil {
 			if err := w.partition.Checkpoint(*last); err != nil {
@@ -261,7 +260,9 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		return w.failure(ended)
 	}
 	if last != nil {
-		w.partition.Mark(*last)
+		if err := w.partition.Mark(*last); err != nil {
+			w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
+		}
 	}
 	return result
 }

@@ -16,7 +16,6 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -86,7 +85,7 @@ func TestFailedWorkers(t *testing.T) {
 	w = runScript(t, newFakePartition("0"), ``, func(o *Options) { o.GuardPath = "/nowhere" })
 	require.ErrorContains(t, w.result(), "start the worker: start tenure-guard")
 	p := newFakePartition("0")
-	p.ownership.PartitionID = "\x00"
+	p.id = "\x00"
 	require.ErrorContains(t, runScript(t, p, ``).result(), "invalid argument")
 }
 
@@ -123,7 +122,7 @@ func TestCheckpointsWhileDraining(t *testing.T) {
 		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+	require.ErrorIs(t, w.result(), ErrStopped)
 	w.awaitLine("draining")
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
@@ -140,7 +139,7 @@ func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
 		w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; read line <&4; `+text, interruptible)
 		w.awaitLine("ready")
 		w.drain()
-		require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+		require.ErrorIs(t, w.result(), ErrStopped)
 		require.Equal(t, []string{"@1"}, w.checkpoints())
 	}
 }
@@ -167,7 +166,7 @@ func TestChildrenDrain(t *testing.T) {
 		wait`, endless)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+	require.ErrorIs(t, w.result(), ErrStopped)
 	w.awaitLine("child: durable 1")
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
 }
@@ -187,7 +186,7 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 	})
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+	require.ErrorIs(t, w.result(), ErrStopped)
 	w.awaitLine("durable 1")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }
@@ -283,7 +282,7 @@ func TestPartitionThatIsAlreadyDraining(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
 	p.drain()
-	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), memberctx.ErrStopped)
+	require.ErrorIs(t, runScript(t, p, `exec sleep 1000`).result(), ErrStopped)
 }
 
 // The checkpoints of a worker that closes descriptor 3 and keeps running are still stored and answered.
@@ -335,7 +334,7 @@ func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
 		echo ready; while :; do sleep 0.1; done`, interruptible)
 	w.awaitLine("ready")
 	w.drain()
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped)
+	require.ErrorIs(t, w.result(), ErrStopped)
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 	endDaemon(t, path)
 }
@@ -368,6 +367,6 @@ func TestWorkerStopsBeforeThePartitionDrains(t *testing.T) {
 	w.awaitLine("stopping")
 	w.drain()
 	require.NoError(t, os.WriteFile(draining, nil, 0o600))
-	require.ErrorIs(t, w.result(), memberctx.ErrStopped, "not errExited")
+	require.ErrorIs(t, w.result(), ErrStopped, "not errExited")
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }

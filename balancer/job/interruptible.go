@@ -1,0 +1,115 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// Interruptible returns a handler that processes a part in one long call, which stores its own checkpoints and is told
+// of a drain. Use it for work that cannot be divided into [Steps], such as another program, or a library that runs its
+// own loop.
+//
+// do continues after [Call.Position], and its result means the same whether or not the part is draining:
+//   - true and nil: the part is done.
+//   - false and nil: it has stopped midway. That is not a failure. do is called again from its latest position, by the
+//     next owner if the part is draining, and otherwise by this process without a delay.
+//   - an error: the attempt has failed, see the package documentation. The retry continues from the latest position.
+//
+// A drain closes [Call.Draining] and does not cancel ctx, so do can finish its current piece of work. As for other
+// handlers, a call whose ctx was canceled is repeated, whatever it returns.
+func Interruptible(do func(ctx context.Context, part Part, call *Call) (done bool, err error)) Handler {
+	return Handler{interruptible: do}
+}
+
+// Call connects one call of an [Interruptible] function to its part. It is safe for concurrent use, and valid until the
+// function returns.
+type Call struct {
+	run      *partRun
+	returned atomic.Bool
+}
+
+var errCallReturned = errors.New("job: the function that received this Call has already returned")
+
+// stepInterruptible is the [stepFunc] of an interruptible handler, which stores its own positions.
+func (r *partRun) stepInterruptible(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
+	call := &Call{run: r}
+	defer call.returned.Store(true)
+
+	done, err := r.job.handler.interruptible(ctx, part, call)
+	return tenure.Position{}, done, err
+}
+
+// Draining returns a channel that is closed when the function should stop: because the part moves or the process shuts
+// down, and also when the function's context is canceled. After a drain has begun, the function has
+// Options.DrainTimeout to return.
+func (c *Call) Draining() <-chan struct{} { return c.run.draining }
+
+// Position returns the position to continue after: the one last passed to Mark or Checkpoint, even by an earlier call
+// that has failed. Initially it is the stored checkpoint, or the zero position if there is none.
+func (c *Call) Position() tenure.Position { return c.run.position() }
+
+// Remaining is [balancer.Partition.Remaining].
+func (c *Call) Remaining() time.Duration { return c.run.run.Remaining() }
+
+// Mark records a position in memory and returns immediately. It is stored within Options.CheckpointInterval, and before
+// the part is released. A position other than the current one is progress, and gives the part fresh attempts.
+//
+// Mark returns [tenure.ErrInvalidArgument] if the position is zero or cannot be stored, and another error if the
+// function has returned or its context is canceled. It then records nothing.
+func (c *Call) Mark(at tenure.Position) error {
+	r := c.run
+	if c.returned.Load() {
+		return errCallReturned
+	}
+	if err := r.checkPosition(at); err != nil {
+		return err
+	}
+	if owned := r.run.Owned(); owned.Err() != nil {
+		return context.Cause(owned)
+	}
+
+	// A function that repeats its position before each failure makes no progress, and must run out of attempts.
+	if at != r.position() {
+		r.succeeded(at)
+	}
+	return nil
+}
+
+// Checkpoint is Mark, but blocks until the position is durable. It retries for as long as the process owns the part.
+// It also restarts Options.StallLimit, even if the position is the same.
+//
+// After [tenure.ErrInvalidArgument] the function can continue. After any other error its context is canceled.
+func (c *Call) Checkpoint(at tenure.Position) error {
+	if err := c.Mark(at); err != nil {
+		return err
+	}
+
+	// After a crash, a checkpoint that is newer than the attempt counts as progress. So one that has not changed must
+	// not be written again. Save knows what this ownership has written, but not what it has started with.
+	r := c.run
+	if r.hasLeftStart() {
+		if err := r.run.Save(r.progress); err != nil {
+			return err
+		}
+	}
+
+	r.restartTimers()
+	return nil
+}
+
+// checkPosition returns an error if a position cannot be the part's checkpoint.
+func (r *partRun) checkPosition(at tenure.Position) error {
+	if at.IsZero() {
+		return &tenure.ArgumentError{Field: "at", Value: "the zero position", Want: "a sequence number, an offset, or both"}
+	}
+
+	problems := new(record.Problems)
+	checkpoint := tenure.Checkpoint{Group: r.part.Group, PartitionID: r.part.ID, Position: at}
+	problems.At("at").Checkpoint(r.run.Records().Keys, checkpoint)
+	return problems.Err()
+}

@@ -1,0 +1,144 @@
+package job
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// A call sees the drain and stops midway. That neither completes its part nor counts as a failure.
+func TestInterruptible_StopsMidwayAtADrain(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		begun := make(chan struct{})
+		first := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			if err := call.Checkpoint(tenure.At(3)); err != nil {
+				return false, err
+			}
+			close(begun)
+
+			<-call.Draining()
+			return false, call.Mark(tenure.At(41))
+		}), maxAttempts(1))
+
+		<-begun
+		first.stop()
+		require.EqualError(t, first.result(), "stopped before the job was done, 1 of 1 parts left (0)")
+		require.Zero(t, first.logged("part failed"))
+
+		second := f.start("b", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			assert.Equal(t, tenure.At(41), call.Position())
+			return true, nil
+		}))
+		require.NoError(t, second.result())
+	})
+}
+
+func TestInterruptible_IsDoneDuringADrainIfItSaysSo(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		begun := make(chan struct{})
+		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			close(begun)
+			<-call.Draining()
+			return true, nil
+		}))
+
+		<-begun
+		p.stop()
+		require.NoError(t, p.result())
+	})
+}
+
+func TestInterruptible_IsCalledAgainIfItStopsWithoutADrain(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Interruptible(func(_ context.Context, part Part, _ *Call) (bool, error) {
+			return calls.add(part.ID) == 4, nil
+		}), maxAttempts(1))
+
+		require.NoError(t, p.result())
+		require.Equal(t, map[string]int{"0": 4}, calls.all())
+		require.Zero(t, p.logged("part failed"))
+	})
+}
+
+func TestCall_CheckpointStoresAPositionThatWasOnlyMarked(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			assert.NoError(t, call.Mark(tenure.At(3)))
+			assert.NoError(t, call.Checkpoint(tenure.At(3)))
+
+			<-call.Draining()
+			return false, nil
+		}), func(o *Options) { o.CheckpointInterval = 100 * 365 * 24 * time.Hour })
+
+		f.await("the position is stored", func(s *groups.Snapshot) bool {
+			return s.Checkpoints["0"].Position == tenure.At(3)
+		})
+	})
+}
+
+func TestCall_RejectsAPositionThatCannotBeStored(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		invalid := []tenure.Position{{}, tenure.AtOffset("\xff"), tenure.AtOffset(strings.Repeat("x", 2<<20))}
+		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			for _, at := range invalid {
+				assert.ErrorIs(t, call.Mark(at), tenure.ErrInvalidArgument)
+				assert.ErrorIs(t, call.Checkpoint(at), tenure.ErrInvalidArgument)
+			}
+			assert.Zero(t, call.Position())
+			return true, call.Checkpoint(tenure.At(1))
+		}), maxAttempts(1))
+
+		require.NoError(t, p.result())
+	})
+}
+
+// A goroutine that a failed call has left running must not move the position of the retry.
+func TestCall_IsInvalidAfterItsFunctionHasReturned(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var failed *Call
+		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			if failed == nil {
+				failed = call
+				return false, errBroken
+			}
+
+			assert.ErrorIs(t, failed.Checkpoint(tenure.At(9)), errCallReturned)
+			assert.Zero(t, call.Position())
+			return true, nil
+		}))
+
+		require.NoError(t, p.result())
+	})
+}
+
+// Checkpoints during a call keep it from stalling. They reset the attempts only if they have a new position.
+func TestCall_CheckpointsPreventAStall(t *testing.T) {
+	run(t, 2, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Interruptible(func(ctx context.Context, part Part, call *Call) (bool, error) {
+			n := calls.add(part.ID)
+			at := tenure.At(7)
+			if part.ID == "1" {
+				at = tenure.At(call.Position().SequenceNumber() + 1)
+			}
+			for range 5 {
+				assert.NoError(t, work(ctx, 2*time.Second))
+				assert.NoError(t, call.Checkpoint(at))
+			}
+			if n == 5 {
+				return true, nil
+			}
+			return false, errBroken
+		}), maxAttempts(2), func(o *Options) { o.StallLimit = 3 * time.Second })
+		require.Equal(t, map[string]string{"0": "broken"}, p.failed())
+		require.Equal(t, map[string]int{"0": 2, "1": 5}, calls.all())
+	})
+}
