@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // callbackStopTimeout is how long a callback has to return after its context is canceled.
@@ -17,7 +17,7 @@ const callbackStopTimeout = time.Second
 // use ctx. If f ignores the cancellation, callback keeps waiting while the member runs, so that hung calls do not pile
 // up. A member that is leaving waits only for callbackStopTimeout.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
-	defer e.timeCall(memberctx.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
+	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
 	var result, zero T
 	err, returned := errGoexit, make(chan struct{})
 	go func() { // Member.Run does not wait for callbacks that never return.

@@ -20,7 +20,7 @@ func TestMember_ForgetsFinishedParts(t *testing.T) {
 			}
 			return idleHandler(ctx, p)
 		})
-		m.client.Exhausted = func(context.Context, *groups.Store) (bool, error) { return false, nil }
+		m.options.Driver.Exhausted = func(context.Context, *groups.Store) (bool, error) { return false, nil }
 		m.run()
 		f.awaitOwned("a", 4)
 		require.Eventually(t, func() bool {

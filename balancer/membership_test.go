@@ -59,7 +59,7 @@ func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 		m := f.make("", Fixed(f.ids...), idleHandler)
 		other := m.processInfo()
 		other.OwnerID, other.Instance, other.Process, other.Lacks = "other", "other", "other", f.ids
-		_, err := groups.New(storeaccess.Session(f.make("other", Fixed(), idleHandler).client.Store)).
+		_, err := groups.New(storeaccess.Session(f.make("other", Fixed(), idleHandler).store)).
 			Join(soon(t), f.group, other)
 		require.NoError(t, err)
 		m.run()

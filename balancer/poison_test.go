@@ -14,8 +14,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // poisoning has handlers that fail some partitions on every member.
@@ -36,9 +36,10 @@ func (p *poisoning) noteOwner(id, member string) {
 	}
 }
 
-func (p *poisoning) handler(member string, reports bool) Handler {
-	return func(ctx context.Context, partition *Partition) error {
-		id := partition.ID()
+// handler returns the option that sets a member's handler.
+func (p *poisoning) handler(member string, reports bool) func(*Options) {
+	return handleWith(func(ctx context.Context, run driver.Run) error {
+		id := run.ID()
 		p.noteOwner(id, member)
 		select {
 		case <-p.begun:
@@ -53,16 +54,16 @@ func (p *poisoning) handler(member string, reports bool) Handler {
 				return errBroken
 			}
 			// Like a consumer with slow retries: it needs more than a minute to ask for a move.
-			memberctx.RunOf(ctx).Report(memberctx.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
+			run.Report(driver.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
 			select {
 			case <-time.After(20 * time.Second):
 			case <-ctx.Done():
 				return nil
 			}
 		}
-		memberctx.RunOf(ctx).Report(memberctx.Trouble{})
-		return idleHandler(ctx, partition)
-	}
+		run.Report(driver.Trouble{})
+		return idleHandler(ctx, nil)
+	})
 }
 
 // A partition that fails everywhere is tried on three members, and stays on the third. No other partition moves.
@@ -91,7 +92,7 @@ func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
 				}
 				p.poisoned.Store(&poisoned)
 				for i := range test.members {
-					f.start(memberName(i), p.handler(memberName(i), test.reports))
+					f.start(memberName(i), nil, p.handler(memberName(i), test.reports))
 				}
 				f.awaitBalanced(test.members)
 				close(p.begun)
@@ -154,7 +155,7 @@ func TestPoisonPartitions_IdleNoMember(t *testing.T) {
 
 				members := make(map[string]*testMember)
 				for i := range test.members {
-					members[memberName(i)] = f.start(memberName(i), p.handler(memberName(i), false))
+					members[memberName(i)] = f.start(memberName(i), nil, p.handler(memberName(i), false))
 				}
 				f.awaitBalanced(test.members)
 				close(p.begun)

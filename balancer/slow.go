@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // The member times calls of user code in the same way for every kind of handler. It logs slow calls, and publishes the
@@ -16,12 +16,12 @@ import (
 // timeCall logs a call when it becomes slow, and again each time its duration doubles, until stop is called. Each time,
 // it also passes the duration to slow. stop waits for slow to return, and reports whether slow was ever called.
 func (e *env) timeCall(
-	call memberctx.Timed, partition string, slow func(took time.Duration),
+	call driver.Timed, partition string, slow func(took time.Duration),
 ) (stop func() (wasSlow bool)) {
 	var mu sync.Mutex
 	var timer *time.Timer
 	var stopped, isSlow bool
-	took := memberctx.SlowAfter(e.options.DrainTimeout)
+	took := driver.SlowAfter(e.options.DrainTimeout)
 	mu.Lock()
 	defer mu.Unlock()
 	timer = time.AfterFunc(took-time.Since(call.Began), func() {
@@ -47,7 +47,7 @@ func (e *env) timeCall(
 	}
 }
 
-func (e *env) logSlowCall(call memberctx.Timed, partition string, took time.Duration) {
+func (e *env) logSlowCall(call driver.Timed, partition string, took time.Duration) {
 	fields := positionFields(call.Event)
 	if partition != "" {
 		fields = append(fields, zap.String("partition", partition))
@@ -64,11 +64,11 @@ func (e *env) logSlowCall(call memberctx.Timed, partition string, took time.Dura
 // slowCalls are the slow calls of one run. There can be several, such as a flush during a skip.
 type slowCalls struct {
 	mu   sync.Mutex
-	took map[*memberctx.Timed]time.Duration
+	took map[*driver.Timed]time.Duration
 }
 
 // set records how long a call has run. A duration of 0 means that it has returned.
-func (all *slowCalls) set(call *memberctx.Timed, took time.Duration) {
+func (all *slowCalls) set(call *driver.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if took == 0 {
@@ -76,13 +76,13 @@ func (all *slowCalls) set(call *memberctx.Timed, took time.Duration) {
 		return
 	}
 	if all.took == nil {
-		all.took = make(map[*memberctx.Timed]time.Duration)
+		all.took = make(map[*driver.Timed]time.Duration)
 	}
 	all.took[call] = took
 }
 
 // oldest returns the slow call that started first, or zero values if no call is slow.
-func (all *slowCalls) oldest() (oldest memberctx.Timed, took time.Duration) {
+func (all *slowCalls) oldest() (oldest driver.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for call, duration := range all.took {
@@ -93,8 +93,8 @@ func (all *slowCalls) oldest() (oldest memberctx.Timed, took time.Duration) {
 	return oldest, took
 }
 
-// Time implements [memberctx.Run]. The loop must not call end, which posts to it.
-func (r *handlerRun) Time(call memberctx.Timed) (end func()) {
+// Time implements [driver.Run]. The loop must not call end, which posts to it.
+func (r *handlerRun) Time(call driver.Timed) (end func()) {
 	set := func(took time.Duration) {
 		r.slow.set(&call, took)
 		r.env.post(r.slowChanged)
@@ -109,7 +109,7 @@ func (r *handlerRun) Time(call memberctx.Timed) (end func()) {
 
 // timeOverdue times a handler that ignores its canceled context, until it returns. No other run can start until then.
 func (r *handlerRun) timeOverdue() {
-	defer r.Time(memberctx.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
+	defer r.Time(driver.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
 	select {
 	case <-r.returned:
 	case <-r.env.lifetime.Done():
@@ -133,7 +133,7 @@ func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 	}
 	r.env.goroutines.Go(func() {
 		defer r.timesBacklog.Store(false)
-		defer r.Time(memberctx.Timed{Purpose: "make progress while events are waiting", Began: since})()
+		defer r.Time(driver.Timed{Purpose: "make progress while events are waiting", Began: since})()
 		for waits() {
 			if backoff.Sleep(r.Owned(), time.Second) != nil {
 				return

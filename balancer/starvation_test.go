@@ -20,7 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
@@ -105,7 +105,7 @@ func TestStarvation_Child(t *testing.T) {
 		return idleHandler(ctx, p)
 	}
 	group := tenure.Group{Namespace: "ns", Stream: "stream", Name: "busy"}
-	m, err := New(client, group, Fixed("0"), handler, &Options{OwnerID: "a", Logger: log})
+	m, err := New(client, group, Fixed("0"), handler, &Options{OwnerID: "a", Logger: log, Driver: &driver.Config{Store: store}})
 	require.NoError(t, err)
 
 	go func() {
@@ -115,7 +115,7 @@ func TestStarvation_Child(t *testing.T) {
 			}
 		}
 	}()
-	require.NoError(t, m.Run(memberctx.WithClient(t.Context(), memberctx.Client{Store: store})))
+	require.NoError(t, m.Run(t.Context()))
 }
 
 // busyMember is a member in a process with one CPU, whose handler starts goroutines that compute forever.

@@ -30,7 +30,7 @@ type statements struct {
 
 	failed   map[*slot]string          // partitions to record as failed here, with the public reason
 	finished map[string][]string       // parts that are done, with the members that they had failed on
-	waiting  map[*slot]chan<- struct{} // see memberctx.Trouble.Stays
+	waiting  map[*slot]chan<- struct{} // see driver.Trouble.Stays
 
 	known map[string]groups.FailedPartition // from the latest assignment
 
@@ -150,7 +150,7 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 		// A plain handler need not write checkpoints, so it works if it keeps running. But it may also just be idle, so
 		// one that was already running does not end the member's pause. A consumer or a job reports its successes.
 		provenAt := s.run.Began().Add(st.timing.worksAfter)
-		if st.client.ReportsTrouble || s.failures.Count > 0 || now.Before(provenAt) {
+		if st.options.Driver.ReportsTrouble || s.failures.Count > 0 || now.Before(provenAt) {
 			continue
 		}
 		st.health.Succeeded(provenAt)

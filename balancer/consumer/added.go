@@ -8,16 +8,16 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // startAdded makes partitions that were added to a running group start at their first event. It returns the subset of
-// ids that the member may list. ctx must be the context of the member's source.
-func startAdded(ctx context.Context, group tenure.Group, stream LatestStarter, ids []string) ([]string, error) {
+// ids that the member may list.
+func startAdded(
+	ctx context.Context, records *groups.Store, group tenure.Group, stream LatestStarter, ids []string,
+) ([]string, error) {
 	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
 		return ids, nil
 	}
-	records := memberctx.RecordsOf(ctx)
 	known, err := records.ListPartitions(ctx, group)
 	if err != nil || len(known) == 0 {
 		return ids, err

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/clock"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Each event takes 200 ms and must not be repeated. However long a process has run, it stops after the current one.
@@ -195,12 +195,13 @@ func TestTheCommandCanLimitBatches(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var sizes []int
 		var limit atomic.Int64
-		w.ctx = memberctx.WithBatchLimit(w.ctx, func(string) int { return int(limit.Load()) })
+		var o options
+		o.Driver = &driver.Config{BatchLimit: func(string) int { return int(limit.Load()) }}
 		w.start(backlog(100), consumer.Batch(40, time.Second, func(ctx context.Context, events []event) error {
 			sizes = append(sizes, len(events))
 			limit.Store(int64(4 * len(events)))
 			return w.record(ctx, events)
-		}), options{})
+		}), o)
 		w.awaitHandled(100)
 		require.Equal(t, []int{1, 4, 16, 40, 39}, sizes)
 	})

@@ -77,7 +77,7 @@ func simulateAlone(t *testing.T, test func(t *testing.T, w *world)) {
 				}
 			}
 		})
-		ctx := clock.With(liveness.With(context.Background(), nil), func() time.Duration { return time.Since(began) })
+		ctx := clock.With(context.Background(), func() time.Duration { return time.Since(began) })
 		test(t, &world{
 			Etcd: etcdsim.New(t, seed), t: t, ctx: ctx, random: rand.New(rand.NewPCG(seed, 1)),
 			logger: zap.New(core), logs: logs,
@@ -119,6 +119,8 @@ func (w *world) start(s consumer.Stream[int64], h handler, o options) *process {
 	w.t.Helper()
 	w.count++
 	o.OwnerID, o.Logger = "p"+strconv.Itoa(w.count), w.logger
+	o.Driver = o.Driver.Copy()
+	o.Driver.Lock = new(liveness.Lock)
 	client, link := w.Client(w.dial...)
 	c, err := consumer.New(client, s, h, &o)
 	require.NoError(w.t, err)

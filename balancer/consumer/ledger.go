@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
@@ -85,7 +85,7 @@ func WithLedger[T any](
 const maxLedgerChanges = 5
 
 // intoLedgers delivers the partition's events to a ledger, and opens a new one whenever it reports a change.
-func (o *ownership[T]) intoLedgers(start memberctx.Progress) error {
+func (o *ownership[T]) intoLedgers(start driver.Progress) error {
 	pause := backoff.New(100*time.Millisecond, 10*time.Second)
 	for changes := 1; ; changes++ {
 		d := o.newDelivery(start)
@@ -127,8 +127,8 @@ func (d *delivery[T]) intoLedger() error {
 			return errors.New("got neither a ledger nor an error")
 		}
 
-		if own, ok := ledger.(memberctx.Ledger); ok {
-			own.Attach(memberctx.LedgerOwner{Draining: d.stopping.Done()})
+		if own, ok := ledger.(driver.Ledger); ok {
+			own.Attach(driver.LedgerOwner{Draining: d.stopping.Done()})
 		}
 		d.ledger = ledger
 		return nil

@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Partition identifies an owned partition, and connects its stream, sink or ledger to the consumer. Its methods are
@@ -24,7 +24,7 @@ type Partition struct {
 
 	// These are nil unless a consumer has created the partition.
 	consumer *Consumer
-	run      memberctx.Run
+	run      driver.Run
 	log      *zap.Logger
 }
 

@@ -25,14 +25,14 @@ var Schema string
 //
 // Create it with [Pgx] or [SQL]. Consumers and jobs can share one, or each create their own from the same pool.
 type Database[Tx any] struct {
-	driver          driver[Tx]
+	driver          driverPool[Tx]
 	serializedUntil atomic.Pointer[time.Time] // see isSerialized
 
 	identity, stream, events, part string // schema-qualified table names
 }
 
-// driver abstracts a Postgres driver.
-type driver[Tx any] interface {
+// driverPool is a connection pool of any Postgres driver.
+type driverPool[Tx any] interface {
 	// connect waits for a connection of the pool.
 	connect(ctx context.Context) (connection[Tx], error)
 
@@ -103,7 +103,7 @@ var (
 )
 
 // open checks the pool, the server and the tables up front, because problems would otherwise surface late or never.
-func open[Tx any](ctx context.Context, d driver[Tx]) (*Database[Tx], error) {
+func open[Tx any](ctx context.Context, d driverPool[Tx]) (*Database[Tx], error) {
 	db := &Database[Tx]{driver: d}
 	if d.connections() == 1 {
 		return nil, errors.New("exactlyonce: the pool is limited to 1 connection: allow 2 or more, or a transaction " +

@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/internal/cursor"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Steps returns a handler for [job.New] that processes a part in many transactions, each exactly once. It is like
@@ -59,12 +59,12 @@ type partLedger[Tx, C any] struct {
 	part job.Part
 	step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error)
 
-	owner memberctx.LedgerOwner // see Attach
-	run   *partRun              // nil if the next step must begin one
+	owner driver.LedgerOwner // see Attach
+	run   *partRun           // nil if the next step must begin one
 }
 
-// Attach implements [memberctx.Ledger].
-func (l *partLedger[Tx, C]) Attach(owner memberctx.LedgerOwner) { l.owner = owner }
+// Attach implements [driver.Ledger].
+func (l *partLedger[Tx, C]) Attach(owner driver.LedgerOwner) { l.owner = owner }
 
 // partRun is the right to commit steps of a part. It ends when another run begins, in any process.
 type partRun struct {

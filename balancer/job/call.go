@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
@@ -49,7 +49,7 @@ func goCall(f func() error) <-chan error {
 // watch waits for the result of a call. The member times the call, and the run is aborted at the stall limit. Both
 // timers restart whenever the call stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
-	end, stall := r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
+	end, stall := r.run.Time(driver.Timed{Began: time.Now()}), r.stallTimer()
 	for {
 		select {
 		case err := <-result:
@@ -57,7 +57,7 @@ func (r *partRun) watch(result <-chan error) error {
 			return err
 		case <-r.progressed:
 			end()
-			end, stall = r.run.Time(memberctx.Timed{Began: time.Now()}), r.stallTimer()
+			end, stall = r.run.Time(driver.Timed{Began: time.Now()}), r.stallTimer()
 		case <-stall:
 			r.run.Abort(balancer.ErrStalled)
 		}
@@ -72,7 +72,7 @@ func (r *partRun) stallTimer() <-chan time.Time {
 }
 
 // report updates the member's view of the part's failures.
-func (r *partRun) report(trouble memberctx.Trouble) {
+func (r *partRun) report(trouble driver.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if hasTrouble(r.trouble) || hasTrouble(trouble) {
@@ -81,10 +81,10 @@ func (r *partRun) report(trouble memberctx.Trouble) {
 	r.trouble = trouble
 }
 
-func hasTrouble(t memberctx.Trouble) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
+func hasTrouble(t driver.Trouble) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
 
 // reported returns the latest report.
-func (r *partRun) reported() memberctx.Trouble {
+func (r *partRun) reported() driver.Trouble {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.trouble
@@ -98,7 +98,7 @@ func (r *partRun) position() tenure.Position {
 }
 
 // progress returns the content of the part's next checkpoint.
-func (r *partRun) progress() memberctx.Progress { return memberctx.Progress{Position: r.position()} }
+func (r *partRun) progress() driver.Progress { return driver.Progress{Position: r.position()} }
 
 // hasLeftStart reports whether the part has made progress during this ownership.
 func (r *partRun) hasLeftStart() bool {
@@ -116,8 +116,8 @@ func (r *partRun) succeeded(at tenure.Position) {
 	r.failures = 0
 	r.mu.Unlock()
 
-	r.report(memberctx.Trouble{})
-	r.run.Mark(func() memberctx.Progress { return memberctx.Progress{Position: at} })
+	r.report(driver.Trouble{})
+	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
 }
 
 // restartTimers makes watch time the current call from now.

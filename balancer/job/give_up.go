@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // maxErrorText is the maximum length in bytes of an error in a record, because the planner reads all records.
@@ -18,7 +18,7 @@ const maxErrorText = 500
 
 // exhaustedPart is an owned part that has no attempts left.
 type exhaustedPart struct {
-	run       memberctx.Run
+	run       driver.Run
 	lastError string
 }
 

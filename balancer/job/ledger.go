@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
@@ -49,7 +49,7 @@ const maxProgress = 200
 // lazyLedger opens a ledger during the first call that needs it, so that the rules for calls also apply to opening.
 type lazyLedger struct {
 	open   func(ctx context.Context, part Part) (Ledger, error)
-	owner  memberctx.LedgerOwner // zero if the process does not own the part
+	owner  driver.LedgerOwner // zero if the process does not own the part
 	opened Ledger
 }
 
@@ -65,7 +65,7 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
 	}
 
-	if own, ok := opened.(memberctx.Ledger); ok {
+	if own, ok := opened.(driver.Ledger); ok {
 		own.Attach(l.owner)
 	}
 	l.opened = opened

@@ -12,9 +12,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/leasettl"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // Error lists the permanently failed parts. All other parts are done; running the job again retries the failed ones.
@@ -157,7 +157,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	}
 	defer records.Close()
 	// Operators allow the drain timeout plus the TTL for a shutdown. The member may have used that up during an outage.
-	allowed := cmp.Or(j.options.DrainTimeout, memberctx.DefaultDrainTimeout) +
+	allowed := cmp.Or(j.options.DrainTimeout, driver.DefaultDrainTimeout) +
 		cmp.Or(j.options.LeaseTTL, leasettl.MinDefault)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(statusTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
@@ -185,7 +185,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 
 // concludeAfterStop repeats the checks that the member makes before a job ends.
 func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) error {
-	ids, err := j.list(memberctx.WithRecords(ctx, records))
+	ids, err := j.list(ctx, records)
 	if err != nil || slices.ContainsFunc(ids, isInvalidID) {
 		return err
 	}

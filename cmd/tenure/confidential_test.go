@@ -26,8 +26,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -58,17 +58,16 @@ func TestFailuresAreConfidential(t *testing.T) {
 		"sh", "-c", failingWorker)
 	s.join("error", nil, nil, func(context.Context, *balancer.Partition) error { return planted })
 	s.join("panic", nil, nil, func(context.Context, *balancer.Partition) error { panic(planted) })
-	s.join("event", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
-		if p.Position().IsZero() {
-			if err := p.Checkpoint(tenure.At(6)); err != nil {
+	asConsumer := func(ctx context.Context, run driver.Run) error {
+		if start, _ := run.Start(); start.IsZero() {
+			if err := run.Checkpoint(func() driver.Progress { return driver.Progress{Position: tenure.At(6)} }); err != nil {
 				return err
 			}
 		}
-		memberctx.RunOf(ctx).Report(memberctx.Trouble{ // as a consumer does
-			Failures: 2, Err: planted, Event: tenure.At(7), Limit: groups.LimitList, Key: marker,
-		})
-		return idle(ctx, p)
-	})
+		run.Report(driver.Trouble{Failures: 2, Err: planted, Event: tenure.At(7), Limit: groups.LimitList, Key: marker})
+		return idle(ctx, nil)
+	}
+	s.join("event", nil, &balancer.Options{Driver: &driver.Config{Handle: asConsumer}}, nil)
 	s.join("offset", nil, nil, func(ctx context.Context, p *balancer.Partition) error {
 		return errors.Join(p.Checkpoint(tenure.AtOffset(marker)), idle(ctx, p))
 	})
@@ -169,6 +168,8 @@ func (s *survey) join(
 	require.NoError(t, err)
 	store, err := etcdstore.New(t.Context(), s.client, &etcdstore.Options{LeaseTTL: s.ttl})
 	require.NoError(t, err)
+	options.Driver = options.Driver.Copy()
+	options.Driver.Store = store
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
 	a, flags := &app{log: zap.NewNop()}, statusFlags{metricsAddr: "127.0.0.1:0"}
@@ -178,7 +179,7 @@ func (s *survey) join(
 	t.Cleanup(server.Close)
 	server.SetSource(a.memberStatus(flags, store, group, member))
 	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
-		_ = member.Run(memberctx.WithClient(ctx, memberctx.Client{Store: store}))
+		_ = member.Run(ctx)
 	}))
 	s.members[name] = append(s.members[name], server.URL())
 	return log

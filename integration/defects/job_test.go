@@ -20,7 +20,7 @@ func jobs() []Defect {
 			edit(job, "retry.go", `		r.offerToOthers(ctx, attempts)`, ``),
 		}, Finder{job, "TestBrokenMachines_FailNoPart"}},
 		{"A call that fails during a shutdown is not counted", []build.Edit{
-			edit(job, "part.go", `errors.Is(err, memberctx.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
+			edit(job, "part.go", `errors.Is(err, driver.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
 		}, Finder{job, "TestMaxAttempts_HoldsForTheGroup"}},
 		{"Each restart retries the failed parts", []build.Edit{
 			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),

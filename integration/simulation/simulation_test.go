@@ -172,8 +172,7 @@ func (r *simulation) start(config *member.Config) {
 	client, link := r.etcd.Client()
 	config.TTL = cmp.Or(config.TTL, ttl)
 	config.ClockRate = []float64{1, 1, 1.09, 0.92}[r.random.IntN(4)]
-	// Members have no locks, because files would make the order of goroutines depend on real time.
-	ctx, stop := context.WithCancel(liveness.With(context.Background(), nil))
+	ctx, stop := context.WithCancel(context.Background())
 	a := &actor{name: config.OwnerID, link: link, orders: make(chan string, 8), stop: stop, ended: make(chan struct{})}
 	r.actors[a.name] = a
 	began, seed := r.began, r.random.Uint64()
@@ -182,6 +181,8 @@ func (r *simulation) start(config *member.Config) {
 		a.err = member.RunActor(ctx, config, &member.Env{
 			Client: client, Logger: logger().Named(a.name), Now: r.now, Commands: a.orders, Seed: seed,
 			Clock: clock.Clock(func() time.Duration { return time.Since(began) }),
+			// Members have no locks, because files would make the order of goroutines depend on real time.
+			Lock: new(liveness.Lock),
 			Report: func(report member.Report) {
 				r.mu.Lock()
 				defer r.mu.Unlock()

@@ -12,48 +12,35 @@
 package liveness
 
 import (
-	"context"
 	"os"
 )
 
-// Lock shows that a process is alive. A nil Lock has no name.
+// Lock shows that a process is alive. The zero Lock has no name and no file, so it shows nothing.
 type Lock struct {
 	file *os.File
 	name string
 }
 
-// Name returns the name of the lock, or "" for a nil Lock.
-func (l *Lock) Name() string {
-	if l == nil {
-		return ""
-	}
-	return l.name
-}
+// Name returns the name of the lock.
+func (l *Lock) Name() string { return l.name }
 
-// File returns the locked file, or nil for a nil Lock. The process counts as alive as long as any child that inherited
-// the file is.
-func (l *Lock) File() *os.File {
-	if l == nil {
-		return nil
-	}
-	return l.file
-}
+// File returns the locked file. The process counts as alive as long as any child that inherited the file is.
+func (l *Lock) File() *os.File { return l.file }
 
 // Release deletes the file, after which the process's state is unknown.
 func (l *Lock) Release() {
-	if l != nil {
+	if l.file != nil {
 		Forget(l.name)
 		_ = l.file.Close() // Nothing was written.
 	}
 }
 
-type key struct{}
-
-// With returns a context that carries a lock. A member that runs with it uses that lock instead of acquiring one.
-func With(ctx context.Context, l *Lock) context.Context { return context.WithValue(ctx, key{}, l) }
-
-// Of returns the lock that ctx carries, and whether it carries one. A carried lock may be nil.
-func Of(ctx context.Context) (*Lock, bool) {
-	l, carried := ctx.Value(key{}).(*Lock)
-	return l, carried
+// Acquire creates a lock. It fails on systems other than Linux, and in sandboxes without a tmpfs at /dev/shm or without
+// the boot ID. It then returns the zero Lock with the error, because a process can do without.
+func Acquire() (*Lock, error) {
+	lock, err := acquire()
+	if err != nil {
+		return new(Lock), err
+	}
+	return lock, nil
 }

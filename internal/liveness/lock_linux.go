@@ -39,8 +39,7 @@ const (
 	foundDead = 0o400
 )
 
-// Acquire creates a lock. It fails in sandboxes without a tmpfs at /dev/shm, or without the boot ID.
-func Acquire() (*Lock, error) {
+func acquire() (*Lock, error) {
 	var system unix.Statfs_t
 	// On a folder that a virtual machine shares with its host, locks are not visible across the boundary.
 	if unix.Statfs(folder, &system) != nil || system.Type != unix.TMPFS_MAGIC {

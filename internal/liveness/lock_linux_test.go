@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func acquire(t *testing.T) *Lock {
+func mustAcquire(t *testing.T) *Lock {
 	t.Helper()
 	l, err := Acquire()
 	require.NoError(t, err)
@@ -25,7 +25,7 @@ func acquire(t *testing.T) *Lock {
 // process starts a process that inherits a lock, and closes this process's copy.
 func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
 	t.Helper()
-	l := acquire(t)
+	l := mustAcquire(t)
 	child = exec.Command("cat")
 	child.ExtraFiles = []*os.File{l.File()}
 	input, err := child.StdinPipe()
@@ -66,7 +66,7 @@ func TestAPausedProcessIsAlive(t *testing.T) {
 // Without the file, the process may have run on another machine.
 func TestNothingIsKnownWithoutTheFile(t *testing.T) {
 	t.Parallel()
-	l := acquire(t)
+	l := mustAcquire(t)
 	for _, name := range []string{"", "elsewhere", "../shm/" + prefix + l.Name()} {
 		require.False(t, IsDead(name), name)
 	}
@@ -80,7 +80,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 	t.Parallel()
 	dead := func(t *testing.T) string {
 		t.Helper()
-		l := acquire(t)
+		l := mustAcquire(t)
 		require.NoError(t, l.File().Close())
 		require.True(t, IsDead(l.Name()))
 		return path(l.Name())
@@ -97,7 +97,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			alive := acquire(t)
+			alive := mustAcquire(t)
 			at := path(alive.Name())
 			require.NoError(t, os.Remove(at))
 			require.NoError(t, plant(t, at))
@@ -123,7 +123,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 // A copy on another machine can have the device and the inode of the original by chance.
 func TestAFileOfAnotherMachineProvesNothing(t *testing.T) {
 	t.Parallel()
-	l := acquire(t)
+	l := mustAcquire(t)
 	require.NoError(t, l.File().Close())
 	require.True(t, IsDead(l.Name()))
 	elsewhere := nameOf(rand.Text(), []byte("another boot ID"), find(l.Name()))
@@ -146,7 +146,7 @@ func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
 
 func TestOldFilesOfDeadProcessesAreDeleted(t *testing.T) {
 	t.Parallel()
-	alive, recent, old := acquire(t), acquire(t), acquire(t)
+	alive, recent, old := mustAcquire(t), mustAcquire(t), mustAcquire(t)
 	before := time.Now().Add(-2 * staleAge)
 	for _, l := range []*Lock{alive, old} {
 		require.NoError(t, os.Chtimes(path(l.Name()), before, before))

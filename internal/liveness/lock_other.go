@@ -4,8 +4,8 @@ package liveness
 
 import "errors"
 
-// Acquire returns [errors.ErrUnsupported].
-func Acquire() (*Lock, error) { return nil, errors.ErrUnsupported }
+// acquire returns [errors.ErrUnsupported].
+func acquire() (*Lock, error) { return nil, errors.ErrUnsupported }
 
 // IsDead returns false, because this process cannot tell.
 func IsDead(string) bool { return false }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/memberctx"
+	"github.com/tenure-go/tenure/internal/driver"
 )
 
 // Finish makes the last checkpoint mark the partition as finished. It has no effect once Owned is canceled.
@@ -49,10 +49,10 @@ func (r *Run) FreezeMark() {
 	r.mu.Unlock()
 
 	// A mark that is not pending now never will be.
-	var frozen func() memberctx.Progress
+	var frozen func() driver.Progress
 	if mark := r.pendingMark(); mark != nil {
 		at := mark()
-		frozen = func() memberctx.Progress { return at }
+		frozen = func() driver.Progress { return at }
 	}
 
 	// A goroutine that the handler has left running may have made a later mark in the meantime.
@@ -67,7 +67,7 @@ func (r *Run) FreezeMark() {
 func (r *Run) HasLast() bool { return r.Finished() || r.pendingMark() != nil }
 
 // Last returns the pending mark, or else the stored checkpoint. It may call the function of [Run.MarkFunc].
-func (r *Run) Last() memberctx.Progress {
+func (r *Run) Last() driver.Progress {
 	if mark := r.pendingMark(); mark != nil {
 		return mark()
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/memberctx"
 )
 
 // handlerRun is one run of a partition's handler.
@@ -17,7 +16,6 @@ type handlerRun struct {
 	*actor
 
 	p     *balancer.Partition
-	run   memberctx.Run
 	first int64 // first event of the run
 	next  int64 // next event
 }
@@ -25,7 +23,7 @@ type handlerRun struct {
 // handler is the handler of all partitions.
 func (a *actor) handler(ctx context.Context, p *balancer.Partition) error {
 	first := p.Position().SequenceNumber() + 1
-	r := &handlerRun{actor: a, p: p, run: memberctx.RunOf(ctx), first: first, next: first}
+	r := &handlerRun{actor: a, p: p, first: first, next: first}
 	if a.config.NoDrainOneIn > 0 && a.randomInt(a.config.NoDrainOneIn) == 0 {
 		ctx = p.Owned()
 	}
@@ -201,7 +199,7 @@ const maxReadingTime = 100 * time.Microsecond
 func (r *handlerRun) trustedUntil() time.Duration {
 	for {
 		before := r.Now()
-		remaining := r.run.Remaining()
+		remaining := r.p.Remaining()
 		if r.Now()-before < maxReadingTime {
 			return before + time.Duration(float64(remaining)/r.config.clockRate())
 		}

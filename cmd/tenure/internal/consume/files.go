@@ -76,6 +76,7 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
 	c := &filesConsumer{Config: config, Files: f, records: groups.New(storeaccess.Session(config.Store)), mirror: mirror}
 	c.SourceInterval = sourceInterval
+	c.Driver = config.newDriver()
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {

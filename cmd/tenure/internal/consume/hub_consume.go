@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
@@ -52,7 +51,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 	}
 	defer stream.Close() //nolint:errcheck // It has only received.
 	sizes := &batchSizes{limit: config.DrainTimeout / 3}
-	running, refuse := context.WithCancelCause(memberctx.WithBatchLimit(ctx, sizes.of))
+	running, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	err = config.consume(running, func(out *output) (Member, error) {
 		// When this function returns nil, the consumer may checkpoint the events.
@@ -64,6 +63,8 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 		}
 		options, count := config.Options, config.OnEvent
 		options.ReadAhead = maxHubBatch
+		options.Driver = config.newDriver()
+		options.Driver.BatchLimit = sizes.of
 		options.OnEvent = func(e balancer.Event) {
 			count(e)
 			// A process that is refused from the start exits. One that has printed events waits: the other reader may leave.

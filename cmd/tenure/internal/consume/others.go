@@ -13,8 +13,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
@@ -59,12 +59,17 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 			end()
 		}
 	})
-	err = run(memberctx.WithClient(running, memberctx.Client{Store: c.Store, Command: commandName}), g)
+	err = run(running, g)
 	if stop(); len(joined) > 0 {
 		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
 		return errors.Join(sharedProblem(what, joined), err)
 	}
 	return err
+}
+
+// newDriver returns the driver of the command's member.
+func (c *Config) newDriver() *driver.Config {
+	return &driver.Config{Store: c.Store, Command: commandName}
 }
 
 func sharedProblem(what string, others []string) error {

@@ -5,58 +5,43 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/memberctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // startClient starts a member for a client that retries its own work, and returns the runs of its handler.
-func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan memberctx.Run) {
+func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <-chan driver.Run) {
 	f.t.Helper()
-	runs := make(chan memberctx.Run, 10)
-	m := f.make(id, Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
-		runs <- memberctx.RunOf(ctx)
-		return idleHandler(ctx, p)
-	}, change...)
-	m.client.ReportsTrouble = true
+	runs := make(chan driver.Run, 10)
+	m := f.make(id, Fixed(f.ids...), nil, append(change, handleWith(func(ctx context.Context, run driver.Run) error {
+		runs <- run
+		return idleHandler(ctx, nil)
+	}))...)
+	m.options.Driver.ReportsTrouble = true
 	m.run()
 	return m, runs
 }
 
-func progressAt(n int64) func() memberctx.Progress {
-	return func() memberctx.Progress { return memberctx.Progress{Position: tenure.At(n)} }
+// handleWith replaces a member's handler with a driver's.
+func handleWith(handle func(context.Context, driver.Run) error) func(*Options) {
+	return func(o *Options) { o.Driver.Handle = handle }
 }
 
-// A member that a source or a handler starts must not get the store of this one.
-func TestWhatContextsCarry(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		handled := make(chan struct{})
-		f.make("a", func(ctx context.Context) ([]string, error) {
-			assert.Zero(t, memberctx.ClientOf(ctx))
-			assert.NotNil(t, memberctx.RecordsOf(ctx))
-			return f.ids, nil
-		}, func(ctx context.Context, p *Partition) error {
-			assert.Zero(t, memberctx.ClientOf(ctx))
-			assert.NotNil(t, memberctx.RunOf(ctx))
-			assert.Same(t, memberctx.RunOf(ctx), memberctx.RunOf(p.Owned()))
-			close(handled)
-			return idleHandler(ctx, p)
-		}).run()
-		<-handled
-	})
+func progressAt(n int64) func() driver.Progress {
+	return func() driver.Progress { return driver.Progress{Position: tenure.At(n)} }
 }
 
 func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
-		progress := memberctx.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
+		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
 		a, runs := f.startClient("a")
-		(<-runs).Mark(func() memberctx.Progress { return progress })
+		(<-runs).Mark(func() driver.Progress { return progress })
 		a.leave()
 		_, runs = f.startClient("b")
 		start, err := (<-runs).Start()
@@ -89,22 +74,22 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone := func() {
 			f.await("no event is published", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
 		}
-		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		first := awaitEvent(7)
-		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		<-time.After(time.Second)
 		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
 
-		r.Report(memberctx.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
+		r.Report(driver.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
 		second := awaitEvent(8)
 		require.Equal(t, "800", second.Offset)
 		require.True(t, second.Since.After(first.Since))
 
-		r.Report(memberctx.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
+		r.Report(driver.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
 		require.Equal(t, 1, awaitEvent(9).Count)
 
-		r.Report(memberctx.Trouble{})
-		end := r.Time(memberctx.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
+		r.Report(driver.Trouble{})
+		end := r.Time(driver.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
 		long := awaitEvent(10)
 		require.Equal(t, groups.Failure{
 			PartitionID: "0", OwnerID: "a", Since: long.Since, Seconds: 3200, SequenceNumber: new(int64(10)),
@@ -113,7 +98,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone()
 
 		// The next run succeeds at its first attempt, so it reports nothing.
-		r.Report(memberctx.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
+		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
 		awaitEvent(11)
 		r.Abort(tenure.ErrCheckpointConflict)
 		(<-runs).Mark(progressAt(11))
@@ -127,14 +112,14 @@ func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
-		r.Report(memberctx.Trouble{Failures: 1, Err: errBroken})
+		r.Report(driver.Trouble{Failures: 1, Err: errBroken})
 		require.NoError(t, r.Checkpoint(progressAt(1)), "as for a skipped event")
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 		require.ErrorIs(t, a.Ready(), errBroken)
 		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
 		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
-		r.Report(memberctx.Trouble{Failures: 5, Err: errBroken, Move: true})
+		r.Report(driver.Trouble{Failures: 5, Err: errBroken, Move: true})
 		f.awaitOwned("b", 1)
 	})
 }
@@ -175,14 +160,14 @@ func TestFinishDuringAnOutage(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		client, link := f.simulated.Client()
 		runs := 0
-		m := f.makeWith(client, "a", Fixed(f.ids...), func(ctx context.Context, _ *Partition) error {
+		m := f.makeWith(client, "a", Fixed(f.ids...), nil, handleWith(func(_ context.Context, run driver.Run) error {
 			runs++
 			link.Cut(etcdsim.ToServer)
-			memberctx.RunOf(ctx).Mark(progressAt(7))
-			memberctx.RunOf(ctx).Finish()
+			run.Mark(progressAt(7))
+			run.Finish()
 			return nil
-		})
-		m.client.Exhausted = func(context.Context, *groups.Store) (bool, error) { return true, nil }
+		}))
+		m.options.Driver.Exhausted = func(context.Context, *groups.Store) (bool, error) { return true, nil }
 		m.run()
 		f.awaitBalanced(1)
 		f.awaitEmpty()

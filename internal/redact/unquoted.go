@@ -1,4 +1,4 @@
-package memberctx
+package redact
 
 // Unquoted returns an error that wraps cause but has a constant text. Use it for probe responses, which are often
 // public, because the errors of handlers and sources may contain secrets.

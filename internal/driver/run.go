@@ -1,9 +1,4 @@
-// Package memberctx is package balancer's internal API for its clients within the module: packages consumer and job,
-// and the command.
-//
-// They create a member with balancer.New, like any program. Everything else is passed in contexts: a [Client] in the
-// context of Member.Run, and a [Run] in the context of each handler.
-package memberctx
+package driver
 
 import (
 	"context"
@@ -13,37 +8,15 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Client changes how a member runs. Ordinary programs get the zero value.
-type Client struct {
-	// Store is the member's store, which Member.Run closes. If it is nil, Member.Run creates one.
-	Store *etcdstore.Store
-
-	// Command is published in the member's records, see [groups.Member].Command.
-	Command string
-
-	// HandlesAhead means that the handler skips the events in [Progress].Ahead. Otherwise the member removes that list
-	// from the checkpoint before it starts the handler.
-	HandlesAhead bool
-
-	// ReportsTrouble means that the handler retries its own work. The member then applies no stall limit, and the
-	// handler counts as working only while it reports no failures.
-	ReportsTrouble bool
-
-	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing
-	// left to assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns
-	// nil.
-	Exhausted func(ctx context.Context, records *groups.Store) (bool, error)
-}
-
-// Run is one run of a handler, under one ownership. The handler uses either this or its balancer.Partition to write
-// checkpoints, not both.
+// Run is one run of [Config].Handle, under one ownership. Package balancer implements it with its type handlerRun.
 //
 //nolint:interfacebloat // It is all that one type of package balancer offers to the packages above it.
 type Run interface {
+	ID() string
+	FencingToken() int64
 	Ownership() tenure.Ownership
 	Owned() context.Context
 	Remaining() time.Duration // how long the lease can still be trusted
@@ -73,7 +46,7 @@ type Run interface {
 	// Behind reports whether a checkpoint has been waiting for etcd for a whole checkpoint interval.
 	Behind() bool
 
-	// Report replaces the previous report of failures that the client retries internally.
+	// Report replaces the previous report of failures that the driver retries internally.
 	Report(trouble Trouble)
 
 	// Time reports a call of user code while it is slow, until end is called, even after Owned is canceled.
@@ -136,41 +109,3 @@ type Timed struct {
 // SlowAfter returns the duration after which a call is slow. The drain timeout indicates how long a program expects its
 // calls to take. The minimum is one second, because records count whole seconds.
 func SlowAfter(drainTimeout time.Duration) time.Duration { return max(drainTimeout/2, time.Second) }
-
-type (
-	clientKey  struct{}
-	runKey     struct{}
-	recordsKey struct{}
-)
-
-// WithClient returns a context for Member.Run. The member does not pass the client on to its handlers and its source.
-func WithClient(ctx context.Context, c Client) context.Context {
-	return context.WithValue(ctx, clientKey{}, c)
-}
-
-// ClientOf returns the context's client, or the zero value.
-func ClientOf(ctx context.Context) Client {
-	c, _ := ctx.Value(clientKey{}).(Client)
-	return c
-}
-
-// WithRun returns a context for a handler.
-func WithRun(ctx context.Context, r Run) context.Context { return context.WithValue(ctx, runKey{}, r) }
-
-// RunOf returns the run of a handler's context, of [Run].Owned, or of a context derived from either. It returns nil for
-// other contexts.
-func RunOf(ctx context.Context) Run { //nolint:ireturn // Package balancer implements it.
-	r, _ := ctx.Value(runKey{}).(Run)
-	return r
-}
-
-// WithRecords returns a context for a source.
-func WithRecords(ctx context.Context, records *groups.Store) context.Context {
-	return context.WithValue(ctx, recordsKey{}, records)
-}
-
-// RecordsOf returns the member's store if ctx was passed to a source, and nil otherwise.
-func RecordsOf(ctx context.Context) *groups.Store {
-	records, _ := ctx.Value(recordsKey{}).(*groups.Store)
-	return records
-}

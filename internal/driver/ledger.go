@@ -1,4 +1,4 @@
-package memberctx
+package driver
 
 import (
 	"errors"

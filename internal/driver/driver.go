@@ -1,0 +1,67 @@
+// Package driver is how this module's packages drive a member: consumer and job, which retry their own work, and the
+// command, which creates the member's store.
+//
+// They create a member with balancer.New, like any program, and set balancer.Options.Driver to a [Config]. A driver
+// that replaces the handler gets a [Run] for each ownership.
+package driver
+
+import (
+	"context"
+	"time"
+
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/liveness"
+)
+
+// Defaults of balancer.Options that drivers need too.
+const (
+	DefaultCheckpointInterval = 5 * time.Second
+	DefaultDrainTimeout       = 25 * time.Second
+)
+
+// Config changes how a member runs. Ordinary programs get the zero value.
+//
+// The command sets the first group of fields. A consumer or a job copies that Config, and adds the second.
+type Config struct {
+	// Store is the member's store, which Member.Run closes. If it is nil, Member.Run creates one.
+	Store *etcdstore.Store
+
+	// Lock shows that the process is alive, and the caller releases it. If it is nil, Member.Run acquires one.
+	Lock *liveness.Lock
+
+	// Command is published in the member's records, see [groups.Member].Command.
+	Command string
+
+	// BatchLimit returns the maximum size of a consumer's next batch. It is called under the partition's lock, so it
+	// must not block. "tenure consume" sets it, because it cannot know in advance how many events its reader accepts
+	// within the drain timeout.
+	BatchLimit func(partition string) int
+
+	// Partitions replaces the member's balancer.Source, and follows the same rules.
+	Partitions func(ctx context.Context, records *groups.Store) ([]string, error)
+
+	// Handle replaces the member's balancer.Handler, and follows the same rules.
+	Handle func(ctx context.Context, run Run) error
+
+	// HandlesAhead means that the handler skips the events in [Progress].Ahead. Otherwise the member removes that list
+	// from the checkpoint before it starts the handler.
+	HandlesAhead bool
+
+	// ReportsTrouble means that the handler retries its own work. The member then applies no stall limit, and the
+	// handler counts as working only while it reports no failures.
+	ReportsTrouble bool
+
+	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing
+	// left to assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns
+	// nil.
+	Exhausted func(ctx context.Context, records *groups.Store) (bool, error)
+}
+
+// Copy returns a copy that the caller can change. c may be nil.
+func (c *Config) Copy() *Config {
+	if c == nil {
+		return new(Config)
+	}
+	return new(*c)
+}
