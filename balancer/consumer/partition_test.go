@@ -88,3 +88,14 @@ func TestPartition_WorksWithoutAConsumer(t *testing.T) {
 	partition.FailConsumer(errBroken)
 	require.False(t, partition.HasOutsideOwners())
 }
+
+type rejectedStream struct{ stream }
+
+func (rejectedStream) Alive(context.Context) error { return errBroken }
+
+func TestAlive_AsksTheStream(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		p := w.start(rejectedStream{backlog(1)}, consumer.Batch(1, 0, w.record), options{})
+		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
+	})
+}

@@ -10,7 +10,6 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/hubclient"
 )
@@ -39,7 +38,7 @@ type link struct {
 	accepted *time.Timer // nil once the link has delivered an event
 }
 
-func (r *reader) openLink(ctx context.Context) (*link, error) {
+func (r *reader) openLink() (*link, error) {
 	group, level := r.Group(), r.ownerLevel()
 	l := &link{
 		reader: r, sdk: r.client.SDK(),
@@ -53,7 +52,7 @@ func (r *reader) openLink(ctx context.Context) (*link, error) {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
 	r.partition.Logger().Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
-	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { authfail.Of(ctx).Accepted(l.purpose) })
+	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { r.client.AuthFailures.Accepted(l.purpose) })
 	return l, nil
 }
 

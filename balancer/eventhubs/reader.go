@@ -61,7 +61,7 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 // receive waits for events.
 func (r *reader) receive(ctx context.Context, limit int) (err error) {
 	if r.link == nil {
-		if r.link, err = r.openLink(ctx); err != nil {
+		if r.link, err = r.openLink(); err != nil {
 			return err
 		}
 	}

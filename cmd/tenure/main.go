@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/blocking"
 )
 
@@ -58,9 +57,10 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
 	a := &app{stdout: stdout, stderr: stderr, lookup: lookup, log: zap.NewNop()}
+	a.etcd.AuthFailures = &a.authFailures
 	root := a.rootCommand()
 	root.SetArgs(args)
-	err := root.ExecuteContext(authfail.With(ctx, new(authfail.Log)))
+	err := root.ExecuteContext(ctx)
 	switch {
 	case err == nil:
 		return exitOK

@@ -107,6 +107,7 @@ func isLoopback(address string) bool {
 }
 
 func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
+	f.secrets.AuthFailures = &a.authFailures
 	if f.secrets.Hub, err = hubconn.FindCredentials("", a.lookup.get, a.log); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/connect"
 )
 
@@ -72,6 +73,9 @@ type app struct {
 	lookup         lookupEnv
 	log            *zap.Logger
 	serves         bool // the command runs until a signal stops it or its job is done
+
+	// authFailures has the refusals of etcd and Event Hubs, for /healthz.
+	authFailures authfail.Log
 
 	// The values of global flags.
 	etcd      cluster.Settings

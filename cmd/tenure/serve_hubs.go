@@ -10,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubrules"
 )
 
@@ -19,8 +20,9 @@ const hubTimeout = 5 * time.Second
 // hubClients queries the event hubs of the groups that "tenure serve" serves. Its clients stay connected until the
 // process exits.
 type hubClients struct {
-	from hubconn.Credentials // may have no connection string
-	log  *zap.Logger
+	from         hubconn.Credentials // may have no connection string
+	authFailures *authfail.Log
+	log          *zap.Logger
 
 	mu      sync.Mutex
 	clients map[tenure.Group]*hubconn.Client // by namespace and event hub; nil after an error, which is logged once
@@ -37,7 +39,7 @@ func (h *hubClients) client(group tenure.Group) *hubconn.Client {
 	client, found := h.clients[hub]
 	if !found {
 		var err error
-		if client, err = h.from.Open(group, ""); err != nil {
+		if client, err = h.from.Open(group, "", h.authFailures); err != nil {
 			h.log.Warn("connection string is for another event hub, checkpoints will lack the hub's creation time",
 				zap.String("namespace", group.Namespace), zap.String("event_hub", group.Stream))
 		}

@@ -13,7 +13,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/connect"
 	"github.com/tenure-go/tenure/internal/loglimit"
@@ -54,10 +53,9 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
-	failures := new(authfail.Log) // Written by the connection's monitor, and read by the members' liveness checks.
 	settings.Prefix = defaults.Prefix
-	settings.Values = authfail.With(clientdefaults.With(context.Background(), defaults), failures)
-	connection, err := connect.Open(authfail.With(ctx, failures), settings, loglimit.New(filled.Logger))
+	settings.Values = clientdefaults.With(context.Background(), defaults)
+	connection, err := connect.Open(ctx, settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
 	}

@@ -269,10 +269,12 @@ func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, member.Alive(t.Context()))
 	expired := errors.New("the certificate has expired")
+	reporter, ok := etcd.Auth.(authfail.Reporter)
+	require.True(t, ok)
 	synctest.Test(t, func(*testing.T) {
-		authfail.Of(etcd.Ctx()).Refused("TLS", expired)
+		reporter.AuthFailures().Refused("TLS", expired)
 		<-time.After(authfail.Limit)
-		authfail.Of(etcd.Ctx()).Refused("TLS", expired)
+		reporter.AuthFailures().Refused("TLS", expired)
 	})
 	require.ErrorIs(t, member.Alive(t.Context()), expired)
 }

@@ -2,22 +2,18 @@
 // failure, called a refusal here, is a server's rejection of a certificate, password, key or permission, which an
 // operator must fix. An unreachable server does not count.
 //
-// A process carries a [Log] in its context. Clients report each outcome to it, with an actionable error for a refusal:
-//
-//	authfail.Of(ctx).Refused("reading Event Hubs", err)
-//	authfail.Of(ctx).Accepted("reading Event Hubs")
-//
-// Health checks call [Log.Err].
+// Each client reports its outcomes to a [Log], with an actionable error for a refusal. Health checks call [Log.Err].
 package authfail
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // Limit is how long consecutive refusals must span before a process is unhealthy. It leaves time for a password
@@ -73,15 +69,16 @@ func (l *Log) Err() error {
 	return errors.Join(errs...)
 }
 
-type key struct{}
+// Reporter is the Auth of an etcd client from package connect, which monitors the connection.
+type Reporter interface {
+	AuthFailures() *Log
+}
 
-// With returns a context that carries a log.
-func With(ctx context.Context, l *Log) context.Context { return context.WithValue(ctx, key{}, l) }
-
-// Of returns the log that ctx carries, or a new one if it carries none.
-func Of(ctx context.Context) *Log {
-	if l, ok := ctx.Value(key{}).(*Log); ok {
-		return l
+// ClientErr is [Log.Err] for an etcd client's connection. If etcd rejects a certificate, requests merely time out, so
+// only the connection's monitor knows the reason. It returns nil for a client that a program has created itself.
+func ClientErr(client *clientv3.Client) error {
+	if reporter, ok := client.Auth.(Reporter); ok {
+		return reporter.AuthFailures().Err()
 	}
-	return new(Log)
+	return nil
 }

@@ -38,13 +38,3 @@ func TestOnlyRefusalsCount(t *testing.T) {
 		require.NoError(t, log.Err(), "the time starts again after an accepted request")
 	})
 }
-
-func TestContextsCarryTheLog(t *testing.T) {
-	t.Parallel()
-	none := authfail.Of(t.Context())
-	none.Refused("the lease", errors.New("no"))
-	none.Accepted("the lease")
-	require.NoError(t, none.Err())
-	var log authfail.Log
-	require.Same(t, &log, authfail.Of(authfail.With(t.Context(), &log)))
-}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/reload"
 	"github.com/tenure-go/tenure/lease"
@@ -63,6 +64,8 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 	if err := settings.check(); err != nil {
 		return nil, err
 	}
+	settings.AuthFailures = cmp.Or(settings.AuthFailures, new(authfail.Log))
+
 	for {
 		c := &Connection{settings: settings, log: log}
 		err := c.connect(ctx)
@@ -123,7 +126,7 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 	})
 	stop()
 	if err == nil {
-		c.Client.Auth = &authenticator{Auth: c.Client.Auth, password: password}
+		c.Client.Auth = &authenticator{Auth: c.Client.Auth, password: password, failures: c.settings.AuthFailures}
 		err = c.verify(bounded)
 	} else {
 		end()
@@ -175,7 +178,11 @@ type authenticator struct {
 	clientv3.Auth
 
 	password func() string
+	failures *authfail.Log
 }
+
+// AuthFailures implements [authfail.Reporter].
+func (a *authenticator) AuthFailures() *authfail.Log { return a.failures }
 
 // Authenticate implements [clientv3.Auth]. The client calls it when it needs a token.
 func (a *authenticator) Authenticate(ctx context.Context, user, _ string) (*clientv3.AuthenticateResponse, error) {

@@ -8,8 +8,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
-
-	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 const (
@@ -18,7 +16,7 @@ const (
 	endpointInterval = 5 * time.Minute  // between checks of the configured endpoints
 )
 
-// refusalSubject names the connection in the process's [authfail.Log].
+// refusalSubject names the connection in [Settings].AuthFailures.
 const refusalSubject = "the connection to etcd"
 
 // nodes keeps the client's endpoints in sync with the etcd cluster's nodes.
@@ -50,17 +48,17 @@ func (m *nodes) monitor(ctx context.Context) {
 	}
 }
 
-// checkRefusal checks whether etcd rejects this process, and reports the result to the [authfail.Log].
+// checkRefusal checks whether etcd rejects this process, and reports the result to [Settings].AuthFailures.
 func (m *nodes) checkRefusal(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err := m.read(bounded)
 	if err == nil {
-		authfail.Of(ctx).Accepted(refusalSubject)
+		m.settings.AuthFailures.Accepted(refusalSubject)
 		return
 	}
 	if _, refused := m.diagnose(ctx, err); refused != nil && ctx.Err() == nil {
-		authfail.Of(ctx).Refused(refusalSubject, refused)
+		m.settings.AuthFailures.Refused(refusalSubject, refused)
 		m.log.Warn("etcd refuses this process (will retry)", zap.Error(refused))
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 // Settings configure the connection to etcd.
@@ -38,6 +40,9 @@ type Settings struct {
 
 	// FromVariables makes errors name environment variables instead of flags.
 	FromVariables bool
+
+	// AuthFailures receives etcd's refusals of the connection. Defaults to a new log, see [authfail.ClientErr].
+	AuthFailures *authfail.Log
 
 	// Values supplies the values of the client's context, and must never be canceled. Defaults to none.
 	Values context.Context

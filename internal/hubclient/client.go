@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/trim"
@@ -27,6 +28,10 @@ import (
 // at an event with a .NET decimal or char. Producers in other languages send such events. This client delivers these
 // values as text.
 type Client struct {
+	// AuthFailures receives Event Hubs' refusals of the client's credentials. It is never nil. To share one log among
+	// clients, replace it before the client is used.
+	AuthFailures *authfail.Log
+
 	group     tenure.Group
 	transport *transport
 	cache     cache
@@ -119,7 +124,8 @@ func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, cons
 	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
 		group: hubrules.Fold(group), transport: to, cache: cache{querying: semaphore.NewWeighted(1)},
-		credentials: "the Azure identity",
+		credentials:  "the Azure identity",
+		AuthFailures: new(authfail.Log),
 	}
 	c.current.Store(client)
 	return c

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
-
-	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 // LinkAcceptedAfter is how long a link must stay open without an event to count as accepted. Event Hubs rejects a link
@@ -40,7 +38,7 @@ func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerCl
 		used := c.SDK()
 		err := request(used)
 		if err == nil {
-			authfail.Of(ctx).Accepted(what)
+			c.AuthFailures.Accepted(what)
 			return nil
 		}
 		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
@@ -61,12 +59,12 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, wh
 		}
 		if fileErr := c.reloadClient(); fileErr != nil {
 			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
-			authfail.Of(ctx).Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
+			c.AuthFailures.Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
 			return fmt.Errorf("%w: %w", remedy, err)
 		}
 		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
 	}
-	authfail.Of(ctx).Accepted(what)
+	c.AuthFailures.Accepted(what)
 	return ErrRenewed
 }
 

@@ -31,8 +31,8 @@ func TestRefusedKey(t *testing.T) {
 	client, err := NewClientFromFile(file, "orders", "billing", nil)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
-		log := new(authfail.Log)
-		ctx := authfail.With(t.Context(), log)
+		log := client.AuthFailures
+		ctx := t.Context()
 		for text, words := range map[string]string{
 			namespace + "b2xk":                      "write a connection string with the Listen right",
 			namespace + "b2xk;EntityPath=other":     "of another event hub",

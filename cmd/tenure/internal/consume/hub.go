@@ -52,7 +52,7 @@ func OpenHub(file string, r Request) (*Client, error) {
 		// Positions are the same in every consumer group, and in the group's own, only a partition's owner can read it.
 		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
-	client, err := credentials.Open(r.Group, r.OwnerID)
+	client, err := credentials.Open(r.Group, r.OwnerID, nil)
 	if err != nil {
 		return nil, err
 	}

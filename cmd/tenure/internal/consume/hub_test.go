@@ -24,7 +24,7 @@ func openOrders(t *testing.T, connectionString string) *Client {
 	t.Helper()
 
 	group := tenure.Group{Stream: "orders", Name: "billing"}
-	client, err := hubconn.Credentials{ConnectionString: connectionString}.Open(group, "")
+	client, err := hubconn.Credentials{ConnectionString: connectionString}.Open(group, "", nil)
 	require.NoError(t, err)
 
 	return &Client{Client: client, log: zap.NewNop()}

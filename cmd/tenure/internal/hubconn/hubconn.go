@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/trim"
@@ -73,7 +74,17 @@ type Client struct {
 
 // Open returns a client for a group's event hub, without connecting. The namespace defaults to the connection
 // string's. Invalid settings are reported as a [problem.Error].
-func (c Credentials) Open(group tenure.Group, ownerID string) (*Client, error) {
+//
+// If authFailures is not nil, it receives the hub's refusals of the client. Streams report theirs to their consumer.
+func (c Credentials) Open(group tenure.Group, ownerID string, authFailures *authfail.Log) (*Client, error) {
+	client, err := c.open(group, ownerID)
+	if err == nil && authFailures != nil {
+		client.AuthFailures = authFailures
+	}
+	return client, err
+}
+
+func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
 	namespace := group.Namespace
 	if c.ConnectionString == "" {

@@ -52,7 +52,7 @@ func TestOpen_ChecksCredentialsAgainstTheGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "")
+			_, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "", nil)
 			require.ErrorContains(t, err, test.words)
 			require.Equal(t, problem.Usage, problem.KindOf(err))
 			require.NotContains(t, err.Error(), secret)
@@ -70,7 +70,7 @@ func TestOpen_ChecksCredentialsAgainstTheGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			client, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "me")
+			client, err := Credentials{ConnectionString: test.connectionString}.Open(test.group, "me", nil)
 			require.NoError(t, err)
 			require.Equal(t, hubGroup("ns.servicebus.windows.net", "orders"), client.Group())
 			require.Equal(t, "me", client.InstanceID())
@@ -90,7 +90,7 @@ func TestOpen_CompletesTheEndpoint(t *testing.T) {
 		"Endpoint=sb://localhost:7000;SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true": "localhost:7000",
 		"Endpoint=sb://[::1];SharedAccessKeyName=n;SharedAccessKey=k;UseDevelopmentEmulator=true":          "[::1]:5672",
 	} {
-		client, err := Credentials{ConnectionString: connectionString}.Open(hubGroup("", "orders"), "")
+		client, err := Credentials{ConnectionString: connectionString}.Open(hubGroup("", "orders"), "", nil)
 		require.NoError(t, err)
 		require.Equal(t, address, client.Endpoint)
 	}

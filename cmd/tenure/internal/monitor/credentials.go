@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -25,6 +26,9 @@ type Secrets struct {
 
 	// Identity enables this machine's Azure identity for hubs without a connection string.
 	Identity bool
+
+	// AuthFailures optionally receives the refusals of all event hubs.
+	AuthFailures *authfail.Log
 }
 
 // Any reports whether there are any credentials.
@@ -42,7 +46,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	}
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
-			if client, err := hub.Open(group, ""); err == nil { // It is for the group's hub.
+			if client, err := hub.Open(group, "", s.AuthFailures); err == nil { // It is for the group's hub.
 				return client, nil
 			}
 		}
@@ -55,7 +59,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		return nil, fmt.Errorf("%s is not an Event Hubs namespace, and must not receive an Azure identity token",
 			group.Namespace)
 	}
-	client, err := hubconn.Credentials{}.Open(group, "")
+	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
 	if err != nil {
 		return nil, err // not client, which would be a nil pointer in an interface
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
+	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
@@ -80,7 +81,7 @@ func TestTimeouts(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				listener := &memoryListener{waiting: make(chan net.Conn)}
-				server := serve(t.Context(), listener, Access{}, zap.NewNop())
+				server := serve(t.Context(), listener, Access{}, new(authfail.Log), zap.NewNop())
 				defer server.Close()
 				ours, theirs := net.Pipe()
 				var sending sync.WaitGroup
@@ -110,7 +111,7 @@ func TestTimeouts(t *testing.T) {
 // Probes get a response while other clients hold many connections open.
 func TestSilentClientsDoNotBlockProbes(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "127.0.0.1:0", Access{}, zap.NewNop())
+	server, err := Listen(t.Context(), "127.0.0.1:0", Access{}, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry()})

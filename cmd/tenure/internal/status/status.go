@@ -81,21 +81,25 @@ type Access struct {
 	Hosts []string
 }
 
-// Listen starts a server on an address, such as localhost:9090 or :9090. Besides [Source].Alive, /healthz checks the
-// [authfail.Log] of ctx.
-func Listen(ctx context.Context, address string, access Access, log *zap.Logger) (*Server, error) {
+// Listen starts a server on an address, such as localhost:9090 or :9090. Besides [Source].Alive, /healthz checks
+// authFailures.
+func Listen(
+	ctx context.Context, address string, access Access, authFailures *authfail.Log, log *zap.Logger,
+) (*Server, error) {
 	var config net.ListenConfig
 	listener, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
-	return serve(ctx, listener, access, log), nil
+	return serve(ctx, listener, access, authFailures, log), nil
 }
 
-func serve(ctx context.Context, listener net.Listener, access Access, log *zap.Logger) *Server {
+func serve(
+	ctx context.Context, listener net.Listener, access Access, authFailures *authfail.Log, log *zap.Logger,
+) *Server {
 	s := &Server{
 		url: "http://" + listener.Addr().String(), registry: prometheus.NewRegistry(), served: make(chan struct{}),
-		authFailures: authfail.Of(ctx),
+		authFailures: authFailures,
 	}
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),
