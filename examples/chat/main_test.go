@@ -53,6 +53,7 @@ type message struct {
 // service is the servers, and the clients behind a load balancer.
 type service struct {
 	t         *testing.T
+	prefix    string // unique, so that a repeated test starts with new rooms
 	processes map[string]*child.Process
 
 	mu        sync.Mutex
@@ -100,7 +101,9 @@ func (s *service) await(what string, holds func() bool) {
 func (s *service) start(name string) {
 	s.t.Helper()
 	command := exec.Command(os.Args[0], name, "0")
-	command.Env = []string{asServer + "=yes", "TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ",")}
+	command.Env = []string{
+		asServer + "=yes", "TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ","), "TENURE_PREFIX=" + s.prefix,
+	}
 	stdout, err := command.StdoutPipe()
 	require.NoError(s.t, err)
 	stderr, err := command.StderrPipe()
@@ -237,6 +240,7 @@ func (s *service) numbersOf(messages *[]message) map[string][]int {
 func TestChat_KeepsItsGuaranteesThroughHandoversAndCrashes(t *testing.T) {
 	s := &service{
 		t: t, processes: make(map[string]*child.Process), changed: make(chan struct{}), addresses: make(map[string]string),
+		prefix: fmt.Sprint("/chat/", rand.Uint64()),
 	}
 	servers := []string{"a", "b", "c"}
 
