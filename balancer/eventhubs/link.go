@@ -51,7 +51,8 @@ func (r *reader) openLink() (*link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
-	r.partition.Logger().Debug("opening the link", zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
+	r.partition.Logger().Debug("opening the link",
+		zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
 	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { r.client.AuthFailures.Accepted(l.purpose) })
 	return l, nil
 }

@@ -28,6 +28,8 @@ func Interruptible(do func(ctx context.Context, part Part, call *Call) (done boo
 
 // Call connects one call of an [Interruptible] function to its part. It is safe for concurrent use, and valid until the
 // function returns.
+//
+// Only a job can create a Call. To test the work without one, pass the Call on as an interface of your own.
 type Call struct {
 	run      *partRun
 	returned atomic.Bool

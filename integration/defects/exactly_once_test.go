@@ -22,7 +22,7 @@ func exactlyOnce() []Defect {
 			`!isStated && (code`, `(isStated || true) && (code`,
 		), Finder{recorder, "TestStep_MistakesInSQLCount"}},
 		{"A job retries a missing column forever", in("steps.go",
-			`l.db.retry(waiting, causeInJob,`, `l.db.retry(waiting, causeOf,`,
+			`l.part.Logger(), causeInJob,`, `l.part.Logger(), causeOf,`,
 		), Finder{recorder, "TestStep_MistakesInSQLCount"}},
 		{"A value that pgx cannot encode is mistaken for a lost connection", in("transaction.go",
 			`case isUnencodable(err), isUnencodable(failure):`, `case false:`,
