@@ -54,7 +54,6 @@ linters:
             - "**/balancer/internal/*/*.go"
             - "**/internal/groups/*.go"
             - "**/lease/*.go"
-            - "**/internal/processorstore/*.go" # the command uses it without the Azure SDK
             - "**/internal/record/*.go"
             - "**/internal/session/*.go"
             - "**/internal/txn/*.go"

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/internal/build"
-	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
@@ -71,7 +71,7 @@ func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
 		p := processtest.StartWith(t, newClient, nil)
 		mu.Lock()
 		defer mu.Unlock()
-		store := processorstore.New(p.Store, nil)
+		store := etcdstore.NewProcessorStore(p.Store, nil)
 		processes[store] = p
 		return store
 	}

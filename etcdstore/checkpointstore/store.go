@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -45,7 +44,7 @@ type Options struct {
 // CheckpointStore is an [azeventhubs.CheckpointStore] backed by etcd. It is safe for concurrent use.
 type CheckpointStore struct {
 	store     *etcdstore.Store
-	processor *processorstore.Store
+	processor *etcdstore.ProcessorStore
 }
 
 var _ azeventhubs.CheckpointStore = (*CheckpointStore)(nil)
@@ -73,12 +72,12 @@ func (c *CheckpointStore) Close(ctx context.Context) error {
 }
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
-	of := &processorstore.Options{UnfencedCheckpoints: options.UnfencedCheckpoints, Host: identity.Host()}
+	of := &etcdstore.ProcessorOptions{UnfencedCheckpoints: options.UnfencedCheckpoints, Host: identity.Host()}
 	if options.Stream != nil {
 		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
 	}
 
-	return &CheckpointStore{store: store, processor: processorstore.New(store, of)}
+	return &CheckpointStore{store: store, processor: etcdstore.NewProcessorStore(store, of)}
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input

@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/etcdstore"
 )
 
 // session is a client of "tenure serve". It is written to use little CPU, so that it does not starve the server.
@@ -183,7 +183,7 @@ func (w *environment) served(t *testing.T, callers, sessions int, turn time.Dura
 	for i := range claims {
 		claims[i] = tenure.Ownership{Group: group, PartitionID: strconv.Itoa(i), OwnerID: "consumer-0"}
 	}
-	processor := processorstore.New(w.store.Owners(), nil)
+	processor := etcdstore.NewProcessorStore(w.store.Owners(), nil)
 	won, err := processor.ClaimOwnership(t.Context(), claims)
 	require.NoError(t, err)
 	direct := func(ctx context.Context, caller int, n int64) error {

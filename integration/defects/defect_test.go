@@ -73,7 +73,7 @@ func All() []Defect {
 			edit("etcdstore", "claim.go", ` && k.owner.lastWrites == 0`, ``),
 		}, Finder{"etcdstore", "TestNothingOvertakesTheLastCheckpoint"}},
 		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
-			edit("internal/processorstore", "resume.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
+			edit("etcdstore", "processor_resume.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
 		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
 		{"A claim with an unknown outcome is not checked for having replaced a record", []build.Edit{
 			edit("etcdstore", "claim.go", `	if result.Repeated && (result.Err != nil || `,

@@ -4,28 +4,28 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 
 // gateway returns the defects of the Blob gateway, and of the listings that it shares with the JSON-RPC protocol.
 func gateway() []Defect {
-	const serve, store = "cmd/tenure/internal/serve", "internal/processorstore"
+	const serve, store = "cmd/tenure/internal/serve", "etcdstore"
 	return []Defect{
 		{"The gateway lets a program without a claim move a checkpoint back", []build.Edit{
-			edit(store, "checkpoint.go", `if p.options.ForwardOnly && isBefore(`, `if false && isBefore(`),
+			edit(store, "processor_checkpoint.go", `if p.options.ForwardOnly && isBefore(`, `if false && isBefore(`),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
 		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
-			edit(store, "checkpoint.go", ` || p.options.UnknownReaders || `, ` || `),
+			edit(store, "processor_checkpoint.go", ` || p.options.UnknownReaders || `, ` || `),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
-			edit(store, "fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
+			edit(store, "processor_fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A listing lets a reader from before a reset undo it", []build.Edit{
-			edit(store, "fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
+			edit(store, "processor_fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
-			edit(store, "fence.go", `reading, recreated, reading, starting}`, `reading, recreated, reading, reading}`),
+			edit(store, "processor_fence.go", `reading, recreated, reading, starting}`, `reading, recreated, reading, reading}`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"Another owner's checkpoint sets no floor", []build.Edit{
-			edit(store, "fence.go", `if as == foundOwners {`, `if false {`),
+			edit(store, "processor_fence.go", `if as == foundOwners {`, `if false {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A hung owner's partitions never expire for the others", []build.Edit{
-			edit(store, "renewal.go", `age := ages[claimID{o.PartitionID, o.ETag}]`, `age := time.Duration(0)`),
+			edit(store, "processor_renewal.go", `age := ages[claimID{o.PartitionID, o.ETag}]`, `age := time.Duration(0)`),
 		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
 			edit(serve, "gateway.go", `response = blobRejected("%s", response.Message)`, ``),
@@ -40,7 +40,7 @@ func gateway() []Defect {
 			edit(serve, "blob_client.go", `time.Now().Add(c.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGatewayOutlastsAnOutage"}},
 		{"The claim that reopens a partition keeps its etag", []build.Edit{
-			edit(store, "ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
+			edit(store, "processor_ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
 		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && e.Processor && `, `excess > 0 && `),

@@ -54,7 +54,7 @@ type FullClaim interface {
 }
 
 // Origin describes the records that a claim has found. The readers of the Event Hubs SDKs outlive their claims, so
-// package processorstore needs it to relate one claim to the next.
+// etcdstore.ProcessorStore needs it to relate one claim to the next.
 type Origin struct {
 	// Replaced is the ModRevision of the ownership that the claim has replaced, or 0 if there was none or it is unknown.
 	Replaced int64

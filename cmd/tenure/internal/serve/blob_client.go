@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/processorstore"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/lease"
@@ -248,7 +248,7 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 	blobs := make([]blob, 0, len(l.entries))
 	for _, o := range l.sorted() {
 		if o.OwnerID == "" {
-			o.LastModifiedTime = l.at.Add(-processorstore.ExpiredAge)
+			o.LastModifiedTime = l.at.Add(-etcdstore.ExpiredAge)
 		}
 		blobs = append(blobs, ownershipBlob(*o, o.LastModifiedTime))
 	}

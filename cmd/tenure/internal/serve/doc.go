@@ -3,11 +3,11 @@
 // (docs/blob-gateway.md).
 //
 // Both protocols are adapters for the same [client], which represents one client process. It holds a lease and a
-// [processorstore.Store] on that lease, as a Go program would. The store remembers which partitions the process has
+// [etcdstore.ProcessorStore] on that lease, as a Go program would. The store remembers which partitions the process has
 // claimed, and rejects checkpoints for others. Closing the client revokes the lease, which releases its partitions.
 //
 //	JSON lines ──▶ session ──▶ rpcClient ───┐
-//	                           (resume)     ├──▶ client ──▶ processorstore.Store, lease.Keeper
+//	                           (resume)     ├──▶ client ──▶ etcdstore.ProcessorStore, lease.Keeper
 //	HTTP ────────▶ gateway ──▶ blobClient ──┘    (excess)
 //	                           (offers)
 //

@@ -19,8 +19,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/processorstore"
 )
 
 const (
@@ -235,7 +235,7 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 		return c, nil
 	}
 	info := clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID}
-	opened, err := g.server.openClient(ctx, info, processorstore.Options{
+	opened, err := g.server.openClient(ctx, info, etcdstore.ProcessorOptions{
 		NeedsOffset:     !of.startsWithoutOffset,
 		ForwardOnly:     true,
 		UnknownReaders:  g.options.IsSidecar,

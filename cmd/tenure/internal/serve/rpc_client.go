@@ -8,8 +8,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -34,7 +34,7 @@ type previousOwnership struct {
 }
 
 func (s *Server) openRPCClient(ctx context.Context, hello *helloParams) (*rpcClient, error) {
-	c, err := s.openClient(ctx, hello.Client, processorstore.Options{
+	c, err := s.openClient(ctx, hello.Client, etcdstore.ProcessorOptions{
 		NeedsOffset:     hello.NeedsOffset,
 		PreviousSession: hello.PreviousSession,
 		ExpireSkipped:   true,

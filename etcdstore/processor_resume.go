@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"cmp"
@@ -7,7 +7,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
@@ -16,7 +15,7 @@ import (
 // latest ownerships that the earlier store returned, with an empty OwnerID for any that were lost or relinquished. Then
 // claim the others with their ETags. If another owner or a tool has written in the meantime, the store rejects these
 // readers' checkpoints as the earlier store would have. It cannot detect a deleted checkpoint.
-func (p *Store) Resume(previous ...tenure.Ownership) {
+func (p *ProcessorStore) Resume(previous ...tenure.Ownership) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -26,7 +25,7 @@ func (p *Store) Resume(previous ...tenure.Ownership) {
 }
 
 // firstFence returns the fence for the store's first claim of a partition. etag is what the Processor passed to it.
-func (p *Store) firstFence(ctx context.Context, claim *etcdstore.Claim, etag string) fence {
+func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag string) fence {
 	at := partitionOf(claim.Record())
 	found := startOf(claim)
 
@@ -84,8 +83,8 @@ func (p *Store) firstFence(ctx context.Context, claim *etcdstore.Claim, etag str
 
 // positionAt returns a partition's checkpoint as of a revision, or zero if it had none. It returns fallback if etcd no
 // longer has that revision.
-func (p *Store) positionAt(
-	ctx context.Context, at partition, revision int64, fallback tenure.Position,
+func (p *ProcessorStore) positionAt(
+	ctx context.Context, at partitionKey, revision int64, fallback tenure.Position,
 ) tenure.Position {
 	key := p.session.Keys.Key(at.group, record.KindCheckpoint, at.id)
 	response, err := p.session.Txn.Get(ctx, key, clientv3.WithRev(revision))

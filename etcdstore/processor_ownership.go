@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"context"
@@ -12,17 +12,16 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// ownership is the process's current or former ownership of a partition.
-type ownership struct {
+// processorOwnership is the process's current or former ownership of a partition.
+type processorOwnership struct {
 	// claim is the latest one, and may have ended. After a lost lease or a conflict, the store claims the partition again
 	// without telling the Processor, so returned may be older.
-	claim    *etcdstore.Claim
+	claim    *Claim
 	returned int64 // the ETag that the Processor's own latest claim returned
 
 	isGone bool // it was released, or lost while the claim had already ended with its lease
@@ -37,7 +36,7 @@ type ownership struct {
 
 // isKept reports whether the process owns the partition, as far as it knows. That includes a claim that has ended with
 // its lease, because the store then reclaims the partition.
-func (o *ownership) isKept() bool {
+func (o *processorOwnership) isKept() bool {
 	if o.claim == nil || o.isGone || o.claim.Record().OwnerID == "" {
 		return false
 	}
@@ -46,34 +45,34 @@ func (o *ownership) isKept() bool {
 }
 
 // isValidFor reports whether the claim can be trusted, and is the given owner's.
-func (o *ownership) isValidFor(owner string) bool {
+func (o *processorOwnership) isValidFor(owner string) bool {
 	return o.claim != nil && o.claim.Err() == nil && o.claim.Record().OwnerID == owner
 }
 
 // matches reports whether the Processor may know the claim by an ETag: it is the one that its own latest claim
 // returned, or a later one from a listing.
-func (o *ownership) matches(etag string) bool {
+func (o *processorOwnership) matches(etag string) bool {
 	revision, ok := record.ParseETag(etag)
 	return o.claim != nil && ok && revision >= o.returned
 }
 
 // isReplacedBy reports whether an ETag belongs to another owner's later record, which the store has yet to notice.
-func (o *ownership) isReplacedBy(etag string) bool {
+func (o *processorOwnership) isReplacedBy(etag string) bool {
 	revision, _ := record.ParseETag(etag)
 	return o.claim.Err() == nil && revision > o.claim.FencingToken()
 }
 
 // ownershipOf returns the process's ownership of a partition, which may be zero. The caller must hold the mutex.
-func (p *Store) ownershipOf(at partition) *ownership {
+func (p *ProcessorStore) ownershipOf(at partitionKey) *processorOwnership {
 	if g := p.groups[at.group]; g != nil && g.readers[at.id] != nil {
 		return &g.readers[at.id].ownership
 	}
 
-	return &ownership{}
+	return &processorOwnership{}
 }
 
 // latestClaim returns the latest claim of a partition, or nil if the process has never owned it.
-func (p *Store) latestClaim(at partition) *etcdstore.Claim {
+func (p *ProcessorStore) latestClaim(at partitionKey) *Claim {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -85,13 +84,13 @@ func (p *Store) latestClaim(at partition) *etcdstore.Claim {
 //
 // LastModifiedTime is the time of the latest renewal on this machine's clock. For another process's ownership that is
 // not overdue, and for a member's, it is the time of the listing.
-func (p *Store) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
+func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	listed, _, err := p.ListOwnershipAt(ctx, group)
 	return listed, err
 }
 
-// ListOwnershipAt is [Store.ListOwnership], and also returns the time of the listing, from which ages are measured.
-func (p *Store) ListOwnershipAt(
+// ListOwnershipAt is [ProcessorStore.ListOwnership], and also returns the time of the listing, from which ages are measured.
+func (p *ProcessorStore) ListOwnershipAt(
 	ctx context.Context, group tenure.Group,
 ) (listed []tenure.Ownership, at time.Time, err error) {
 	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
@@ -136,11 +135,11 @@ func (p *Store) ListOwnershipAt(
 	return listed, at, nil
 }
 
-// batch identifies claims that are sent together. A call nearly always has only one.
-type batch struct {
+// processorBatch identifies claims that are sent together. A call nearly always has only one.
+type processorBatch struct {
 	group    tenure.Group
 	owner    string
-	confirms bool // see Options.ConfirmRenewals
+	confirms bool // see ProcessorOptions.ConfirmRenewals
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
@@ -148,9 +147,9 @@ type batch struct {
 // empty OwnerID relinquishes the partition: the record remains, without an owner.
 //
 // A partition whose checkpoint cannot be decoded is not granted, because the Processor would start at the end of the
-// stream. With [Options].NeedsOffset, neither is one whose checkpoint has no offset. Errors are as for
-// [etcdstore.Store.Claim]. Successful claims are returned even if there is an error.
-func (p *Store) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
+// stream. With [ProcessorOptions].NeedsOffset, neither is one whose checkpoint has no offset. Errors are as for
+// [Store.Claim]. Successful claims are returned even if there is an error.
+func (p *ProcessorStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
 	if err := p.validate(ownerships); err != nil {
 		return nil, err
 	}
@@ -165,7 +164,7 @@ func (p *Store) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownershi
 	}
 	defer p.claiming.Release(1)
 
-	won := make(map[partition]tenure.Ownership, len(ownerships))
+	won := make(map[partitionKey]tenure.Ownership, len(ownerships))
 	var failures []error
 	for b, wanted := range p.batches(ctx, ownerships) {
 		granted, err := p.claimBatch(ctx, releasing, b, wanted)
@@ -186,9 +185,9 @@ func (p *Store) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownershi
 }
 
 // validate returns all problems with the ownerships to claim. A malformed ETag is not an error: its claim is lost.
-func (p *Store) validate(ownerships []tenure.Ownership) error {
+func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
 	problems := new(record.Problems)
-	seen := make(map[partition]int, len(ownerships))
+	seen := make(map[partitionKey]int, len(ownerships))
 
 	for i, o := range ownerships {
 		problems.Element("ownerships", i)
@@ -208,8 +207,8 @@ func (p *Store) validate(ownerships []tenure.Ownership) error {
 }
 
 // batches groups the claims to send, and omits those that must lose.
-func (p *Store) batches(ctx context.Context, ownerships []tenure.Ownership) map[batch][]tenure.Ownership {
-	batches := make(map[batch][]tenure.Ownership)
+func (p *ProcessorStore) batches(ctx context.Context, ownerships []tenure.Ownership) map[processorBatch][]tenure.Ownership {
+	batches := make(map[processorBatch][]tenure.Ownership)
 
 	for _, o := range ownerships {
 		p.mu.Lock()
@@ -229,7 +228,7 @@ func (p *Store) batches(ctx context.Context, ownerships []tenure.Ownership) map[
 
 		// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.
 		confirms := p.options.ConfirmRenewals && isRenewal && !own.isOverdue()
-		b := batch{o.Group, o.OwnerID, confirms}
+		b := processorBatch{o.Group, o.OwnerID, confirms}
 		batches[b] = append(batches[b], o)
 	}
 
@@ -237,8 +236,8 @@ func (p *Store) batches(ctx context.Context, ownerships []tenure.Ownership) map[
 }
 
 // claimBatch sends claims, and returns those that the Processor gets. The caller must hold p.claiming.
-func (p *Store) claimBatch(
-	ctx, releasing context.Context, b batch, wanted []tenure.Ownership,
+func (p *ProcessorStore) claimBatch(
+	ctx, releasing context.Context, b processorBatch, wanted []tenure.Ownership,
 ) (granted []tenure.Ownership, err error) {
 	unanswered := make(map[string]tenure.Ownership, len(wanted))
 	for _, o := range wanted {
@@ -266,7 +265,7 @@ func (p *Store) claimBatch(
 }
 
 // claim claims partitions, each with the ETag that the Processor knows.
-func (p *Store) claim(ctx context.Context, b batch, wanted []tenure.Ownership) ([]*etcdstore.Claim, error) {
+func (p *ProcessorStore) claim(ctx context.Context, b processorBatch, wanted []tenure.Ownership) ([]*Claim, error) {
 	ids := make([]string, len(wanted))
 	known := make([]tenure.Ownership, len(wanted))
 	for i, o := range wanted {
@@ -274,7 +273,7 @@ func (p *Store) claim(ctx context.Context, b batch, wanted []tenure.Ownership) (
 		known[i] = tenure.Ownership{Group: b.group, PartitionID: o.PartitionID, ETag: o.ETag}
 	}
 
-	return p.store.Claim(ctx, b.group, b.owner, ids, &etcdstore.ClaimOptions{
+	return p.store.Claim(ctx, b.group, b.owner, ids, &ClaimOptions{
 		Take:      known,
 		Keep:      b.confirms,
 		Restart:   !b.confirms,
@@ -286,7 +285,7 @@ func (p *Store) claim(ctx context.Context, b batch, wanted []tenure.Ownership) (
 
 // grant moves a partition's reader to a claim that the Processor has won with the given ETag, unless the Processor
 // cannot start at its checkpoint. The caller must hold p.claiming.
-func (p *Store) grant(ctx context.Context, claim *etcdstore.Claim, etag string) (bool, error) {
+func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (bool, error) {
 	at := partitionOf(claim.Record())
 	previous := p.latestClaim(at)
 
@@ -330,7 +329,7 @@ func (p *Store) grant(ctx context.Context, claim *etcdstore.Claim, etag string) 
 }
 
 // see shows the fence the checkpoint that a new claim has found.
-func (r *reader) see(claim *etcdstore.Claim) {
+func (r *reader) see(claim *Claim) {
 	// If the claim has replaced our previous one, no other owner came in between.
 	as := foundOwners
 	previous := r.ownership.claim
@@ -342,7 +341,7 @@ func (r *reader) see(claim *etcdstore.Claim) {
 }
 
 // startOf returns the checkpoint that a claim has found.
-func startOf(claim *etcdstore.Claim) sighting {
+func startOf(claim *Claim) sighting {
 	position, _ := claim.Start() // A corrupt checkpoint has no position.
 	origin := storeaccess.Claim(claim).Origin()
 
@@ -354,7 +353,7 @@ func startOf(claim *etcdstore.Claim) sighting {
 //
 // The Processor could not renew while etcd was unavailable, and must not see its ownerships expire because of that. So
 // the new claim counts as renewed at the given time.
-func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Claim, renewed time.Time) (bool, error) {
+func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim, renewed time.Time) (bool, error) {
 	// A renewal may be in flight.
 	if p.claiming.Acquire(ctx, 1) != nil {
 		return false, context.Cause(ctx)
@@ -373,7 +372,7 @@ func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Clai
 	}
 
 	was := ended.Record()
-	claims, err := p.claim(ctx, batch{group: was.Group, owner: was.OwnerID}, []tenure.Ownership{was})
+	claims, err := p.claim(ctx, processorBatch{group: was.Group, owner: was.OwnerID}, []tenure.Ownership{was})
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -391,7 +390,7 @@ func (p *Store) claimAgain(ctx context.Context, r *reader, ended *etcdstore.Clai
 }
 
 // Owned returns the ownerships that the process has in all groups, as far as it knows. It sends no request.
-func (p *Store) Owned() []tenure.Ownership {
+func (p *ProcessorStore) Owned() []tenure.Ownership {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -408,10 +407,10 @@ func (p *Store) Owned() []tenure.Ownership {
 }
 
 // Release deletes the process's ownerships of partitions, and returns how many. It ignores those that were lost, and
-// those whose ETag predates a later claim. Like [etcdstore.Claim.Release], it keeps trying briefly after ctx is
+// those whose ETag predates a later claim. Like [Claim.Release], it keeps trying briefly after ctx is
 // canceled.
-func (p *Store) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
-	var claims []*etcdstore.Claim
+func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
+	var claims []*Claim
 
 	p.mu.Lock()
 	for _, o := range ownerships {
@@ -432,7 +431,7 @@ func (p *Store) Release(ctx context.Context, ownerships ...tenure.Ownership) (in
 
 // releaseRelinquished releases the partitions that could not be relinquished. The Processor has stopped, so the store
 // must not keep them.
-func (p *Store) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
+func (p *ProcessorStore) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
 	relinquished := slices.DeleteFunc(slices.Clone(ownerships), func(o tenure.Ownership) bool { return o.OwnerID != "" })
 	_, _ = p.Release(ctx, relinquished...) // If it fails, the store tries again.
 }

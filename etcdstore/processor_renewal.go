@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -32,7 +31,7 @@ const (
 const ExpiredAge = 24 * time.Hour
 
 // renew records a claim that the Processor has won. The caller must hold the mutex.
-func (p *Store) renew(at partition, r *reader, claim *etcdstore.Claim) {
+func (p *ProcessorStore) renew(at partitionKey, r *reader, claim *Claim) {
 	own := &r.ownership
 	g := p.group(at.group)
 
@@ -54,7 +53,7 @@ func (p *Store) renew(at partition, r *reader, claim *etcdstore.Claim) {
 }
 
 // learn records the length of a round. Ownerships that have had no renewal yet get theirs in the same rounds.
-func (g *group) learn(round time.Duration) {
+func (g *processorGroup) learn(round time.Duration) {
 	if g.round == 0 {
 		for _, r := range g.readers {
 			r.ownership.round = round
@@ -65,18 +64,18 @@ func (g *group) learn(round time.Duration) {
 }
 
 // isContinuedBy reports whether a claim renews the ownership, without a release or another owner in between.
-func (o *ownership) isContinuedBy(claim *etcdstore.Claim) bool {
+func (o *processorOwnership) isContinuedBy(claim *Claim) bool {
 	return o.claim != nil && o.claim.Record().Since.Equal(claim.Record().Since)
 }
 
 // isOverdue reports whether the Processor should have renewed the ownership by now, or will have missed that before
 // the next report.
-func (o *ownership) isOverdue() bool {
+func (o *processorOwnership) isOverdue() bool {
 	return time.Since(o.renewedAt)+reportInterval > min(max(2*o.round, minPatience), maxPatience)
 }
 
 // date sets the LastModifiedTime of listed ownerships. processors are the group's records of that kind.
-func (p *Store) date(listed []tenure.Ownership, now time.Time, processors []*mvccpb.KeyValue) {
+func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processors []*mvccpb.KeyValue) {
 	type claimID struct{ partition, etag string }
 	ages := make(map[claimID]time.Duration)
 	for _, kv := range processors {
@@ -106,7 +105,7 @@ func (p *Store) date(listed []tenure.Ownership, now time.Time, processors []*mvc
 
 // countRestart warns if a partition is claimed anew again and again while its checkpoint stays the same. That is what
 // the SDKs do if the handler fails at one event. It affects only the log. The caller must hold the mutex.
-func (p *Store) countRestart(at partition, r *reader) {
+func (p *ProcessorStore) countRestart(at partitionKey, r *reader) {
 	own := &r.ownership
 	own.restarts++
 	if own.claim == nil || own.restartAt != r.fence.known {
@@ -125,7 +124,7 @@ func (p *Store) countRestart(at partition, r *reader) {
 
 // wasSkipped reports whether the owner has renewed another ownership for two rounds without this one. After an error of
 // the handler, JavaScript and Java let an ownership expire instead of releasing it. The caller must hold the mutex.
-func (p *Store) wasSkipped(group tenure.Group, own *ownership) bool {
+func (p *ProcessorStore) wasSkipped(group tenure.Group, own *processorOwnership) bool {
 	if !own.isOverdue() {
 		return false
 	}

@@ -1,18 +1,4 @@
-// Package processorstore adapts package etcdstore to the Processors of the Event Hubs SDKs. Package checkpointstore and
-// "tenure serve" are built on it.
-//
-// Blob storage is its specification: a program that is correct there must be correct here. The store adds two things.
-// Ownerships are on a lease, so they end with their process. And checkpoints are fenced, although the SDKs do not say
-// who writes one.
-//
-//	ownership.go    listing, claiming and releasing
-//	renewal.go      the ages of ownerships, by which the SDKs decide that an owner hangs
-//	report.go       the record in which the process states overdue ownerships to others
-//	checkpoint.go   listing and writing checkpoints
-//	fence.go        the state machine that admits or rejects each checkpoint
-//	start.go        checkpoints at which a Processor cannot start, and first checkpoints
-//	resume.go       readers that are older than the store
-package processorstore
+package etcdstore
 
 import (
 	"context"
@@ -24,29 +10,28 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// Store serves one process with an Event Hubs SDK, in any language. It takes and returns records, like the SDKs'
+// ProcessorStore serves one process with an Event Hubs SDK, in any language. It takes and returns records, like the SDKs'
 // CheckpointStore. It is safe for concurrent use.
-type Store struct {
-	store   *etcdstore.Store
+type ProcessorStore struct {
+	store   *Store
 	session *session.Session
-	options Options
+	options ProcessorOptions
 
 	claiming *semaphore.Weighted // held during claims, so that readers follow them in etcd's order
 
 	mu      sync.Mutex // guards the following fields, and all groups and readers
-	groups  map[tenure.Group]*group
-	resumed map[partition]tenure.Ownership // from an earlier session, until they are claimed; see Resume
+	groups  map[tenure.Group]*processorGroup
+	resumed map[partitionKey]tenure.Ownership // from an earlier session, until they are claimed; see Resume
 
 	startBackground func() // starts report and watchHubs, once
 }
 
-// Options configures [New].
-type Options struct {
+// ProcessorOptions configures [NewProcessorStore].
+type ProcessorOptions struct {
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false.
 	UnfencedCheckpoints bool
 
@@ -65,7 +50,7 @@ type Options struct {
 	ForwardOnly bool
 
 	// UnknownReaders is for a process that may have readers from before this store, and cannot report them to
-	// [Store.Resume]. It requires ForwardOnly. Another writer's checkpoint must then be listed before it is replaced, or
+	// [ProcessorStore.Resume]. It requires ForwardOnly. Another writer's checkpoint must then be listed before it is replaced, or
 	// the first write gets a conflict. Defaults to false.
 	UnknownReaders bool
 
@@ -93,21 +78,21 @@ type Options struct {
 	Host string
 }
 
-// partition identifies a partition.
-type partition struct {
+// partitionKey identifies a partition.
+type partitionKey struct {
 	group tenure.Group
 	id    string
 }
 
-func partitionOf(o tenure.Ownership) partition { return partition{o.Group, o.PartitionID} }
+func partitionOf(o tenure.Ownership) partitionKey { return partitionKey{o.Group, o.PartitionID} }
 
-// group is what the process has done in a consumer group.
-type group struct {
+// processorGroup is what the process has done in a consumer group.
+type processorGroup struct {
 	readers map[string]*reader // by partition ID
 
 	round time.Duration // of the ownership that was renewed last
 
-	hub      string // the latest result of Options.Stream that was not ""
+	hub      string // the latest result of ProcessorOptions.Stream that was not ""
 	hubAsked bool
 
 	// absent is the fence of all partitions without a reader. They had no checkpoint in any listing, but a listing may
@@ -132,22 +117,22 @@ type reader struct {
 	// unowned is held during a write without a claim, so that the fence sees what each one has read, in order.
 	unowned *semaphore.Weighted
 
-	ownership ownership // zero before the first claim
+	ownership processorOwnership // zero before the first claim
 }
 
-// New returns a store for one process. Each one needs its own [etcdstore.Store], and is closed with it.
-func New(store *etcdstore.Store, options *Options) *Store {
+// NewProcessorStore returns a store for one process. Each one needs its own [Store], and is closed with it.
+func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore {
 	if options == nil {
-		options = &Options{}
+		options = &ProcessorOptions{}
 	}
 
-	p := &Store{
+	p := &ProcessorStore{
 		store:    store,
 		session:  storeaccess.Session(store),
 		options:  *options,
 		claiming: semaphore.NewWeighted(1),
-		groups:   make(map[tenure.Group]*group),
-		resumed:  make(map[partition]tenure.Ownership),
+		groups:   make(map[tenure.Group]*processorGroup),
+		resumed:  make(map[partitionKey]tenure.Ownership),
 	}
 	p.startBackground = sync.OnceFunc(func() {
 		p.session.Go(p.report)
@@ -158,16 +143,16 @@ func New(store *etcdstore.Store, options *Options) *Store {
 }
 
 // group returns the state of a group. The caller must hold the mutex.
-func (p *Store) group(name tenure.Group) *group {
+func (p *ProcessorStore) group(name tenure.Group) *processorGroup {
 	if p.groups[name] == nil {
-		p.groups[name] = &group{readers: make(map[string]*reader)}
+		p.groups[name] = &processorGroup{readers: make(map[string]*reader)}
 	}
 
 	return p.groups[name]
 }
 
 // reader returns the reader of a partition, and creates it if necessary.
-func (g *group) reader(id string) *reader {
+func (g *processorGroup) reader(id string) *reader {
 	if g.readers[id] == nil {
 		g.readers[id] = &reader{unowned: semaphore.NewWeighted(1)}
 		if g.absent != nil {
@@ -179,7 +164,7 @@ func (g *group) reader(id string) *reader {
 }
 
 // askHub identifies a group's event hub. If the hub does not respond, it returns the last known result, or "".
-func (p *Store) askHub(ctx context.Context, name tenure.Group) string {
+func (p *ProcessorStore) askHub(ctx context.Context, name tenure.Group) string {
 	if p.options.Stream == nil {
 		return ""
 	}
@@ -198,7 +183,7 @@ func (p *Store) askHub(ctx context.Context, name tenure.Group) string {
 }
 
 // knownHub is askHub, but asks only once.
-func (p *Store) knownHub(ctx context.Context, name tenure.Group) string {
+func (p *ProcessorStore) knownHub(ctx context.Context, name tenure.Group) string {
 	p.mu.Lock()
 	g := *p.group(name)
 	p.mu.Unlock()
@@ -215,7 +200,7 @@ const hubInterval = time.Minute
 
 // watchHubs identifies the hub of each group regularly, until the store is closed. If a hub is recreated, Python
 // reconnects at its old offset without listing the checkpoints, and would silently skip the new hub's first events.
-func (p *Store) watchHubs() {
+func (p *ProcessorStore) watchHubs() {
 	ctx := p.session.Context()
 	ticker := time.NewTicker(hubInterval)
 	defer ticker.Stop()

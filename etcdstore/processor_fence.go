@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ import (
 //
 // A fence does no I/O and has no lock. Its zero value represents a partition without a checkpoint or a reader.
 type fence struct {
-	state state
+	state fenceState
 
 	// hub is the generation of the event hub that the partition's latest reader has opened, or "" if it is unknown.
 	hub string
@@ -38,13 +38,13 @@ type fence struct {
 	changes, writes int
 }
 
-// state is what a partition's readers know about its checkpoint.
-type state int
+// fenceState is what a partition's readers know about its checkpoint.
+type fenceState int
 
 const (
 	// starting means that no reader has written since the first claim or the latest rejection, so a listing shows where
 	// the next one starts.
-	starting state = iota
+	starting fenceState = iota
 
 	// reading means that a reader has written. Listings are for other partitions or for a lag metric, and say nothing
 	// about it.
@@ -68,22 +68,22 @@ const (
 	stranded
 )
 
-// input is something that happens to a partition.
-type input int
+// fenceInput is something that happens to a partition.
+type fenceInput int
 
 const (
-	foundOwners  input = iota // a checkpoint that another owner may have written
-	foundEdit                 // a checkpoint of a tool, which sets no floor
-	listed                    // the process has listed the checkpoint
-	listedNewHub              // the same, and the hub is not the one that the readers have opened
-	stored                    // the process has written a checkpoint
-	rejected                  // the fence has rejected a checkpoint
-	inputs
+	foundOwners  fenceInput = iota // a checkpoint that another owner may have written
+	foundEdit                      // a checkpoint of a tool, which sets no floor
+	listed                         // the process has listed the checkpoint
+	listedNewHub                   // the same, and the hub is not the one that the readers have opened
+	stored                         // the process has written a checkpoint
+	rejected                       // the fence has rejected a checkpoint
+	fenceInputs
 )
 
 // next is the table of transitions.
-func (s state) next(in input) state {
-	return [...][inputs]state{
+func (s fenceState) next(in fenceInput) fenceState {
+	return [...][fenceInputs]fenceState{
 		//          foundOwners, foundEdit, listed, listedNewHub, stored, rejected
 		starting:  {overtaken, overtaken, starting, recreated, reading, starting},
 		reading:   {overtaken, edited, reading, recreated, reading, starting},
@@ -113,7 +113,7 @@ type sighting struct {
 }
 
 // see accounts for a checkpoint. If another writer has changed it, as is foundOwners or foundEdit.
-func (f *fence) see(s sighting, as input) {
+func (f *fence) see(s sighting, as fenceInput) {
 	isDeleted := s.revision == 0 && !f.known.IsZero()
 	isForeign := s.revision != 0 && s.revision != f.foreign && !s.isOwn
 	if !isDeleted && !isForeign {

@@ -1,4 +1,4 @@
-package processorstore_test
+package etcdstore_test
 
 import (
 	"context"
@@ -19,7 +19,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/clock"
-	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -53,10 +52,10 @@ type world struct {
 
 // process is a program with its store.
 type process struct {
-	*processorstore.Store
+	*etcdstore.ProcessorStore
 
 	name    string
-	options processorstore.Options
+	options etcdstore.ProcessorOptions
 	lease   *etcdstore.Store
 	readers []*openReader // the last one is the latest
 
@@ -116,7 +115,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	}
 	w.tool = w.open()
 
-	for name, options := range []processorstore.Options{
+	for name, options := range []etcdstore.ProcessorOptions{
 		{},
 		{ForwardOnly: true, ConfirmRenewals: true},
 		{ForwardOnly: true, ConfirmRenewals: true, UnknownReaders: true},
@@ -143,7 +142,7 @@ func (w *world) start(p *process) {
 	p.lease = w.open()
 	p.lastWriter = nil
 	p.suspect = nil
-	p.Store = processorstore.New(p.lease, &p.options)
+	p.ProcessorStore = etcdstore.NewProcessorStore(p.lease, &p.options)
 }
 
 func (w *world) notef(format string, values ...any) {

@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"context"
@@ -8,21 +8,20 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// IsUnclaimable reports whether [Store.ClaimOwnership] refuses a partition because of its checkpoint. It reports false
+// IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] refuses a partition because of its checkpoint. It reports false
 // if it cannot read the checkpoint.
-func (p *Store) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
+func (p *ProcessorStore) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
 	c, _, err := p.PeekCheckpoint(ctx, group, id)
 	return errors.Is(err, tenure.ErrCorruptRecord) || (err == nil && p.lacksOffset(c))
 }
 
 // prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
-func (p *Store) prepareStart(ctx context.Context, claim *etcdstore.Claim) (usable bool, err error) {
+func (p *ProcessorStore) prepareStart(ctx context.Context, claim *Claim) (usable bool, err error) {
 	start, found, unreadable := storeaccess.Claim(claim).Start()
 
 	switch {
@@ -47,19 +46,19 @@ func (p *Store) prepareStart(ctx context.Context, claim *etcdstore.Claim) (usabl
 	return err == nil, err
 }
 
-func (p *Store) logCorrupt(err error) {
+func (p *ProcessorStore) logCorrupt(err error) {
 	p.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
 		zap.Error(err))
 }
 
 // lacksOffset reports whether the processor needs an offset to start at a checkpoint that has none.
-func (p *Store) lacksOffset(c tenure.Checkpoint) bool {
+func (p *ProcessorStore) lacksOffset(c tenure.Checkpoint) bool {
 	return p.options.NeedsOffset && c.Position.HasSequenceNumber() && record.NullableOffset(c) == nil
 }
 
 // wouldStrand reports whether a claim would take a partition from its owner although the processor cannot start at its
 // checkpoint. The store would have to release it again, and it would stay unread until the owner's next round.
-func (p *Store) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
+func (p *ProcessorStore) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
 	if !p.options.NeedsOffset || o.ETag == "" || o.OwnerID == "" {
 		return false
 	}
@@ -74,7 +73,7 @@ func (p *Store) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
 	return true
 }
 
-func (p *Store) logMissingOffset(start tenure.Checkpoint) {
+func (p *ProcessorStore) logMissingOffset(start tenure.Checkpoint) {
 	to := "earliest"
 	if start.Position.SequenceNumber() >= 0 {
 		to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
@@ -86,7 +85,7 @@ func (p *Store) logMissingOffset(start tenure.Checkpoint) {
 }
 
 // startIn returns where a reader of the given event hub must start, given a stored checkpoint.
-func (p *Store) startIn(hub string, c tenure.Checkpoint) tenure.Checkpoint {
+func (p *ProcessorStore) startIn(hub string, c tenure.Checkpoint) tenure.Checkpoint {
 	if !isSameHub(c.Position.Generation(), hub) {
 		p.session.Log.Warn("event hub was recreated, starting at its first event",
 			zap.Stringer("group", c.Group), zap.String("partition", c.PartitionID),
@@ -96,8 +95,8 @@ func (p *Store) startIn(hub string, c tenure.Checkpoint) tenure.Checkpoint {
 	return c
 }
 
-// writeFirstCheckpoint applies [Options].FirstCheckpoint to a claimed partition that has no checkpoint.
-func (p *Store) writeFirstCheckpoint(ctx context.Context, o *etcdstore.Claim) error {
+// writeFirstCheckpoint applies [ProcessorOptions].FirstCheckpoint to a claimed partition that has no checkpoint.
+func (p *ProcessorStore) writeFirstCheckpoint(ctx context.Context, o *Claim) error {
 	owned := o.Record()
 	if p.options.FirstCheckpoint == nil || owned.OwnerID == "" {
 		return nil

@@ -1,4 +1,4 @@
-package processorstore_test
+package etcdstore_test
 
 import (
 	"context"
@@ -16,7 +16,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/clock"
-	"github.com/tenure-go/tenure/internal/processorstore"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -27,7 +26,7 @@ import (
 
 // processor is a process with a Processor, in a group that the test's processes share.
 type processor struct {
-	*processorstore.Store
+	*etcdstore.ProcessorStore
 
 	process *processtest.Process
 	group   tenure.Group
@@ -35,11 +34,11 @@ type processor struct {
 }
 
 func startProcessor(
-	t *testing.T, endpoints []string, name string, options *processorstore.Options,
+	t *testing.T, endpoints []string, name string, options *etcdstore.ProcessorOptions,
 ) *processor {
 	t.Helper()
 	p := processtest.Start(t, endpoints, nil)
-	return &processor{processorstore.New(p.Store, options), p, harness.Group(t), name}
+	return &processor{etcdstore.NewProcessorStore(p.Store, options), p, harness.Group(t), name}
 }
 
 // claim claims partition 0 with a record's ETag, and requires that the claim succeeds.
@@ -103,7 +102,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
 	store, err := etcdstore.NewWithKeeper(client, harness.StartKeeper(t, client, 20*time.Second), nil)
 	require.NoError(t, err)
-	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
+	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
 	b := startProcessor(t, etcdtest.Shared(), "b", nil)
 	first := a.claim(t, "")
 	require.NoError(t, a.write(t, 1))
@@ -186,7 +185,7 @@ func TestAListingFromBeforeALapse(t *testing.T) {
 	keeper := harness.StartKeeper(t, client, 3*time.Second)
 	store, err := etcdstore.NewWithKeeper(client, keeper, nil)
 	require.NoError(t, err)
-	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), "a"}
+	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
 	a.claim(t, "")
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
@@ -252,7 +251,7 @@ func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
 func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	t.Parallel()
 	hub := "first"
-	a := startProcessor(t, etcdtest.Shared(), "a", &processorstore.Options{
+	a := startProcessor(t, etcdtest.Shared(), "a", &etcdstore.ProcessorOptions{
 		Stream: func(context.Context, tenure.Group) string { return hub },
 	})
 	a.release(t, a.claim(t, ""))
@@ -283,7 +282,7 @@ func TestLateStartPositionsAreRejected(t *testing.T) {
 	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close(context.Background())) })
-	a := &processor{processorstore.New(store, nil), nil, harness.Group(t), ""}
+	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), ""}
 	operator := startProcessor(t, etcdtest.Shared(), "operator", nil)
 	for _, before := range []string{"no checkpoint", "a checkpoint"} {
 		var copies []*pb.TxnRequest
@@ -319,7 +318,7 @@ func simulatedProcessors(t *testing.T) func(name string) *processor {
 		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
-		return &processor{processorstore.New(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
+		return &processor{etcdstore.NewProcessorStore(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
 	}
 }
 

@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -44,7 +43,7 @@ type reported struct {
 }
 
 // report keeps the process's processor records up to date, until the store is closed.
-func (p *Store) report() {
+func (p *ProcessorStore) report() {
 	ctx := p.session.Context()
 	name := p.session.NewID()
 	written := make(map[tenure.Group]reported)
@@ -98,8 +97,8 @@ func (p *Store) report() {
 }
 
 // claimEnded claims the partitions whose claims have ended before a term, as if they had been renewed when it began.
-func (p *Store) claimEnded(ctx context.Context, term *lease.Term, began time.Time) {
-	ended := make(map[*reader]*etcdstore.Claim)
+func (p *ProcessorStore) claimEnded(ctx context.Context, term *lease.Term, began time.Time) {
+	ended := make(map[*reader]*Claim)
 
 	p.mu.Lock()
 	for _, g := range p.groups {
@@ -119,7 +118,7 @@ func (p *Store) claimEnded(ctx context.Context, term *lease.Term, began time.Tim
 }
 
 // statements returns what the process has to state in each group.
-func (p *Store) statements() map[tenure.Group]record.Processor {
+func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -148,7 +147,7 @@ func (p *Store) statements() map[tenure.Group]record.Processor {
 
 // writeReport writes a processor record, or deletes it if r is zero. It needs no compare: if a late copy restores an
 // older value, that names ownerships which have since been rewritten, or ages which the next step replaces.
-func (p *Store) writeReport(ctx context.Context, key string, r reported) error {
+func (p *ProcessorStore) writeReport(ctx context.Context, key string, r reported) error {
 	op := clientv3.OpDelete(key)
 	if r.term != nil {
 		op = clientv3.OpPut(key, r.value, clientv3.WithLease(r.term.ID()))
@@ -161,7 +160,7 @@ func (p *Store) writeReport(ctx context.Context, key string, r reported) error {
 
 // releaseForMembers releases the partitions that are older than [record.HungAfter], if the group has members. They have
 // no expiration interval, and take only their share from a Processor, so they would never read the rest.
-func (p *Store) releaseForMembers(ctx context.Context, group tenure.Group, statement record.Processor) {
+func (p *ProcessorStore) releaseForMembers(ctx context.Context, group tenure.Group, statement record.Processor) {
 	var hung []tenure.Ownership
 	for id, overdue := range statement.Overdue {
 		if overdue.Age() > record.HungAfter {

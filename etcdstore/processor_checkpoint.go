@@ -1,4 +1,4 @@
-package processorstore
+package etcdstore
 
 import (
 	"cmp"
@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -21,7 +20,7 @@ import (
 
 // ListCheckpoints returns the group's checkpoints, and omits corrupt ones. The store assumes that a reader may start at
 // each, and at the default position in the other partitions.
-func (p *Store) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenure.Checkpoint, error) {
+func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenure.Checkpoint, error) {
 	if err := record.Validate(name).Err(); err != nil {
 		return nil, err
 	}
@@ -71,8 +70,8 @@ func (p *Store) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenur
 	return checkpoints, nil
 }
 
-// ReadCheckpoint is [Store.ListCheckpoints] for one partition. A corrupt checkpoint is a [tenure.ErrCorruptRecord].
-func (p *Store) ReadCheckpoint(
+// ReadCheckpoint is [ProcessorStore.ListCheckpoints] for one partition. A corrupt checkpoint is a [tenure.ErrCorruptRecord].
+func (p *ProcessorStore) ReadCheckpoint(
 	ctx context.Context, name tenure.Group, id string,
 ) (c tenure.Checkpoint, found bool, err error) {
 	before := p.versions(name)
@@ -89,9 +88,9 @@ func (p *Store) ReadCheckpoint(
 	return p.startIn(hub, c), kv != nil, nil
 }
 
-// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [Store.ReadCheckpoint], it does not assume
+// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [ProcessorStore.ReadCheckpoint], it does not assume
 // that a reader starts there.
-func (p *Store) PeekCheckpoint(
+func (p *ProcessorStore) PeekCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (c tenure.Checkpoint, found bool, err error) {
 	c, kv, err := p.getCheckpoint(ctx, group, id)
@@ -99,7 +98,7 @@ func (p *Store) PeekCheckpoint(
 }
 
 // getCheckpoint returns a partition's checkpoint and its record, which is nil if there is none.
-func (p *Store) getCheckpoint(
+func (p *ProcessorStore) getCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (c tenure.Checkpoint, kv *mvccpb.KeyValue, err error) {
 	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
@@ -121,7 +120,7 @@ func (p *Store) getCheckpoint(
 }
 
 // sightingOf describes a checkpoint's record, which may be nil or corrupt.
-func (p *Store) sightingOf(kv *mvccpb.KeyValue) sighting {
+func (p *ProcessorStore) sightingOf(kv *mvccpb.KeyValue) sighting {
 	c, id, err := record.DecodeCheckpoint(kv.GetValue())
 	if err != nil {
 		return sighting{revision: kv.GetModRevision()}
@@ -134,7 +133,7 @@ func (p *Store) sightingOf(kv *mvccpb.KeyValue) sighting {
 }
 
 // versions returns the version of each fence of a group, by partition ID. Call it before a listing is sent.
-func (p *Store) versions(name tenure.Group) map[string]int {
+func (p *ProcessorStore) versions(name tenure.Group) map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -147,7 +146,7 @@ func (p *Store) versions(name tenure.Group) map[string]int {
 }
 
 // list shows a partition's fence a listed checkpoint. before is the result of versions. The caller must hold the mutex.
-func (p *Store) list(g *group, id string, s sighting, hub string, before map[string]int) {
+func (p *ProcessorStore) list(g *processorGroup, id string, s sighting, hub string, before map[string]int) {
 	// A slow listing may show an older checkpoint than the fence has seen since, so only its hub counts.
 	version, existed := before[id]
 	if r := g.readers[id]; r != nil && (!existed || version != r.fence.version()) {
@@ -183,14 +182,16 @@ func (p *Store) list(g *group, id string, s sighting, hub string, before map[str
 
 // mayRewind reports whether the process may move back a checkpoint that it has seen. The SDKs' contract lets a program
 // set positions without owning anything, and the last write wins.
-func (p *Store) mayRewind(r *reader) bool { return r.ownership.claim == nil && !p.options.ForwardOnly }
+func (p *ProcessorStore) mayRewind(r *reader) bool {
+	return r.ownership.claim == nil && !p.options.ForwardOnly
+}
 
 // UpdateCheckpoint writes a checkpoint for a partition that the process owns, or that is unowned. Errors:
 //   - [tenure.ErrOwnershipLost]: another consumer owns the partition or has moved its checkpoint past this one, or the
 //     reader's event hub has been recreated.
 //   - [tenure.ErrCheckpointConflict], once: another client wrote the checkpoint, or this one may be an old reader's.
-//   - any other error of [etcdstore.Claim.Checkpoint].
-func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
+//   - any other error of [Claim.Checkpoint].
+func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
 	if p.options.UnfencedCheckpoints {
 		return p.writeUnfenced(ctx, at)
 	}
@@ -198,7 +199,7 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 	for {
 		p.mu.Lock()
 		var r *reader
-		var claim *etcdstore.Claim
+		var claim *Claim
 		if g := p.groups[at.Group]; g != nil && g.readers[at.PartitionID] != nil {
 			r = g.readers[at.PartitionID]
 			claim = r.ownership.claim
@@ -230,8 +231,8 @@ func (p *Store) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) erro
 
 // writeUnder writes a checkpoint under a claim. If hasEnded is true, nothing was written because the claim has ended or
 // the checkpoint has changed. The next claim then shows the fence what has happened.
-func (p *Store) writeUnder(
-	ctx context.Context, r *reader, claim *etcdstore.Claim, at tenure.Checkpoint,
+func (p *ProcessorStore) writeUnder(
+	ctx context.Context, r *reader, claim *Claim, at tenure.Checkpoint,
 ) (hasEnded bool, err error) {
 	if err := claim.Err(); errors.Is(err, tenure.ErrOwnershipLost) {
 		return true, err
@@ -261,7 +262,7 @@ func (p *Store) writeUnder(
 }
 
 // withHub returns a checkpoint's position with the hub that its reader has opened. The caller must hold the mutex.
-func (p *Store) withHub(at tenure.Checkpoint, f *fence) tenure.Position {
+func (p *ProcessorStore) withHub(at tenure.Checkpoint, f *fence) tenure.Position {
 	if at.Position.Generation() != "" || p.options.Stream == nil {
 		return at.Position
 	}
@@ -270,7 +271,7 @@ func (p *Store) withHub(at tenure.Checkpoint, f *fence) tenure.Position {
 }
 
 // admit returns an error if a reader may not write a checkpoint. The caller must hold the mutex.
-func (p *Store) admit(r *reader, at tenure.Checkpoint) error {
+func (p *ProcessorStore) admit(r *reader, at tenure.Checkpoint) error {
 	r.hasWritten = true
 
 	// The reader's hub is gone. Only a listing starts one at the new hub's first event.
@@ -310,7 +311,7 @@ func errConflict(at tenure.Checkpoint) error {
 }
 
 // writeUnowned writes a checkpoint if the partition has no ownership record.
-func (p *Store) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
+func (p *ProcessorStore) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
 	problems := new(record.Problems).At("checkpoint")
 	problems.Group(at.Group)
 	problems.Checkpoint(p.session.Keys, at)
@@ -329,7 +330,7 @@ func (p *Store) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
 }
 
 // unownedReader returns the reader of a partition to which the process writes without a claim.
-func (p *Store) unownedReader(at tenure.Checkpoint) *reader {
+func (p *ProcessorStore) unownedReader(at tenure.Checkpoint) *reader {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -345,7 +346,7 @@ func (p *Store) unownedReader(at tenure.Checkpoint) *reader {
 
 // replaceUnowned reads a partition's records, and writes a checkpoint unless they change in the meantime. The caller
 // must hold r.unowned.
-func (p *Store) replaceUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
+func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
 	ownershipKey, checkpointKey := p.session.Keys.Partition(at.Group, at.PartitionID)
 	reads := []clientv3.Op{clientv3.OpGet(ownershipKey), clientv3.OpGet(checkpointKey)}
 	answer, err := p.session.Txn.Commit(ctx, nil, reads, nil)
@@ -405,7 +406,7 @@ func (p *Store) replaceUnowned(ctx context.Context, r *reader, at tenure.Checkpo
 
 // admitUnowned returns an error if a checkpoint may not replace the one that the fence has just seen. The caller must
 // hold the mutex.
-func (p *Store) admitUnowned(r *reader, at tenure.Checkpoint) error {
+func (p *ProcessorStore) admitUnowned(r *reader, at tenure.Checkpoint) error {
 	if p.options.ForwardOnly && isBefore(at.Position, r.fence.known) {
 		r.fence.reject()
 		return errMovesBack(at, r.fence.known)
@@ -420,8 +421,8 @@ func (p *Store) admitUnowned(r *reader, at tenure.Checkpoint) error {
 	return p.admit(r, at)
 }
 
-// writeUnfenced implements [Options].UnfencedCheckpoints.
-func (p *Store) writeUnfenced(ctx context.Context, at tenure.Checkpoint) error {
+// writeUnfenced implements [ProcessorOptions].UnfencedCheckpoints.
+func (p *ProcessorStore) writeUnfenced(ctx context.Context, at tenure.Checkpoint) error {
 	p.mu.Lock()
 	at.Position = p.withHub(at, &p.group(at.Group).reader(at.PartitionID).fence)
 	p.mu.Unlock()
