@@ -2,7 +2,8 @@
 // most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former owners.
 //
 // Package balancer assigns partitions to processes and runs handlers for them. Use package etcdstore directly if your
-// program does its own assignment. Package etcdstore/checkpointstore adapts it to the Processor of the Event Hubs SDK.
+// program does its own assignment. [ProcessorStore] offers the four calls that the Event Hubs SDKs expect of a
+// checkpoint store, and package etcdstore/checkpointstore adapts that to the Go SDK's types.
 // To share a list of work that ends, use package balancer/job.
 //
 // # Usage

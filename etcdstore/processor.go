@@ -11,11 +11,26 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/session"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// ProcessorStore serves one process with an Event Hubs SDK, in any language. It takes and returns records, like the SDKs'
-// CheckpointStore. It is safe for concurrent use.
+// ProcessorStore is a checkpoint store with the four calls of the Event Hubs SDKs: [ProcessorStore.ListOwnership],
+// [ProcessorStore.ClaimOwnership], [ProcessorStore.ListCheckpoints] and [ProcessorStore.UpdateCheckpoint]. It takes and
+// returns plain records, and does not depend on any SDK. Package etcdstore/checkpointstore adapts it to the Go SDK, and
+// "tenure serve" to those of other languages. New programs that need no SDK are simpler with [Store.Claim].
+//
+// Its caller is a Processor: the part of an SDK that balances partitions. In each round, a Processor lists the
+// ownerships, and claims its share with the listed ETags, which also renews the claims that it has. For each partition
+// that it has gained, it then lists the checkpoints and starts a reader, which updates the checkpoint as it goes.
+//
+// Blob storage is the specification: a program that is correct there is correct here. The store adds two things:
+//
+//   - Ownerships are attached to the [Store]'s lease, so they end with their process.
+//   - Checkpoints are fenced, although a checkpoint does not say which reader has written it. The store remembers what
+//     its process has claimed and listed, and rejects checkpoints that would undo another writer's.
+//
+// So use one ProcessorStore for all calls of a Processor, and do not share it with another Processor. The other methods
+// are for servers that run a store on behalf of a client. All methods are safe for concurrent use, and retry transient
+// failures until their context is canceled.
 type ProcessorStore struct {
 	store   *Store
 	session *session.Session
@@ -50,12 +65,12 @@ type ProcessorOptions struct {
 	ForwardOnly bool
 
 	// UnknownReaders is for a process that may have readers from before this store, and cannot report them to
-	// [ProcessorStore.Resume]. It requires ForwardOnly. Another writer's checkpoint must then be listed before it is replaced, or
-	// the first write gets a conflict. Defaults to false.
+	// [ProcessorStore.Resume]. It implies ForwardOnly. Another writer's checkpoint must then be listed before it is
+	// replaced, or the first write gets a conflict. Defaults to false.
 	UnknownReaders bool
 
-	// PreviousSession is the [session.Session.ID] of the store that the process has used before this one. Readers without
-	// claims may then be open, and get a conflict unless that store wrote the checkpoint. Defaults to none.
+	// PreviousSession is the [ProcessorStore.SessionID] of the store that the process has used before this one. Readers
+	// without claims may then be open, and get a conflict unless that store wrote the checkpoint. Defaults to none.
 	PreviousSession string
 
 	// ConfirmRenewals answers a renewal that is not overdue with a linearizable read, so the ownership keeps its ETag.
@@ -120,7 +135,10 @@ type reader struct {
 	ownership processorOwnership // zero before the first claim
 }
 
-// NewProcessorStore returns a store for one process. Each one needs its own [Store], and is closed with it.
+// NewProcessorStore returns the checkpoint store of one Processor. It sends no request. options may be nil.
+//
+// Each ProcessorStore needs a [Store] of its own, on which nothing else claims partitions or writes checkpoints: it
+// takes all of that store's writes for its own readers'. It is closed with the store.
 func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore {
 	if options == nil {
 		options = &ProcessorOptions{}
@@ -128,12 +146,13 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 
 	p := &ProcessorStore{
 		store:    store,
-		session:  storeaccess.Session(store),
+		session:  store.session,
 		options:  *options,
 		claiming: semaphore.NewWeighted(1),
 		groups:   make(map[tenure.Group]*processorGroup),
 		resumed:  make(map[partitionKey]tenure.Ownership),
 	}
+	p.options.ForwardOnly = options.ForwardOnly || options.UnknownReaders
 	p.startBackground = sync.OnceFunc(func() {
 		p.session.Go(p.report)
 		p.session.Go(p.watchHubs)
@@ -141,6 +160,10 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 
 	return p
 }
+
+// SessionID returns the unique ID that marks this store's writes. If the Processor outlives the store, pass it to the
+// next one as [ProcessorOptions].PreviousSession.
+func (p *ProcessorStore) SessionID() string { return p.session.ID() }
 
 // group returns the state of a group. The caller must hold the mutex.
 func (p *ProcessorStore) group(name tenure.Group) *processorGroup {

@@ -18,8 +18,14 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// ListCheckpoints returns the group's checkpoints, and omits corrupt ones. The store assumes that a reader may start at
-// each, and at the default position in the other partitions.
+// ListCheckpoints returns the group's checkpoints, at most one per partition. It logs and omits corrupt ones, whose
+// partitions cannot be claimed.
+//
+// Call it after claiming a partition and before starting its reader. The store assumes that a reader may start at each
+// listed checkpoint, and at the default position in the other partitions. To only look at the checkpoints, use
+// [Store.ListCheckpoints].
+//
+// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenure.Checkpoint, error) {
 	if err := record.Validate(name).Err(); err != nil {
 		return nil, err
@@ -70,10 +76,15 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 	return checkpoints, nil
 }
 
-// ReadCheckpoint is [ProcessorStore.ListCheckpoints] for one partition. A corrupt checkpoint is a [tenure.ErrCorruptRecord].
+// ReadCheckpoint is [ProcessorStore.ListCheckpoints] for one partition. If its checkpoint is corrupt, the error is
+// [tenure.ErrCorruptRecord].
 func (p *ProcessorStore) ReadCheckpoint(
 	ctx context.Context, name tenure.Group, id string,
 ) (c tenure.Checkpoint, found bool, err error) {
+	if err := validatePartition(name, id); err != nil {
+		return c, false, err
+	}
+
 	before := p.versions(name)
 	hub := p.askHub(ctx, name)
 	c, kv, err := p.getCheckpoint(ctx, name, id)
@@ -88,20 +99,33 @@ func (p *ProcessorStore) ReadCheckpoint(
 	return p.startIn(hub, c), kv != nil, nil
 }
 
-// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [ProcessorStore.ReadCheckpoint], it does not assume
-// that a reader starts there.
+// PeekCheckpoint returns a partition's checkpoint as it is stored. Unlike [ProcessorStore.ReadCheckpoint], it does not
+// assume that a reader starts there.
 func (p *ProcessorStore) PeekCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (c tenure.Checkpoint, found bool, err error) {
+	if err := validatePartition(group, id); err != nil {
+		return c, false, err
+	}
+
 	c, kv, err := p.getCheckpoint(ctx, group, id)
+
 	return c, kv != nil, err
+}
+
+// validatePartition returns all problems with the arguments that name a partition.
+func validatePartition(group tenure.Group, id string) error {
+	problems := record.Validate(group)
+	problems.At("id").Name("", id)
+
+	return problems.Err()
 }
 
 // getCheckpoint returns a partition's checkpoint and its record, which is nil if there is none.
 func (p *ProcessorStore) getCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (c tenure.Checkpoint, kv *mvccpb.KeyValue, err error) {
-	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
+	ctx, leave, err := p.session.Enter(ctx, nil)
 	if err != nil {
 		return c, nil, err
 	}
@@ -186,12 +210,23 @@ func (p *ProcessorStore) mayRewind(r *reader) bool {
 	return r.ownership.claim == nil && !p.options.ForwardOnly
 }
 
-// UpdateCheckpoint writes a checkpoint for a partition that the process owns, or that is unowned. Errors:
+// UpdateCheckpoint writes a checkpoint for a partition that the process owns, or that is unowned, and returns when it
+// is durable. The checkpoint needs a Group, a PartitionID, and a Position or EmptyOffset. It replaces the stored one as
+// a whole. Errors:
+//   - [tenure.ErrInvalidArgument], before any request is sent.
 //   - [tenure.ErrOwnershipLost]: another consumer owns the partition or has moved its checkpoint past this one, or the
 //     reader's event hub has been recreated.
 //   - [tenure.ErrCheckpointConflict], once: another client wrote the checkpoint, or this one may be an old reader's.
 //   - any other error of [Claim.Checkpoint].
+//
+// After ErrOwnershipLost or ErrCheckpointConflict, close the reader. With [ProcessorOptions].UnfencedCheckpoints,
+// neither occurs.
 func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpoint) error {
+	// An invalid checkpoint must not reach the fence, which would take it for a reader's and report its one conflict.
+	if err := p.store.validateCheckpoint(at); err != nil {
+		return err
+	}
+
 	if p.options.UnfencedCheckpoints {
 		return p.writeUnfenced(ctx, at)
 	}
@@ -312,13 +347,6 @@ func errConflict(at tenure.Checkpoint) error {
 
 // writeUnowned writes a checkpoint if the partition has no ownership record.
 func (p *ProcessorStore) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
-	problems := new(record.Problems).At("checkpoint")
-	problems.Group(at.Group)
-	problems.Checkpoint(p.session.Keys, at)
-	if err := problems.Err(); err != nil {
-		return err
-	}
-
 	p.knownHub(ctx, at.Group)
 	r := p.unownedReader(at)
 	if r.unowned.Acquire(ctx, 1) != nil {

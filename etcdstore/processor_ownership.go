@@ -79,17 +79,21 @@ func (p *ProcessorStore) latestClaim(at partitionKey) *Claim {
 	return p.ownershipOf(at).claim
 }
 
-// ListOwnership returns the group's ownerships, and changes nothing. It first waits until the store has a valid lease
-// and has reclaimed the partitions from the previous one. Corrupt records are logged, and listed as relinquished.
+// ListOwnership returns the group's ownerships, at most one per partition, and changes nothing. A partition is unowned
+// if it is not listed, or is listed without an OwnerID. Corrupt records are logged, and listed without an OwnerID. The
+// call first waits until the store has a valid lease and has reclaimed the partitions from the previous one.
 //
 // LastModifiedTime is the time of the latest renewal on this machine's clock. For another process's ownership that is
 // not overdue, and for a member's, it is the time of the listing.
+//
+// Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
 	listed, _, err := p.ListOwnershipAt(ctx, group)
 	return listed, err
 }
 
-// ListOwnershipAt is [ProcessorStore.ListOwnership], and also returns the time of the listing, from which ages are measured.
+// ListOwnershipAt is [ProcessorStore.ListOwnership], and also returns the time of the listing. An ownership's age is
+// the time from its LastModifiedTime until then.
 func (p *ProcessorStore) ListOwnershipAt(
 	ctx context.Context, group tenure.Group,
 ) (listed []tenure.Ownership, at time.Time, err error) {
@@ -146,9 +150,14 @@ type processorBatch struct {
 // order, with their new ETags and times. A claim succeeds if its ETag matches the record, or if there is no record. An
 // empty OwnerID relinquishes the partition: the record remains, without an owner.
 //
+// Each ownership needs a Group and a PartitionID, and may occur only once. Its ETag is the one that was last listed or
+// returned, or empty if the partition was not listed. Fields other than these and OwnerID are not stored. A claim that
+// loses to another owner is omitted without an error.
+//
 // A partition whose checkpoint cannot be decoded is not granted, because the Processor would start at the end of the
-// stream. With [ProcessorOptions].NeedsOffset, neither is one whose checkpoint has no offset. Errors are as for
-// [Store.Claim]. Successful claims are returned even if there is an error.
+// stream. With [ProcessorOptions].NeedsOffset, neither is one whose checkpoint has no offset.
+//
+// Errors are as for [Store.Claim]. Successful claims are returned even if there is an error.
 func (p *ProcessorStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
 	if err := p.validate(ownerships); err != nil {
 		return nil, err
@@ -407,8 +416,7 @@ func (p *ProcessorStore) Owned() []tenure.Ownership {
 }
 
 // Release deletes the process's ownerships of partitions, and returns how many. It ignores those that were lost, and
-// those whose ETag predates a later claim. Like [Claim.Release], it keeps trying briefly after ctx is
-// canceled.
+// those whose ETag predates a later claim. Like [Claim.Release], it keeps trying briefly after ctx is canceled.
 func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
 	var claims []*Claim
 

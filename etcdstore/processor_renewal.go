@@ -27,7 +27,8 @@ const (
 	maxRestarts = 3
 )
 
-// ExpiredAge is the age of an ownership that is listed as expired. It exceeds any SDK's expiration interval.
+// ExpiredAge is the age with which a [ProcessorStore] lists an ownership that a Processor should treat as expired. It
+// exceeds any SDK's expiration interval.
 const ExpiredAge = 24 * time.Hour
 
 // renew records a claim that the Processor has won. The caller must hold the mutex.

@@ -13,8 +13,8 @@ import (
 	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
-// IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] refuses a partition because of its checkpoint. It reports false
-// if it cannot read the checkpoint.
+// IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] refuses a partition because of its checkpoint. It
+// reports false if it cannot read the checkpoint.
 func (p *ProcessorStore) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
 	c, _, err := p.PeekCheckpoint(ctx, group, id)
 	return errors.Is(err, tenure.ErrCorruptRecord) || (err == nil && p.lacksOffset(c))

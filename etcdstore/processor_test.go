@@ -426,3 +426,42 @@ func TestRelinquishingKeepsTheRuleForReleases(t *testing.T) {
 		require.Equal(t, time.Microsecond, time.Since(began))
 	})
 }
+
+// A tool has reset the checkpoint, so the reader's next checkpoint gets a conflict. An invalid one must not use it up.
+func TestUpdateCheckpoint_ValidatesBeforeTheFence(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+	tool := processtest.Start(t, etcdtest.Shared(), nil).Store
+
+	owned := a.claim(t, "")
+	require.NoError(t, a.write(t, 10))
+	reset := tenure.Checkpoint{Group: a.group, PartitionID: "0", Position: tenure.At(5)}
+	require.NoError(t, tool.SetCheckpoint(harness.Context(t), reset))
+	a.claim(t, owned.ETag)
+
+	withoutPosition := tenure.Checkpoint{Group: a.group, PartitionID: "0"}
+	require.ErrorIs(t, a.UpdateCheckpoint(harness.Context(t), withoutPosition), tenure.ErrInvalidArgument)
+
+	require.ErrorIs(t, a.write(t, 11), tenure.ErrCheckpointConflict)
+	a.requirePosition(t, 5)
+}
+
+func TestReadCheckpoint_RejectsEmptyPartitionID(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+
+	_, _, err := a.ReadCheckpoint(harness.Context(t), a.group, "")
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+
+	_, _, err = a.PeekCheckpoint(harness.Context(t), a.group, "")
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+}
+
+func TestNewProcessorStore_UnknownReadersImpliesForwardOnly(t *testing.T) {
+	t.Parallel()
+	a := startProcessor(t, etcdtest.Shared(), "a", &etcdstore.ProcessorOptions{UnknownReaders: true})
+
+	require.NoError(t, a.write(t, 10))
+	require.ErrorIs(t, a.write(t, 5), tenure.ErrOwnershipLost)
+	a.requirePosition(t, 10)
+}

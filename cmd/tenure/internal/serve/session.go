@@ -20,7 +20,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -183,7 +182,7 @@ func (s *session) handshake(ctx context.Context) bool {
 	s.token, s.authenticatedAt = hello.Token, time.Now()
 	s.respond(call.ID, helloResult{
 		Protocol: Protocol, Version: s.server.options.Version, SessionTimeoutMS: s.timeout.Milliseconds(),
-		Session: storeaccess.Session(s.client.store).ID(),
+		Session: s.client.processorStore.SessionID(),
 	}, nil)
 	return true
 }

@@ -1,0 +1,66 @@
+package etcdstore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+)
+
+// One Processor claims a partition and writes a checkpoint. A second one steals the partition, and resumes there.
+func ExampleProcessorStore() {
+	ctx := context.Background()
+	group := tenure.NewGroup("orders", "processors")
+
+	// Each Processor has its own store. The function open calls etcdstore.New.
+	firstStore, closeFirst := open(ctx)
+	defer closeFirst()
+	first := etcdstore.NewProcessorStore(firstStore, nil)
+
+	secondStore, closeSecond := open(ctx)
+	defer closeSecond()
+	second := etcdstore.NewProcessorStore(secondStore, nil)
+
+	// The partition has no record yet, so the claim needs no ETag.
+	won, err := first.ClaimOwnership(ctx, []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "first"}})
+	if err != nil || len(won) == 0 {
+		log.Panic("not claimed: ", err)
+	}
+
+	checkpoint := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(41).WithOffset("4100")}
+	if err := first.UpdateCheckpoint(ctx, checkpoint); err != nil {
+		log.Panic(err)
+	}
+
+	// To steal a partition, claim it with the listed ETag. The claim loses if the record has changed since.
+	listed, err := second.ListOwnership(ctx, group)
+	if err != nil {
+		log.Panic(err)
+	}
+	fmt.Println("owner:", listed[0].OwnerID)
+
+	listed[0].OwnerID = "second"
+	won, err = second.ClaimOwnership(ctx, listed)
+	if err != nil || len(won) == 0 {
+		log.Panic("not stolen: ", err)
+	}
+
+	checkpoints, err := second.ListCheckpoints(ctx, group)
+	if err != nil {
+		log.Panic(err)
+	}
+	fmt.Println("second starts after:", checkpoints[0].Position)
+
+	// The first Processor's reader is still open, but can no longer write.
+	checkpoint.Position = tenure.At(42).WithOffset("4200")
+	err = first.UpdateCheckpoint(ctx, checkpoint)
+	fmt.Println("first has lost the partition:", errors.Is(err, tenure.ErrOwnershipLost))
+
+	// Output:
+	// owner: first
+	// second starts after: sequence number 41, offset 4100
+	// first has lost the partition: true
+}
