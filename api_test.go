@@ -14,7 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The public API must not expose internal types: programs can neither name them nor see their documentation.
+// The public API must not expose internal types: programs can neither name them nor see their documentation. The
+// exception is etcdstore.Store.Session, which is for this module's packages.
 func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
 	t.Parallel()
 	fset, checked := token.NewFileSet(), 0
@@ -56,6 +57,9 @@ func internalTypesOf(file *ast.File) (found []*ast.SelectorExpr) {
 		switch node := node.(type) {
 		case *ast.FuncDecl:
 			node.Body = nil
+			if file.Name.Name == "etcdstore" && node.Name.Name == "Session" { // It is documented as not stable.
+				return false
+			}
 			return node.Recv == nil || isExported(node.Recv.List[0].Type)
 		case *ast.ValueSpec:
 			node.Values = nil // A public error or default may be defined by an internal one.

@@ -8,7 +8,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // auditsPerTTL is how many times per lease TTL a member audits its lease while an audit is likely to find a loss: in a
@@ -28,7 +27,7 @@ type auditor struct {
 }
 
 func newAuditor(e *env) *auditor {
-	storeaccess.Session(e.store).AuditsOnRequest = true
+	e.store.Session().AuditsOnRequest = true
 	return &auditor{env: e}
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // Two members of one process would each get half of the partitions. That is an error, unless the program has chosen
@@ -59,7 +58,7 @@ func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 		m := f.make("", Fixed(f.ids...), idleHandler)
 		other := m.processInfo()
 		other.OwnerID, other.Instance, other.Process, other.Lacks = "other", "other", "other", f.ids
-		_, err := groups.New(storeaccess.Session(f.make("other", Fixed(), idleHandler).store)).
+		_, err := groups.New(f.make("other", Fixed(), idleHandler).store.Session()).
 			Join(soon(t), f.group, other)
 		require.NoError(t, err)
 		m.run()

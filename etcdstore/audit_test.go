@@ -16,7 +16,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -230,9 +229,9 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	last := at(1)
 	for i, o := range won {
 		if i%2 == 0 {
-			require.NoError(t, storeaccess.Claim(o).Release(harness.Context(t), &last))
+			require.NoError(t, o.ReleaseWithCheckpoint(harness.Context(t), last))
 		} else {
-			require.NoError(t, storeaccess.Claim(o).Checkpoint(harness.Context(t), last))
+			require.NoError(t, o.WriteCheckpoint(harness.Context(t), last))
 		}
 	}
 	require.NoError(t, s.Release(harness.Context(t), won...))
@@ -241,7 +240,7 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 	require.Empty(t, s.entries)
 	s.mu.Unlock()
 	requireLost(t, won...)
-	start, _, err := storeaccess.Claim(claimAll(t, s, group, "owner", []string{"0"})[0]).Start()
+	start, _, err := claimAll(t, s, group, "owner", []string{"0"})[0].StartCheckpoint()
 	require.NoError(t, err)
 	require.EqualValues(t, 1, start.Position.SequenceNumber())
 }

@@ -43,7 +43,8 @@ func (w *write) supersedes(earlier *write) bool {
 }
 
 // Checkpoint records the position up to which the partition has been handled. It returns when the checkpoint is
-// durable. The last call wins, even if its position is lower. The position must not be zero.
+// durable. The last call wins, even if its position is lower. The position must not be zero. It replaces the stored
+// checkpoint as a whole, so the other fields of a [tenure.Checkpoint] are empty afterwards.
 //
 // Concurrent calls are batched. If several checkpoints of a partition are queued, the store sends only the newest,
 // which supersedes the others. A checkpoint with ops is never superseded, and is applied at most once.
@@ -67,6 +68,16 @@ func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clien
 	return o.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
 }
 
+// WriteCheckpoint is like [Claim.Checkpoint], but writes a whole checkpoint. The store sets OwnerID and
+// LastModifiedTime. Group and PartitionID must be empty or the claim's, and Ahead and Retries must be empty or have the
+// format of docs/wire-format.md. Otherwise the error is [tenure.ErrInvalidArgument].
+//
+// The next owner believes Ahead, Ledger, Retries and Finished, and may skip events because of them. So build each
+// checkpoint from your own state, and do not copy fields that you do not maintain from [Claim.StartCheckpoint].
+func (o *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
+	return o.write(ctx, at, false, ops)
+}
+
 func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
 	s, began := o.store, time.Now()
 	namesPartition := at.Group != (tenure.Group{}) || at.PartitionID != ""
@@ -86,19 +97,19 @@ func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 	}
 	w.finish(s, at)
 	at.LastModifiedTime = began
-	w.keep(at)
+	w.at = cloneCheckpoint(at)
 	err := s.await(ctx, w)
 	s.meters.countCheckpoint(began, err)
 	return err
 }
 
-// keep sets the checkpoint to write. It makes a deep copy, because after a timeout the caller may modify its data while
-// the write is still being sent.
-func (w *write) keep(at tenure.Checkpoint) {
+// cloneCheckpoint returns a deep copy, so that the store shares no memory with its caller. After a timeout, for
+// example, the caller may modify its checkpoint while the write is still being sent.
+func cloneCheckpoint(at tenure.Checkpoint) tenure.Checkpoint {
 	if at.Arrivals != nil {
 		at.Arrivals = new(*at.Arrivals)
 	}
-	w.at = at
+	return at
 }
 
 // SetCheckpoint writes a checkpoint without owning the partition. It is meant for tools. The checkpoint needs a group,

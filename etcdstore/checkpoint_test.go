@@ -20,7 +20,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -326,7 +325,7 @@ func TestTheClientsContextEndsFirst(t *testing.T) {
 	o := claimAll(t, s, harness.Group(t), "owner", harness.Partitions(1))[0]
 	sigterm()
 	last := at(1)
-	require.NoError(t, storeaccess.Claim(o).Release(harness.Context(t), &last))
+	require.NoError(t, o.ReleaseWithCheckpoint(harness.Context(t), last))
 }
 
 // A program closes its etcd client before the store. Calls in flight return, and Close does not hang.

@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -465,9 +464,8 @@ func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 	o := &Claim{
 		store: s, record: c.wanted, key: c.key, revision: a.won, term: term,
 		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(),
-		origin: storeaccess.Origin{Replaced: a.replaced, StartRevision: a.checkpoint.GetModRevision()},
+		origin: origin{replaced: a.replaced, startRevision: a.checkpoint.GetModRevision()},
 	}
-	o.claimHandle = storeaccess.NewClaimHandle(fullClaim{o})
 	o.ctx, o.end = context.WithCancelCause(s.termContext(term))
 	if a.checkpoint == nil {
 		return o
@@ -479,7 +477,7 @@ func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 	}
 	start.Group, start.PartitionID = c.wanted.Group, c.wanted.PartitionID
 	o.start = &start
-	o.origin.StartIsOwn = s.session.IsOwn(id)
+	o.origin.startIsOwn = s.session.IsOwn(id)
 	return o
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -65,4 +66,17 @@ func TestOneOfAnOwnersClaimsWins(t *testing.T) {
 		require.Equal(t, []string{"1"}, idsOf(owned))
 		require.NoError(t, t.own(s, "ann").Err(), "the first claim lasts")
 	})
+}
+
+func TestStartCheckpoint_ReturnsACopy(t *testing.T) {
+	t.Parallel()
+	claim := &Claim{start: &tenure.Checkpoint{Position: tenure.At(1), Arrivals: new(int64(60))}}
+
+	first, _, err := claim.StartCheckpoint()
+	require.NoError(t, err)
+	*first.Arrivals = 0
+
+	second, _, err := claim.StartCheckpoint()
+	require.NoError(t, err)
+	require.EqualValues(t, 60, *second.Arrivals)
 }

@@ -21,7 +21,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -312,7 +311,7 @@ func (h *history) checkStarts(written []*checkpointCall) {
 				want = &c.number
 			}
 		}
-		start, _, _ := storeaccess.Claim(o).Start()
+		start, _, _ := o.StartCheckpoint()
 		require.Equal(h, want, record.NullableNumber(start.Position), "the start of %+v", o.record)
 	}
 }

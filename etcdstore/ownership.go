@@ -8,16 +8,17 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
 
 // Claim is the ownership of a partition, as acquired by [Store.Claim]. A claim that has ended never becomes valid
 // again; claim the partition again instead. Its methods are safe for concurrent use.
+//
+// A program resumes at [Claim.Start], records its progress with [Claim.Checkpoint], and ends with [Claim.Release].
+// These methods deal in positions. Only a program that maintains the other fields of a [tenure.Checkpoint] needs their
+// counterparts [Claim.StartCheckpoint], [Claim.WriteCheckpoint] and [Claim.ReleaseWithCheckpoint].
 type Claim struct {
-	claimHandle
-
 	store    *Store
 	record   tenure.Ownership
 	key      string // the ownership record's key
@@ -27,7 +28,7 @@ type Claim struct {
 	checkpoint string // the checkpoint's key
 	start      *tenure.Checkpoint
 	startErr   error
-	origin     storeaccess.Origin
+	origin     origin
 
 	ctx context.Context //nolint:containedctx // It is canceled when the claim ends.
 	end context.CancelCauseFunc
@@ -47,6 +48,14 @@ type Claim struct {
 	lastWrites int      // pending releases with a checkpoint; the record must remain until they complete
 }
 
+// origin describes the records that a claim has found. The readers of a [ProcessorStore] outlive their claims, so it
+// needs this to relate one claim to the next.
+type origin struct {
+	replaced      int64 // the ModRevision of the ownership that the claim has replaced; 0 if none or unknown
+	startRevision int64 // the ModRevision of the checkpoint; 0 if there was none
+	startIsOwn    bool  // the same store wrote the checkpoint
+}
+
 // Record returns the stored ownership record.
 func (o *Claim) Record() tenure.Ownership { return o.record }
 
@@ -58,11 +67,25 @@ func (o *Claim) FencingToken() int64 { return o.revision }
 // Start returns the position to resume after, or the zero position if there is no checkpoint. The position is read
 // atomically with the claim, so no previous owner's fenced write can change it afterwards. If the error is
 // [tenure.ErrCorruptRecord], do not start processing, or events may be lost.
+//
+// If package balancer/consumer has handled this group, it may have listed events after the position as handled
+// ([tenure.Checkpoint].Ahead). Before you handle them again, checkpoint the start position, which removes the list.
+// Otherwise you could repeat a key's older event and then crash, and the next consumer would skip the newer one.
 func (o *Claim) Start() (tenure.Position, error) {
 	if o.start == nil {
 		return tenure.Position{}, o.startErr
 	}
 	return o.start.Position, nil
+}
+
+// StartCheckpoint is like [Claim.Start], but returns the whole checkpoint. found is false if there is none, or if it is
+// corrupt.
+func (o *Claim) StartCheckpoint() (start tenure.Checkpoint, found bool, err error) {
+	if o.start == nil {
+		return tenure.Checkpoint{}, false, o.startErr
+	}
+
+	return cloneCheckpoint(*o.start), true, nil
 }
 
 // Fence returns an etcd compare for your own transactions that succeeds only while this claim owns the partition. The
@@ -106,22 +129,22 @@ func (o *Claim) Context() context.Context { return o.ctx }
 // [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend
 // a deadline that was still in the future when Release was called.
 func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
-	if last.IsZero() {
-		return o.release(ctx, nil, ops)
+	if !last.IsZero() {
+		return o.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
 	}
-	return o.release(ctx, &tenure.Checkpoint{Position: last}, ops)
+	if len(ops) > 0 {
+		return &tenure.ArgumentError{Field: "last", Value: "no position", Want: "a position to write together with ops"}
+	}
+
+	return o.store.Release(ctx, o)
 }
 
-func (o *Claim) release(ctx context.Context, last *tenure.Checkpoint, ops []clientv3.Op) error {
-	if last == nil {
-		if len(ops) > 0 {
-			return &tenure.ArgumentError{Field: "last", Value: "no position", Want: "a position to write together with ops"}
-		}
-		return o.store.Release(ctx, o)
-	}
+// ReleaseWithCheckpoint is like [Claim.Release], but writes a whole checkpoint, as [Claim.WriteCheckpoint] does. If
+// last is invalid, the error is [tenure.ErrInvalidArgument], and the partition is released without it.
+func (o *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoint, ops ...clientv3.Op) error {
 	ctx, cancel := cleanupctx.Context(ctx)
 	defer cancel()
-	err := o.write(ctx, *last, true, ops)
+	err := o.write(ctx, last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
 		_ = o.store.Release(ctx, o) // If it fails, an audit deletes the record.
 	}

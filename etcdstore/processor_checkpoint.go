@@ -14,7 +14,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -283,7 +282,7 @@ func (p *ProcessorStore) writeUnder(
 		return false, err
 	}
 
-	if err := storeaccess.Claim(claim).Checkpoint(ctx, at); err != nil {
+	if err := claim.WriteCheckpoint(ctx, at); err != nil {
 		isRejected := errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict)
 		return isRejected && !errors.Is(err, tenure.ErrOutcomeUnknown), err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // processorOwnership is the process's current or former ownership of a partition.
@@ -342,7 +341,7 @@ func (r *reader) see(claim *Claim) {
 	// If the claim has replaced our previous one, no other owner came in between.
 	as := foundOwners
 	previous := r.ownership.claim
-	if previous != nil && storeaccess.Claim(claim).Origin().Replaced == previous.FencingToken() {
+	if previous != nil && claim.origin.replaced == previous.FencingToken() {
 		as = foundEdit
 	}
 
@@ -352,9 +351,8 @@ func (r *reader) see(claim *Claim) {
 // startOf returns the checkpoint that a claim has found.
 func startOf(claim *Claim) sighting {
 	position, _ := claim.Start() // A corrupt checkpoint has no position.
-	origin := storeaccess.Claim(claim).Origin()
 
-	return sighting{position: position, revision: origin.StartRevision, isOwn: origin.StartIsOwn}
+	return sighting{position: position, revision: claim.origin.startRevision, isOwn: claim.origin.startIsOwn}
 }
 
 // claimAgain reports whether a reader has a claim that replaces the ended one. Either the Processor has renewed its

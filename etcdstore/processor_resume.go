@@ -8,7 +8,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // Resume tells a new store that the Processor used another store before, and may still have open readers. Pass the
@@ -48,7 +47,7 @@ func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag stri
 	f.hub = cmp.Or(found.position.Generation(), hub)
 	f.floor = found.position
 
-	start, _, _ := storeaccess.Claim(claim).Start()
+	start, _, _ := claim.StartCheckpoint()
 	previousClaim, _ := record.ParseETag(was.ETag)
 	isOpen := was.OwnerID != "" && was.ETag == etag
 

@@ -10,7 +10,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] refuses a partition because of its checkpoint. It
@@ -22,7 +21,7 @@ func (p *ProcessorStore) IsUnclaimable(ctx context.Context, group tenure.Group, 
 
 // prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
 func (p *ProcessorStore) prepareStart(ctx context.Context, claim *Claim) (usable bool, err error) {
-	start, found, unreadable := storeaccess.Claim(claim).Start()
+	start, found, unreadable := claim.StartCheckpoint()
 
 	switch {
 	case unreadable != nil:
@@ -40,7 +39,7 @@ func (p *ProcessorStore) prepareStart(ctx context.Context, claim *Claim) (usable
 		// Processors ignore the list of events that were handled ahead of the position. One could repeat a key's older
 		// event and then stop, and the next owner would skip the newer one.
 		start.Ahead = ""
-		err = storeaccess.Claim(claim).Checkpoint(ctx, start)
+		err = claim.WriteCheckpoint(ctx, start)
 	}
 
 	return err == nil, err
@@ -103,7 +102,7 @@ func (p *ProcessorStore) writeFirstCheckpoint(ctx context.Context, o *Claim) err
 	}
 	at, err := p.options.FirstCheckpoint(ctx, owned.Group, owned.PartitionID)
 	if err == nil && !at.IsZero() {
-		err = storeaccess.Claim(o).Checkpoint(ctx, tenure.Checkpoint{Position: at})
+		err = o.Checkpoint(ctx, at)
 	}
 	if err != nil {
 		return fmt.Errorf("write the first checkpoint of partition %.128q: %w", owned.PartitionID, err)

@@ -16,7 +16,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/clock"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -113,7 +112,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 		close(sending)
 		<-deliver
 	}, nil)
-	storeaccess.Session(store).Txn.AssumeSlow()
+	store.Session().Txn.AssumeSlow()
 	written := make(chan error, 1)
 	go func() { written <- a.write(t, 2) }()
 	<-sending
@@ -212,7 +211,7 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
 	require.NoError(t, err)
 	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
-	require.NoError(t, storeaccess.Claim(owned[0]).Release(t.Context(), &last))
+	require.NoError(t, owned[0].ReleaseWithCheckpoint(t.Context(), last))
 
 	won := b.claim(t, "")
 	checkpoint := func() tenure.Checkpoint {
@@ -258,7 +257,7 @@ func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
 	require.NoError(t, err)
 	left := tenure.Checkpoint{Position: tenure.At(100).WithGeneration(hub)}
-	require.NoError(t, storeaccess.Claim(other[0]).Release(t.Context(), &left))
+	require.NoError(t, other[0].ReleaseWithCheckpoint(t.Context(), left))
 
 	hub = "second"
 	a.claim(t, "")

@@ -19,7 +19,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -127,7 +126,7 @@ func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
 	again, err := s.Claim(harness.Context(t), group, "owner", harness.Partitions(7), nil)
 	require.NoError(t, err)
 	require.Equal(t, []string{"3", "4", "5", "6"}, idsOf(again))
-	start, _, err := storeaccess.Claim(again[0]).Start()
+	start, _, err := again[0].StartCheckpoint()
 	require.NoError(t, err)
 	require.EqualValues(t, 50, start.Position.SequenceNumber(), "what another owner has left")
 }
@@ -137,7 +136,7 @@ func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term
 	t.Helper()
 	d = startDistant(t)
 	// Otherwise it would find that the records have left the lease that it still has.
-	storeaccess.Session(d).AuditsOnRequest = true
+	d.Session().AuditsOnRequest = true
 	won = claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
 	next = harness.StartKeeper(t, d.direct, 10*time.Second)
 	term, err := next.Term(harness.Context(t))
@@ -249,7 +248,7 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	require.NoError(t, d.reclaim(harness.Context(t), next, tenure.ErrUnreachable))
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 	last := at(1)
-	require.ErrorIs(t, storeaccess.Claim(won[0]).Release(harness.Context(t), &last), tenure.ErrOwnershipLost,
+	require.ErrorIs(t, won[0].ReleaseWithCheckpoint(harness.Context(t), last), tenure.ErrOwnershipLost,
 		"without its last checkpoint")
 	require.NoError(t, d.Release(harness.Context(t), won...))
 	awaitOwnerships(t, d.near, d.group, 0)
@@ -344,7 +343,7 @@ func TestAnotherClusterIsForgotten(t *testing.T) {
 	again := claimAll(t, s, group, "owner", harness.Partitions(5))
 	requireNobodyIdle(t, s, group)
 	for _, o := range again {
-		_, found, err := storeaccess.Claim(o).Start()
+		_, found, err := o.StartCheckpoint()
 		require.NoError(t, err)
 		require.False(t, found)
 		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(1)))
@@ -418,7 +417,7 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	require.NoError(t, err)
 	other := claimAll(t, d.near, d.group, "other", []string{"0"})[0]
 	last := at(500)
-	require.NoError(t, storeaccess.Claim(other).Release(harness.Context(t), &last))
+	require.NoError(t, other.ReleaseWithCheckpoint(harness.Context(t), last))
 
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
@@ -430,7 +429,7 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 	require.NoError(t, d.reclaim(harness.Context(t), term, tenure.ErrUnreachable))
 
 	requireLost(t, won)
-	start, found, err := storeaccess.Claim(claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]).Start()
+	start, found, err := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0].StartCheckpoint()
 	require.NoError(t, err)
 	require.True(t, found)
 	require.EqualValues(t, 500, start.Position.SequenceNumber())

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -109,7 +108,7 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 					}()
 					calls.Wait()
 					require.NoError(t, err)
-					start, _, _ := storeaccess.Claim(t.own(s, "bob")).Start()
+					start, _, _ := t.own(s, "bob").StartCheckpoint()
 					require.EqualValues(t, 99, start.Position.SequenceNumber())
 				})
 			})

@@ -14,7 +14,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -111,7 +110,7 @@ var rules = []struct {
 		for range 2 {
 			require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(4)), tenure.ErrOwnershipLost)
 		}
-		start, found, err := storeaccess.Claim(second).Start()
+		start, found, err := second.StartCheckpoint()
 		require.NoError(t, err)
 		require.True(t, found)
 		require.Equal(t, "ann", start.OwnerID)
@@ -131,7 +130,7 @@ var rules = []struct {
 		second := claimAll(t.T, t.a, t.group, "ann", []string{"0"}, &ClaimOptions{Restart: true})[0]
 		require.ErrorIs(t, first.Err(), tenure.ErrOwnershipLost)
 		require.ErrorIs(t, first.Checkpoint(t.Context(), tenure.At(2)), tenure.ErrOwnershipLost)
-		start, _, err := storeaccess.Claim(second).Start()
+		start, _, err := second.StartCheckpoint()
 		require.NoError(t, err)
 		require.EqualValues(t, 1, start.Position.SequenceNumber())
 		require.NoError(t, second.Checkpoint(t.Context(), tenure.At(3)))
@@ -151,7 +150,7 @@ var rules = []struct {
 		}
 		require.Equal(t, map[string]int64{"none": 50, "some": 50}, t.positions())
 		for _, o := range claimAll(t.T, t.a, t.group, "ann", []string{"none", "some"}) {
-			start, _, err := storeaccess.Claim(o).Start()
+			start, _, err := o.StartCheckpoint()
 			require.NoError(t, err)
 			require.EqualValues(t, 50, start.Position.SequenceNumber())
 			require.NoError(t, o.Checkpoint(t.Context(), tenure.At(51)))
@@ -159,18 +158,18 @@ var rules = []struct {
 	}},
 	{"a checkpoint names its own partition, or none", func(t *rulesTest) {
 		o := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0]
-		require.NoError(t, storeaccess.Claim(o).Checkpoint(t.Context(), atOf(t.group, "0", 1)))
-		require.ErrorIs(t, storeaccess.Claim(o).Checkpoint(t.Context(), atOf(t.group, "1", 1)), tenure.ErrInvalidArgument)
+		require.NoError(t, o.WriteCheckpoint(t.Context(), atOf(t.group, "0", 1)))
+		require.ErrorIs(t, o.WriteCheckpoint(t.Context(), atOf(t.group, "1", 1)), tenure.ErrInvalidArgument)
 		elsewhere := t.group
 		elsewhere.Stream = "invoices"
-		require.ErrorIs(t, storeaccess.Claim(o).Checkpoint(t.Context(), atOf(elsewhere, "0", 1)), tenure.ErrInvalidArgument)
-		require.ErrorIs(t, storeaccess.Claim(o).Checkpoint(t.Context(), tenure.Checkpoint{}), tenure.ErrInvalidArgument)
+		require.ErrorIs(t, o.WriteCheckpoint(t.Context(), atOf(elsewhere, "0", 1)), tenure.ErrInvalidArgument)
+		require.ErrorIs(t, o.WriteCheckpoint(t.Context(), tenure.Checkpoint{}), tenure.ErrInvalidArgument)
 	}},
 	{"the last checkpoint and the release are one", func(t *rulesTest) {
 		o, last := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0], at(7)
 		effect := "/effect/" + t.group.String()
 		require.ErrorIs(t, o.Release(t.Context(), tenure.Position{}, clientv3.OpPut(effect, "")), tenure.ErrInvalidArgument)
-		require.NoError(t, storeaccess.Claim(o).Release(t.Context(), &last, clientv3.OpPut(effect, "")))
+		require.NoError(t, o.ReleaseWithCheckpoint(t.Context(), last, clientv3.OpPut(effect, "")))
 		require.ErrorIs(t, o.Err(), tenure.ErrOwnershipLost)
 		revisions := map[int64]bool{}
 		for _, key := range []string{effect, t.key(record.KindCheckpoint, "0")} {
@@ -180,17 +179,17 @@ var rules = []struct {
 		}
 		require.Len(t, revisions, 1)
 		require.ErrorIs(t, o.Checkpoint(t.Context(), tenure.At(8)), tenure.ErrOwnershipLost)
-		start, _, err := storeaccess.Claim(claimAll(t.T, t.b, t.group, "bob", []string{"0"})[0]).Start()
+		start, _, err := claimAll(t.T, t.b, t.group, "bob", []string{"0"})[0].StartCheckpoint()
 		require.NoError(t, err)
 		require.EqualValues(t, 7, start.Position.SequenceNumber())
 	}},
 	{"a release counts, also if its last checkpoint is rejected", func(t *rulesTest) {
 		owned, last := claimAll(t.T, t.a, t.group, "ann", harness.Partitions(3)), at(7)
 		require.NoError(t, t.b.SetCheckpoint(t.Context(), atOf(t.group, "0", 50)))
-		require.ErrorIs(t, storeaccess.Claim(owned[0]).Release(t.Context(), &last), tenure.ErrCheckpointConflict)
+		require.ErrorIs(t, owned[0].ReleaseWithCheckpoint(t.Context(), last), tenure.ErrCheckpointConflict)
 		never := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version("/never"), ">", 0)}, nil, nil)
-		require.ErrorIs(t, storeaccess.Claim(owned[1]).Release(t.Context(), &last, never), tenure.ErrCompareFailed)
-		require.ErrorIs(t, storeaccess.Claim(owned[2]).Release(t.Context(), &tenure.Checkpoint{}), tenure.ErrInvalidArgument)
+		require.ErrorIs(t, owned[1].ReleaseWithCheckpoint(t.Context(), last, never), tenure.ErrCompareFailed)
+		require.ErrorIs(t, owned[2].ReleaseWithCheckpoint(t.Context(), tenure.Checkpoint{}), tenure.ErrInvalidArgument)
 		claimAll(t.T, t.b, t.group, "bob", harness.Partitions(3))
 		require.Equal(t, map[string]int64{"0": 50}, t.positions())
 	}},
@@ -221,7 +220,7 @@ var rules = []struct {
 	}},
 	{"an owner does not start at an unreadable checkpoint", func(t *rulesTest) {
 		t.put(record.KindCheckpoint, "0", "{")
-		_, found, err := storeaccess.Claim(claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0]).Start()
+		_, found, err := claimAll(t.T, t.a, t.group, "ann", []string{"0"})[0].StartCheckpoint()
 		require.False(t, found)
 		var corrupt *tenure.RecordError
 		require.ErrorAs(t, err, &corrupt)

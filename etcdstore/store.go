@@ -17,7 +17,6 @@ import (
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/session"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -43,8 +42,6 @@ type Options struct {
 
 // Store claims partitions, and lists and writes their records in etcd. It is safe for concurrent use.
 type Store struct {
-	storeHandle
-
 	session  *session.Session
 	meters   *meters
 	pipeline *pipeline // batches checkpoints
@@ -141,7 +138,6 @@ func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 
 // open initializes the state that stores do not share, and attaches the store to its keeper.
 func (s *Store) open() error {
-	s.storeHandle = storeaccess.NewStoreHandle(s.session)
 	s.writing, s.entries = semaphore.NewWeighted(math.MaxInt64), make(map[string]*entry)
 	if s.session.Keeper == nil {
 		return nil
@@ -210,6 +206,10 @@ func (d dependent) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 }
 
 func (d dependent) Close(ctx context.Context) { d.store.stop(ctx) }
+
+// Session returns the store's lease, client and lifetime, on which other packages of this module keep their records.
+// It is not part of the stable API. Programs must not use it, because it lets them break the store's guarantees.
+func (s *Store) Session() *session.Session { return s.session }
 
 // Metrics returns the Prometheus metrics of the store and its lease; docs/operations.md describes them. All stores use
 // the same metric names, so distinguish several stores in one process with prometheus.WrapRegistererWith. A balancer

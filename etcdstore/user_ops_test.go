@@ -10,7 +10,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -83,7 +82,7 @@ func TestManyOperationsGoWithACheckpoint(t *testing.T) {
 			ops[i] = clientv3.OpPut(fmt.Sprint("/event/", n, "/", i), "")
 		}
 		last := at(1)
-		require.NoError(t, storeaccess.Claim(o).Release(harness.Context(t), &last, ops...), "%d operations", len(ops))
+		require.NoError(t, o.ReleaseWithCheckpoint(harness.Context(t), last, ops...), "%d operations", len(ops))
 		found, err := client.Get(harness.Context(t), fmt.Sprint("/event/", n, "/"), clientv3.WithPrefix())
 		require.NoError(t, err)
 		require.Len(t, found.Kvs, len(ops))

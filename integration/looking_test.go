@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -232,7 +231,7 @@ func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
 	store, group := openStore(t, s), hubrules.Fold(s.group())
-	other := groups.New(storeaccess.Session(s.store()))
+	other := groups.New(s.store().Session())
 	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))

@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
@@ -34,7 +33,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 	group := hubrules.Fold(s.group())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(storeaccess.Session(store)).AddPartitions(ctx, group, []string{"0", "1"}))
+	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"0", "1"}))
 	s.hub.Append("0", 5)
 	between := <-time.After(20 * time.Millisecond) // Events have timestamps in milliseconds.
 	<-time.After(20 * time.Millisecond)
@@ -87,7 +86,7 @@ func TestAProcessorStartsAfterAReset(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	group := hubrules.Fold(s.group())
-	require.NoError(t, groups.New(storeaccess.Session(s.store())).AddPartitions(t.Context(), group, []string{"0", "1"}))
+	require.NoError(t, groups.New(s.store().Session()).AddPartitions(t.Context(), group, []string{"0", "1"}))
 	for id, to := range map[string]string{"0": "earliest", "1": "sequence:4"} {
 		_, err := s.command("checkpoint", "reset", group.String(), id, "--to", to, "--source", "eventhubs")
 		require.NoError(t, err)
@@ -148,7 +147,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 	group := tenure.NewGroup("orders", t.Name())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	require.NoError(t, groups.New(storeaccess.Session(store)).AddPartitions(ctx, group, []string{"a", "empty"}))
+	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"a", "empty"}))
 	folder := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("one\ntwo\nthr"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "empty"), nil, 0o600))

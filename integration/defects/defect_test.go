@@ -113,10 +113,10 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer/internal/runstate", "last.go", `			return owned.Release(cleanupctx.NoExtend(ctx), &c)
-`, `			err := owned.Release(cleanupctx.NoExtend(ctx), nil)
+			edit("balancer/internal/runstate", "last.go", `			return owned.ReleaseWithCheckpoint(cleanupctx.NoExtend(ctx), c)
+`, `			err := owned.Release(cleanupctx.NoExtend(ctx), tenure.Position{})
 			if err == nil {
-				_ = owned.Checkpoint(ctx, c)
+				_ = owned.WriteCheckpoint(ctx, c)
 			}
 			return err
 `),

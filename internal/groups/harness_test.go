@@ -10,7 +10,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
@@ -45,7 +44,7 @@ func startStore(
 		defer cancel()
 		require.NoError(t, s.Close(ctx))
 	})
-	return &stores{New(storeaccess.Session(s)), s}
+	return &stores{New(s.Session()), s}
 }
 
 // claimAll claims partitions for one owner, with their etags if they have any, and requires that all claims win.

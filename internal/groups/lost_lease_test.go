@@ -12,7 +12,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -43,7 +42,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	require.NoError(t, s.KeepGrace(ctx, group, Member{OwnerID: "a"}, time.Second))
 	require.NoError(t, s.AddPartitions(ctx, group, harness.Partitions(4)))
 	won := claimAll(t, s, harness.Claims(group, "a", []string{"0", "1"}))
-	require.NoError(t, storeaccess.Claim(won[0]).Checkpoint(ctx, at(41)))
+	require.NoError(t, won[0].WriteCheckpoint(ctx, at(41)))
 	owned := recordsOf(won)
 	claimAll(t, sdk, harness.Claims(group, "sdk", []string{"2"}))
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"2"}, nil, func(string, string) {}))

@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -97,9 +96,9 @@ func TestCheckpointsAreRewritten(t *testing.T) {
 		require.Equal(t, id, strconv.FormatInt(sequence, 10))
 	}
 
-	require.ErrorIs(t, storeaccess.Claim(r.owned).Checkpoint(harness.Context(t), at(101)), tenure.ErrOwnershipLost,
+	require.ErrorIs(t, r.owned.WriteCheckpoint(harness.Context(t), at(101)), tenure.ErrOwnershipLost,
 		"the previous owner cannot overwrite the new checkpoint")
-	start, found, err := storeaccess.Claim(claimAll(t, r.owner, harness.Claims(r.group, "b", []string{"0"}))[0]).Start()
+	start, found, err := claimAll(t, r.owner, harness.Claims(r.group, "b", []string{"0"}))[0].StartCheckpoint()
 	require.NoError(t, err)
 	require.True(t, found)
 	require.Zero(t, start.Position.SequenceNumber(), "the next owner starts at the new checkpoint")
@@ -118,7 +117,7 @@ func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, `partition "1" has another checkpoint at revision`)
 
 	takeAway := &RewriteOptions{TakeAway: true}
-	require.NoError(t, storeaccess.Claim(r.owned).Checkpoint(harness.Context(t), at(101)))
+	require.NoError(t, r.owned.WriteCheckpoint(harness.Context(t), at(101)))
 	require.NoError(t, r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(0, 1)}, takeAway),
 		"an owner that goes on writing does not keep it from being taken away")
 	err = r.looking.RewriteCheckpoints(harness.Context(t), looked, []tenure.Checkpoint{r.at(2, 1), r.at(0, 2)}, takeAway)
@@ -178,7 +177,7 @@ func TestADeletionIsSentAgain(t *testing.T) {
 	d := startDistant(t)
 	join(t, d.near, d.group, memberNamed("a", "1"))
 	owned := claimAll(t, d.near, harness.Claims(d.group, "a", []string{"1"}))[0]
-	require.NoError(t, storeaccess.Claim(owned).Checkpoint(harness.Context(t), at(7)))
+	require.NoError(t, owned.WriteCheckpoint(harness.Context(t), at(7)))
 	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
 	require.NoError(t, err)
 	looked := mirror.Snapshot()

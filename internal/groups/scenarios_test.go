@@ -11,7 +11,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/lease"
@@ -96,7 +95,7 @@ func TestScenarioAPartitionIsHandedOver(t *testing.T) {
 		ownership/0 {"owner_id":"a","reason":"it was unowned"} on the lease of a
 	`)
 
-	require.NoError(t, storeaccess.Claim(owned).Checkpoint(harness.Context(t), at(41)))
+	require.NoError(t, owned.WriteCheckpoint(harness.Context(t), at(41)))
 	s.requireKeys(`
 		checkpoint/0 {"sequence_number":41,"owner_id":"a"}
 		ownership/0 {"owner_id":"a","reason":"it was unowned"} on the lease of a
@@ -107,7 +106,7 @@ func TestScenarioAPartitionIsHandedOver(t *testing.T) {
 		checkpoint/0 {"sequence_number":41,"owner_id":"a"}
 	`)
 
-	start, found, err := storeaccess.Claim(b.claim("0", "")).Start()
+	start, found, err := b.claim("0", "").StartCheckpoint()
 	require.NoError(t, err)
 	require.True(t, found)
 	require.Equal(t, int64(41), start.Position.SequenceNumber())
@@ -122,11 +121,11 @@ func TestScenarioALateCheckpointIsRefused(t *testing.T) {
 	a, b := s.process("a"), s.process("b")
 
 	old := a.claim("0", "")
-	require.NoError(t, storeaccess.Claim(old).Checkpoint(harness.Context(t), at(41)))
+	require.NoError(t, old.WriteCheckpoint(harness.Context(t), at(41)))
 	owned := b.claim("0", old.Record().ETag) // b has listed the group and takes the partition
-	require.NoError(t, storeaccess.Claim(owned).Checkpoint(harness.Context(t), at(50)))
+	require.NoError(t, owned.WriteCheckpoint(harness.Context(t), at(50)))
 
-	require.ErrorIs(t, storeaccess.Claim(old).Checkpoint(harness.Context(t), at(42)), tenure.ErrOwnershipLost)
+	require.ErrorIs(t, old.WriteCheckpoint(harness.Context(t), at(42)), tenure.ErrOwnershipLost)
 	s.requireKeys(`
 		checkpoint/0 {"sequence_number":50,"owner_id":"b"}
 		ownership/0 {"owner_id":"b"} on the lease of b
@@ -137,7 +136,7 @@ func TestScenarioAProcessDies(t *testing.T) {
 	s := newScenario(t)
 	a, b := s.process("a"), s.process("b")
 
-	require.NoError(t, storeaccess.Claim(a.claim("0", "")).Checkpoint(harness.Context(t), at(41)))
+	require.NoError(t, a.claim("0", "").WriteCheckpoint(harness.Context(t), at(41)))
 	b.claim("1", "")
 	require.NoError(t, a.keeper.Close(harness.Context(t))) // as when its lease expires
 	s.requireKeys(`

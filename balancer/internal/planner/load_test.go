@@ -11,7 +11,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -29,7 +28,7 @@ func TestHangingHandlerIsNotIdle(t *testing.T) {
 			}))
 		}
 		p := newPlanner(Config{
-			Records: groups.New(storeaccess.Session(store)), Store: store, Group: group,
+			Records: groups.New(store.Session()), Store: store, Group: group,
 			Lag: func(_ context.Context, after tenure.Checkpoint) (int64, error) { return lags[after.PartitionID], nil },
 		}, nil)
 		for range sustainedReadings {

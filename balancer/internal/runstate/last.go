@@ -84,7 +84,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	owned := r.config.Ownership
 	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
 		if release {
-			return owned.Release(cleanupctx.NoExtend(ctx), nil)
+			return owned.Release(cleanupctx.NoExtend(ctx), tenure.Position{})
 		}
 		return nil
 	}
@@ -97,8 +97,8 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 		if release {
 			// The call must be canceled with the term. A later response could only report that the expired record is
 			// gone, and the member would forget that a part is done.
-			return owned.Release(cleanupctx.NoExtend(ctx), &c)
+			return owned.ReleaseWithCheckpoint(cleanupctx.NoExtend(ctx), c)
 		}
-		return owned.Checkpoint(ctx, c)
+		return owned.WriteCheckpoint(ctx, c)
 	})
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -27,7 +26,7 @@ func New(client *clientv3.Client, keeper *lease.Keeper, options *etcdstore.Optio
 	if err != nil {
 		return nil, errors.Join(errors.New("open the stores"), err)
 	}
-	return &Store{groups.New(storeaccess.Session(store)), store}, nil
+	return &Store{groups.New(store.Session()), store}, nil
 }
 
 // Owners returns the store of ownerships and checkpoints.

@@ -19,7 +19,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/seqset"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -74,7 +73,7 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 }
 
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
-	c := &filesConsumer{Config: config, Files: f, records: groups.New(storeaccess.Session(config.Store)), mirror: mirror}
+	c := &filesConsumer{Config: config, Files: f, records: groups.New(config.Store.Session()), mirror: mirror}
 	c.SourceInterval = sourceInterval
 	c.Driver = config.newDriver()
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {

@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // maxHubBatch is how many events of a partition are prefetched and printed at a time. The pipe's reader must read each
@@ -74,7 +73,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 			}
 		}
 		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
-		return consumer.New(storeaccess.Session(config.Store).Client, guardedStream{stream, g}, handler, &options)
+		return consumer.New(config.Store.Session().Client, guardedStream{stream, g}, handler, &options)
 	})
 	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
 		return errors.Join(refused, explainExit(err))

@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 const (
@@ -38,7 +37,7 @@ type guard struct {
 // guarded calls run unless other programs consume in the group, and cancels run's context if one joins later. In both
 // cases it returns an error that names them. ShareGroup disables both checks.
 func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(context.Context, *guard) error) error {
-	mirror, err := groups.New(storeaccess.Session(c.Store)).Watch(ctx, group, nil)
+	mirror, err := groups.New(c.Store.Session()).Watch(ctx, group, nil)
 	switch {
 	case ctx.Err() != nil:
 		return nil

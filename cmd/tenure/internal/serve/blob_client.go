@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -204,7 +203,7 @@ func (c *blobClient) noteContainer(ctx context.Context, group tenure.Group, cont
 		return
 	}
 
-	session := storeaccess.Session(c.store)
+	session := c.store.Session()
 	key := session.Keys.Control(group, record.ControlContainer)
 	value := string(record.Encode(record.Container{Name: container}))
 	isSame := []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", value)}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 )
 
 // withHub tells the next gateways which hub the group has. The returned function recreates it.
@@ -101,7 +100,7 @@ func TestCheckpoint_WithoutClaimIsStated(t *testing.T) {
 	simulate(t, func(f *fleet) {
 		unclaimed := func() (ids []string) {
 			pass(2 * time.Second)
-			all, err := groups.New(storeaccess.Session(f.tool)).ListGroups(f.ctx)
+			all, err := groups.New(f.tool.Session()).ListGroups(f.ctx)
 			require.NoError(f, err)
 			for _, p := range all[0].Processors {
 				ids = append(ids, p.Unclaimed...)
@@ -117,7 +116,7 @@ func TestCheckpoint_WithoutClaimIsStated(t *testing.T) {
 		p.read(0, 1)
 		require.Equal(f, []string{"0"}, unclaimed())
 
-		records := groups.New(storeaccess.Session(f.tool))
+		records := groups.New(f.tool.Session())
 		all, err := records.ListGroups(f.ctx)
 		require.NoError(f, err)
 		require.ErrorIs(f, records.DeleteGroup(f.ctx, all[0]), groups.ErrGroupInUse)

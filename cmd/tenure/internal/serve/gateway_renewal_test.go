@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/storeaccess"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
@@ -173,7 +172,7 @@ func TestRenewal_HungOwnerYieldsToMembers(t *testing.T) {
 		require.Contains(f, f.owners(), "hangs")
 
 		slow := f.start("slow", "go")
-		member := groups.New(storeaccess.Session(f.newLeasedStore()))
+		member := groups.New(f.newLeasedStore().Session())
 		_, err := member.Join(f.ctx, testGroup, groups.Member{OwnerID: "member", Instance: "1"})
 		require.NoError(f, err)
 		for range 3 {
