@@ -26,10 +26,7 @@ type auditor struct {
 	alerts    int       // calls of soon
 }
 
-func newAuditor(e *env) *auditor {
-	e.store.Session().AuditsOnRequest = true
-	return &auditor{env: e}
-}
+func newAuditor(e *env) *auditor { return &auditor{env: e} }
 
 // reset starts the audit interval at the start of a period of trust, when the store knows what it owns.
 func (a *auditor) reset(now time.Time, ttl time.Duration) { a.auditedAt, a.ttl = now, ttl }

@@ -113,7 +113,7 @@ func (s *Store) claimUnderLease(
 		open = again
 	}
 	s.deleteUnwanted(ctx, all)
-	if !s.session.AuditsOnRequest {
+	if !s.session.IsManaged() {
 		s.mu.Lock()
 		s.auditOn(term)
 		s.mu.Unlock()

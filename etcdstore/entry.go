@@ -92,7 +92,7 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	case k.revision > at: // The store has more recent information.
 	default:
 		o, why := k.owner, k.owner.whyLost(found, checkpoint)
-		if k.mustStay() && !s.session.AuditsOnRequest { // Package balancer logs it itself.
+		if k.mustStay() && !s.session.IsManaged() { // Package balancer logs it itself.
 			s.log(o, zap.WarnLevel, "partition lost", why)
 		}
 		o.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))

@@ -7,7 +7,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -142,11 +141,12 @@ func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...client
 // ReleaseWithCheckpoint is like [Claim.Release], but writes a whole checkpoint, as [Claim.WriteCheckpoint] does. If
 // last is invalid, the error is [tenure.ErrInvalidArgument], and the partition is released without it.
 func (o *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoint, ops ...clientv3.Op) error {
-	ctx, cancel := cleanupctx.Context(ctx)
+	ctx, cancel := o.store.releaseContext(ctx)
 	defer cancel()
+
 	err := o.write(ctx, last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
-		_ = o.store.Release(ctx, o) // If it fails, an audit deletes the record.
+		_ = o.store.release(ctx, o) // If it fails, an audit deletes the record.
 	}
 	return err
 }

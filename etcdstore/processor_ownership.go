@@ -12,7 +12,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -163,7 +162,7 @@ func (p *ProcessorStore) ClaimOwnership(ctx context.Context, ownerships []tenure
 	}
 
 	// Created up front, so that no release outlasts a future deadline.
-	releasing, cancel := cleanupctx.Context(ctx)
+	releasing, cancel := p.store.releaseContext(ctx)
 	defer cancel()
 
 	if err := p.claiming.Acquire(ctx, 1); err != nil {
@@ -257,7 +256,7 @@ func (p *ProcessorStore) claimBatch(
 	for _, claim := range claims {
 		id := claim.Record().PartitionID
 		if isGranted, err := p.grant(ctx, claim, unanswered[id].ETag); !isGranted {
-			failures = append(failures, err, claim.Release(releasing, tenure.Position{}))
+			failures = append(failures, err, p.store.release(releasing, claim))
 			continue
 		}
 
@@ -416,6 +415,14 @@ func (p *ProcessorStore) Owned() []tenure.Ownership {
 // Release deletes the process's ownerships of partitions, and returns how many. It ignores those that were lost, and
 // those whose ETag predates a later claim. Like [Claim.Release], it keeps trying briefly after ctx is canceled.
 func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
+	ctx, cancel := p.store.releaseContext(ctx)
+	defer cancel()
+
+	return p.release(ctx, ownerships...)
+}
+
+// release is [ProcessorStore.Release], but returns when ctx is canceled.
+func (p *ProcessorStore) release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
 	var claims []*Claim
 
 	p.mu.Lock()
@@ -432,12 +439,12 @@ func (p *ProcessorStore) Release(ctx context.Context, ownerships ...tenure.Owner
 		return 0, nil
 	}
 
-	return len(claims), p.store.Release(ctx, claims...)
+	return len(claims), p.store.release(ctx, claims...)
 }
 
 // releaseRelinquished releases the partitions that could not be relinquished. The Processor has stopped, so the store
 // must not keep them.
 func (p *ProcessorStore) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
 	relinquished := slices.DeleteFunc(slices.Clone(ownerships), func(o tenure.Ownership) bool { return o.OwnerID != "" })
-	_, _ = p.Release(ctx, relinquished...) // If it fails, the store tries again.
+	_, _ = p.release(ctx, relinquished...) // If it fails, the store tries again.
 }

@@ -136,7 +136,7 @@ func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term
 	t.Helper()
 	d = startDistant(t)
 	// Otherwise it would find that the records have left the lease that it still has.
-	d.Session().AuditsOnRequest = true
+	d.Session().Manage()
 	won = claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
 	next = harness.StartKeeper(t, d.direct, 10*time.Second)
 	term, err := next.Term(harness.Context(t))

@@ -13,8 +13,25 @@ import (
 // other owners or that the owner has claimed again. It does not wait for releases with a final checkpoint that are
 // still in flight.
 func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
-	ctx, cancel := cleanupctx.Context(ctx)
+	ctx, cancel := s.releaseContext(ctx)
 	defer cancel()
+
+	return s.release(ctx, owned...)
+}
+
+// releaseContext returns the context for a public call that releases partitions. It outlives ctx, unless a member
+// limits the call itself; see the session's Manage method. Each public call derives it once, and unexported
+// functions take their context as it is.
+func (s *Store) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if s.session.IsManaged() {
+		return ctx, func() {}
+	}
+
+	return cleanupctx.Context(ctx)
+}
+
+// release deletes the ownership records of claims.
+func (s *Store) release(ctx context.Context, owned ...*Claim) error {
 	ctx, leave, err := s.session.Enter(ctx, nil)
 	if err != nil {
 		return err

@@ -240,3 +240,28 @@ func TestAStoreThatSharesItsPipelineClosesInTime(t *testing.T) {
 		})
 	}
 }
+
+// A member cancels its releases when its lease can no longer be trusted, and must not wait any longer than that.
+func TestRelease_IsNotExtendedForAMember(t *testing.T) {
+	t.Parallel()
+	for name, last := range map[string]tenure.Position{"without a checkpoint": {}, "with a checkpoint": tenure.At(10)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, 1, func(t *simulation) {
+				s := t.start()
+				s.Session().Manage()
+				o := t.own(s, "ann")
+
+				s.link.Cut(etcdsim.ToServer)
+				defer s.link.Heal()
+
+				ctx, cancel := context.WithCancel(t.Context())
+				defer time.AfterFunc(time.Second, cancel).Stop()
+
+				began := time.Now()
+				require.ErrorIs(t, o.Release(ctx, last), context.Canceled)
+				require.Equal(t, time.Second, time.Since(began))
+			})
+		})
+	}
+}

@@ -113,8 +113,8 @@ func All() []Defect {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
-			edit("balancer/internal/runstate", "last.go", `			return owned.ReleaseWithCheckpoint(cleanupctx.NoExtend(ctx), c)
-`, `			err := owned.Release(cleanupctx.NoExtend(ctx), tenure.Position{})
+			edit("balancer/internal/runstate", "last.go", `			return owned.ReleaseWithCheckpoint(ctx, c)
+`, `			err := owned.Release(ctx, tenure.Position{})
 			if err == nil {
 				_ = owned.WriteCheckpoint(ctx, c)
 			}

@@ -15,11 +15,8 @@ const Limit = 2 * time.Second
 // Context returns the context for a call that releases or closes something. It is canceled [Limit] after ctx, or at
 // ctx's deadline if that comes first. A deadline that has already passed counts as a cancellation.
 //
-// The result is marked with [NoExtend], so nested cleanup calls extend the time only once.
+// Extensions add up, so only the outermost function of a call may use it, and must pass the result to the others.
 func Context(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, marked := ctx.(noExtend); marked {
-		return ctx, func() {}
-	}
 	extended, cancelDeadline := context.WithoutCancel(ctx), func() {}
 	deadline, bounded := ctx.Deadline()
 	passed := bounded && time.Until(deadline) <= 0 // ctx.Err may still be nil, because timers fire late.
@@ -32,7 +29,7 @@ func Context(ctx context.Context) (context.Context, context.CancelFunc) {
 		}
 		// A deadline lets the call divide its time among its steps.
 		extended, cancel := context.WithTimeoutCause(extended, Limit, expired(err))
-		return noExtend{extended}, func() { cancel(); cancelDeadline() }
+		return extended, func() { cancel(); cancelDeadline() }
 	}
 	extended, cancel := context.WithCancelCause(extended)
 	stop := context.AfterFunc(ctx, func() {
@@ -42,15 +39,9 @@ func Context(ctx context.Context) (context.Context, context.CancelFunc) {
 		case <-extended.Done():
 		}
 	})
-	return noExtend{extended}, func() { stop(); cancel(nil); cancelDeadline() }
+	return extended, func() { stop(); cancel(nil); cancelDeadline() }
 }
 
 // expired returns the cause for a context whose extension has run out. It omits the original cause, because the cause
 // of an ownership's context would read as the outcome of its release.
 func expired(err error) error { return fmt.Errorf("%w, and no response within another %v", err, Limit) }
-
-// NoExtend returns a context that [Context] does not extend, for callers with their own time limit. Contexts derived
-// from it are extended again.
-func NoExtend(ctx context.Context) context.Context { return noExtend{ctx} }
-
-type noExtend struct{ context.Context }

@@ -43,10 +43,6 @@ func TestContext(t *testing.T) {
 				require.Equal(t, test.want, time.Since(began))
 				require.ErrorIs(t, context.Cause(late), test.err)
 				require.NotErrorIs(t, context.Cause(late), cause)
-
-				nested, done := Context(late)
-				defer done()
-				require.Error(t, nested.Err(), "a call lingers only once")
 			})
 		})
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
@@ -192,13 +191,11 @@ func (p *Presence) Update(ctx context.Context, change func(*Member)) error {
 	})
 }
 
-// Leave deletes the member's record. It is idempotent, and outlives ctx as [cleanupctx.Context] describes.
+// Leave deletes the member's record. It is idempotent.
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. In any case etcd deletes the record with the
 // lease.
 func (p *Presence) Leave(ctx context.Context) error {
-	ctx, cancel := cleanupctx.Context(ctx)
-	defer cancel()
 	ctx, leave, err := p.store.Enter(ctx, nil)
 	if err != nil {
 		return err

@@ -38,17 +38,14 @@ type Session struct {
 	// Keeper is nil if the store cannot claim.
 	Keeper *lease.Keeper
 
-	// AuditsOnRequest turns off periodic audits, except while an orphaned claim is possible. The store's user must then
-	// call Store.Audit. Package balancer sets it before the first claim, because it knows when an audit is likely to
-	// find something.
-	AuditsOnRequest bool
-
 	// Resyncs counts listings by [Session.Follow] after the first one.
 	Resyncs *prometheus.CounterVec
 
 	nonce string // see NewID
 	ids   atomic.Uint64
 	lease leaseState
+
+	managed atomic.Bool // see Manage
 
 	mu         sync.Mutex
 	refusing   bool
@@ -98,6 +95,19 @@ func open(s *Session) *Session {
 
 // Context returns a context that is canceled with the cause [tenure.ErrClosed] when the session ends.
 func (s *Session) Context() context.Context { return s.lifetime }
+
+// Manage states that a member of package balancer runs the store. It must be called before the first claim, and cannot
+// be undone. The store then leaves three things to the member, which knows more about them:
+//
+//   - Audits. The member calls Store.Audit when that is likely to find something. The store itself audits only while an
+//     orphaned claim is possible.
+//   - Logging lost partitions.
+//   - The time limit of releases. They return as soon as their context is canceled, which the member does when its
+//     lease can no longer be trusted.
+func (s *Session) Manage() { s.managed.Store(true) }
+
+// IsManaged reports whether [Session.Manage] was called.
+func (s *Session) IsManaged() bool { return s.managed.Load() }
 
 // Refuse makes calls of [Session.Begin] and [Session.Enter] return [tenure.ErrClosed] from now on.
 func (s *Session) Refuse() {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
@@ -84,7 +83,7 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	owned := r.config.Ownership
 	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
 		if release {
-			return owned.Release(cleanupctx.NoExtend(ctx), tenure.Position{})
+			return owned.Release(ctx, tenure.Position{})
 		}
 		return nil
 	}
@@ -95,9 +94,9 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 		c.Finished = r.Finished()
 		c.EmptyOffset = c.Finished && c.Position.IsZero() // The record needs an offset or a sequence number.
 		if release {
-			// The call must be canceled with the term. A later response could only report that the expired record is
-			// gone, and the member would forget that a part is done.
-			return owned.ReleaseWithCheckpoint(cleanupctx.NoExtend(ctx), c)
+			// The call must be canceled with the term, so a member's store does not extend it. A later response could
+			// only report that the expired record is gone, and the member would forget that a part is done.
+			return owned.ReleaseWithCheckpoint(ctx, c)
 		}
 		return owned.WriteCheckpoint(ctx, c)
 	})
