@@ -71,6 +71,7 @@ linters:
             - go.etcd.io/etcd/client/v3
             - go.uber.org/zap
             - golang.org/x/sync # Go's own
+            - golang.org/x/sys/unix # for CLOCK_BOOTTIME
             - google.golang.org/grpc
         health:
           list-mode: strict

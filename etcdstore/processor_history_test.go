@@ -11,16 +11,15 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // world plays a random history of one partition. It is the model: it knows what the store cannot, namely which reader
@@ -103,10 +102,9 @@ func TestFence_RandomHistories(t *testing.T) {
 
 func newWorld(t *testing.T, seed uint64) *world {
 	t.Helper()
-	began := time.Now()
 	w := &world{
 		T:        t,
-		ctx:      clock.With(t.Context(), func() time.Duration { return time.Since(began) }),
+		ctx:      t.Context(),
 		random:   rand.New(rand.NewPCG(seed, 0)),
 		etcd:     etcdsim.New(t, 1),
 		group:    harness.Group(t),
@@ -131,7 +129,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func (w *world) open() *etcdstore.Store {
 	client, _ := w.etcd.Client()
-	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop()})
+	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: timetest.Clock()})
 	require.NoError(w, err)
 	w.Cleanup(func() { require.NoError(w, store.Close(w.ctx)) })
 

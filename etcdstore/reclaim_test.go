@@ -17,12 +17,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -443,9 +443,8 @@ func TestReclaimedPartitionsAreClaimedOrReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
-		group, began := harness.Group(t), time.Now()
-		simulated := clock.With(t.Context(), func() time.Duration { return time.Since(began) })
-		keeper, err := lease.NewKeeper(simulated, client, nil)
+		group := harness.Group(t)
+		keeper, err := lease.NewKeeper(t.Context(), client, &lease.Options{Clock: timetest.Clock()})
 		require.NoError(t, err)
 		s := startStore(t, client, keeper)
 		won := claimAll(t, s, group, "owner", harness.Partitions(3))

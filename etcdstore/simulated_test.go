@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -49,8 +48,8 @@ func pass(d time.Duration) {
 }
 
 func (t *simulation) keeper(client *clientv3.Client) *lease.Keeper {
-	ctx := clock.With(t.Context(), func() time.Duration { return time.Since(t.began) })
-	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{Logger: zap.NewNop()})
+	clock := func() time.Duration { return time.Since(t.began) }
+	keeper, err := lease.NewKeeper(t.Context(), client, &lease.Options{Logger: zap.NewNop(), Clock: clock})
 	require.NoError(t, err)
 	return keeper
 }

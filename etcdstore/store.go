@@ -38,6 +38,10 @@ type Options struct {
 	// Logger logs state changes of the lease and of each partition, with their reasons. Defaults to warnings and errors
 	// on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
+
+	// Clock measures how long the lease can be trusted, and is meant for tests that simulate time; see
+	// [lease.Options].Clock. Defaults to the machine's clock.
+	Clock func() time.Duration
 }
 
 // Store claims partitions, and lists and writes their records in etcd. It is safe for concurrent use.
@@ -72,8 +76,12 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 	if err != nil {
 		return nil, err // before a lease is granted
 	}
-	keeper, err := lease.NewKeeper(ctx, client,
-		&lease.Options{TTL: options.LeaseTTL, ReadKey: keys.Prefix + "/", Logger: options.Logger})
+	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{
+		TTL:     options.LeaseTTL,
+		ReadKey: keys.Prefix + "/",
+		Logger:  options.Logger,
+		Clock:   options.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}

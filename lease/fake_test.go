@@ -218,7 +218,7 @@ func fakeKeeper(t *testing.T, f *fakeEtcd, now func() time.Duration) *Keeper {
 	if f.ttl > 0 {
 		ttl = f.ttl
 	}
-	k, err := newKeeper(t.Context(), f, Options{TTL: ttl, ReadKey: defaultReadKey, Logger: zap.NewNop()}, now)
+	k, err := newKeeper(t.Context(), f, Options{TTL: ttl, ReadKey: defaultReadKey, Logger: zap.NewNop(), Clock: now})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		f.set(func() {

@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/etcderr"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
@@ -73,7 +72,7 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 		return nil, err
 	}
 	requests := newRequests(client)
-	k, err := newKeeper(ctx, requests, filled, clock.Of(ctx))
+	k, err := newKeeper(ctx, requests, filled)
 	if err != nil {
 		return nil, err
 	}
@@ -97,9 +96,9 @@ func (k *Keeper) checkReadable(ctx context.Context) error {
 	return err
 }
 
-func newKeeper(ctx context.Context, e etcd, options Options, now func() time.Duration) (*Keeper, error) {
+func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 	k := &Keeper{
-		etcd: e, ttl: options.TTL, readKey: options.ReadKey, log: options.Logger, now: now, meters: newMeters(),
+		etcd: e, ttl: options.TTL, readKey: options.ReadKey, log: options.Logger, now: options.Clock, meters: newMeters(),
 		stopped: make(chan struct{}), closes: semaphore.NewWeighted(1), changed: make(chan struct{}),
 	}
 	first, err := k.grant(ctx, retriableAtStart)

@@ -34,7 +34,7 @@ func TestFirstGrantRetriesUntilItsContextEnds(t *testing.T) {
 		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrNoSpace }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop()}, clock.now)
+		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
 		require.ErrorIs(t, err, tenure.ErrNoSpace)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Greater(t, f.count("grant"), 20)
@@ -46,7 +46,7 @@ func TestFirstGrantFailsAtOnceForGood(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrAuthFailed }
-		_, err := newKeeper(t.Context(), f, Options{TTL: time.Second, Logger: zap.NewNop()}, clock.now)
+		_, err := newKeeper(t.Context(), f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
 		require.ErrorIs(t, err, tenure.ErrPermissionDenied)
 		require.Equal(t, 1, f.count("grant"))
 	})
@@ -58,7 +58,7 @@ func TestFirstGrantUnanswered(t *testing.T) {
 		f.silent = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop()}, clock.now)
+		_, err := newKeeper(ctx, f, Options{TTL: time.Second, Logger: zap.NewNop(), Clock: clock.now})
 		require.ErrorIs(t, err, tenure.ErrUnreachable)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})

@@ -41,7 +41,7 @@ func elect(ctx context.Context, t *testing.T, options *lease.LockOptions, client
 				<-ctx.Done()
 				e.ended <- context.Cause(ctx)
 				return ctx.Err()
-			}, options)
+			}, lease.OnGoClock(options))
 		}()
 	}
 	return e
@@ -136,7 +136,7 @@ func TestLeadReturnsOnlyTheResultOfALeader(t *testing.T) {
 			}
 			_, err := client.Delete(ctx, lockKey+"/", clientv3.WithPrefix())
 			return err
-		}, &lease.LockOptions{Logger: zap.NewNop()})
+		}, lease.OnGoClock(&lease.LockOptions{Logger: zap.NewNop()}))
 		require.Equal(t, errTest, err)
 		requireHolder(t, client, "")
 	})
@@ -157,7 +157,7 @@ func TestLeadSurvivesAnOutageThatItsFunctionReports(t *testing.T) {
 			defer cancel()
 			_, err := client.Put(ctx, "rate", "1.08")
 			return err
-		}, &lease.LockOptions{Logger: zap.NewNop()})
+		}, lease.OnGoClock(&lease.LockOptions{Logger: zap.NewNop()}))
 		require.Equal(t, errTest, err)
 		requireHolder(t, client, "")
 	})
@@ -214,7 +214,7 @@ func TestLead_CanceledLeaderReturnsOnlyOtherErrors(t *testing.T) {
 			err := lease.Lead(leading, client, lockKey, func(context.Context, *lease.Lock) error {
 				cancel(errSignal)
 				return test.returned
-			}, &lease.LockOptions{Logger: zap.NewNop()})
+			}, lease.OnGoClock(&lease.LockOptions{Logger: zap.NewNop()}))
 
 			require.ErrorIs(t, err, test.want, "fn returned %v", test.returned)
 		}

@@ -41,6 +41,8 @@ type LockOptions struct {
 	//
 	// Defaults to warnings and errors on standard error; [zap.NewNop] turns them off.
 	Logger *zap.Logger
+
+	clock func() time.Duration // set by this package's tests; see [Options].Clock
 }
 
 // Lock is an acquired lock.

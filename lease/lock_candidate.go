@@ -154,7 +154,12 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 	if queue = slices.DeleteFunc(queue, c.isDeadPredecessor); len(queue) > 0 && waiting.Err() != nil {
 		return lockedBy(queue)
 	}
-	c.keeper, err = NewKeeper(ctx, c.shared.client, &Options{TTL: c.options.LeaseTTL, ReadKey: c.key + "/", Logger: c.log})
+	c.keeper, err = NewKeeper(ctx, c.shared.client, &Options{
+		TTL:     c.options.LeaseTTL,
+		ReadKey: c.key + "/",
+		Logger:  c.log,
+		Clock:   c.options.clock,
+	})
 	if err != nil {
 		return err
 	}

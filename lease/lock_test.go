@@ -26,7 +26,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -58,7 +57,7 @@ func holdLock(ctx context.Context, client *clientv3.Client, options *lease.LockO
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			}
-		}, options)
+		}, lease.OnGoClock(options))
 	}()
 	return h
 }
@@ -66,7 +65,7 @@ func holdLock(ctx context.Context, client *clientv3.Client, options *lease.LockO
 func nothing(context.Context, *lease.Lock) error { return nil }
 
 func tryLock(ctx context.Context, client *clientv3.Client, key, holder string) error {
-	return lease.WithLock(ctx, client, key, nothing, &lease.LockOptions{Holder: holder, MaxWait: -1})
+	return lease.WithLock(ctx, client, key, nothing, lease.OnGoClock(&lease.LockOptions{Holder: holder, MaxWait: -1}))
 }
 
 // recordOf returns the oldest key below the lock's.
@@ -450,9 +449,7 @@ func TestALockNamesTheMissingPermission(t *testing.T) {
 func simulate(t *testing.T, test func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		ctx := clock.With(t.Context(), func() time.Duration { return time.Since(began) })
-		test(ctx, t, etcdsim.New(t, rand.Uint64()))
+		test(t.Context(), t, etcdsim.New(t, rand.Uint64()))
 	})
 }
 
@@ -522,7 +519,7 @@ func TestOtherKeysAreNeitherRecordsNorTouched(t *testing.T) {
 			requireHolder(t, client, "here")
 			require.ErrorIs(t, tryLock(ctx, client, lockKey, ""), lease.ErrLocked)
 			return tryLock(ctx, client, path.Dir(lockKey), "")
-		}, &lease.LockOptions{Holder: "here"}))
+		}, lease.OnGoClock(&lease.LockOptions{Holder: "here"})))
 		after, err := client.Get(ctx, lockKey+"/", clientv3.WithPrefix())
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint(before.Kvs), fmt.Sprint(after.Kvs))
@@ -537,7 +534,7 @@ func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
 		await(t, first.held)
 		for _, limit := range []time.Duration{-1, time.Second, time.Minute} {
 			began := time.Now()
-			err := lease.WithLock(ctx, client, lockKey, nothing, &lease.LockOptions{MaxWait: limit})
+			err := lease.WithLock(ctx, client, lockKey, nothing, lease.OnGoClock(&lease.LockOptions{MaxWait: limit}))
 			require.ErrorIs(t, err, lease.ErrLocked)
 			require.EqualError(t, err, `lease: /labels/printer not acquired: lock is held by "first"`)
 			require.WithinRange(t, time.Now(), began.Add(limit), began.Add(limit+time.Second))
@@ -555,7 +552,8 @@ func TestMaxWaitEndsAnOutageWithoutErrLocked(t *testing.T) {
 		link.Refuse()
 		for limit, want := range map[time.Duration]time.Duration{-1: 5 * time.Second, time.Minute: time.Minute} {
 			began := time.Now()
-			err := lease.WithLock(ctx, client, lockKey, nothing, &lease.LockOptions{MaxWait: limit, Logger: zap.NewNop()})
+			err := lease.WithLock(ctx, client, lockKey, nothing,
+				lease.OnGoClock(&lease.LockOptions{MaxWait: limit, Logger: zap.NewNop()}))
 			require.ErrorIs(t, err, tenure.ErrUnreachable)
 			require.NotErrorIs(t, err, lease.ErrLocked)
 			require.Equal(t, want, time.Since(began))
@@ -638,7 +636,7 @@ func TestALockIsWatchedUntilTheFunctionReturns(t *testing.T) {
 					require.ErrorIs(t, context.Cause(lock.Owned()), lease.ErrLockLost)
 				}
 				return err
-			}, &lease.LockOptions{Logger: zap.NewNop()})
+			}, lease.OnGoClock(&lease.LockOptions{Logger: zap.NewNop()}))
 			require.ErrorIs(t, err, lease.ErrLockLost)
 		}
 	})

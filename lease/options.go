@@ -40,6 +40,13 @@ type Options struct {
 	// Logger logs each lease that is granted, lost or revoked. Defaults to warnings and errors on standard error;
 	// [zap.NewNop] turns them off.
 	Logger *zap.Logger
+
+	// Clock measures how long the lease can be trusted, and is meant for tests that simulate time. It returns the time
+	// since any fixed origin, and must be safe for concurrent use. It must never go back or run slow, and must keep
+	// running while the machine is suspended, or the keeper may trust a lease that has expired.
+	//
+	// Defaults to CLOCK_BOOTTIME on Linux. See the package documentation for other systems.
+	Clock func() time.Duration
 }
 
 // withDefaults returns the options with defaults applied, or an error that lists every invalid option. The default
@@ -56,6 +63,9 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	}
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)
+	if filled.Clock == nil {
+		filled.Clock = machineClock()
+	}
 	var problems []error
 	if client == nil {
 		problems = append(problems, errors.New("client is nil: want an etcd client"))

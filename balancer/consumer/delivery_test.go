@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
@@ -227,11 +226,11 @@ func TestAHandlerMayModifyItsBatch(t *testing.T) {
 func TestEach_ReadsTheTrustClockOncePerEvent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var readings atomic.Int64
-		read := clock.Of(w.ctx)
-		w.ctx = clock.With(w.ctx, func() time.Duration {
+		read := w.clock
+		w.clock = func() time.Duration {
 			readings.Add(1)
 			return read()
-		})
+		}
 
 		const events = 20_000
 		w.start(backlog(events), w.each(nil), options{})
@@ -246,8 +245,8 @@ func TestEach_ReadsTheTrustClockOncePerEvent(t *testing.T) {
 func TestEach_StartsNoCallAfterASuspend(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var suspended atomic.Int64
-		read := clock.Of(w.ctx)
-		w.ctx = clock.With(w.ctx, func() time.Duration { return read() + time.Duration(suspended.Load()) })
+		read := w.clock
+		w.clock = func() time.Duration { return read() + time.Duration(suspended.Load()) }
 
 		var firstToken atomic.Int64
 		w.start(backlog(10), consumer.Each(func(ctx context.Context, e event) error {

@@ -20,11 +20,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/seqset"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // The value of an event is its index in the partition.
@@ -45,7 +45,8 @@ type world struct {
 	*etcdsim.Etcd
 
 	t      *testing.T
-	ctx    context.Context // for Run
+	ctx    context.Context
+	clock  func() time.Duration // by which the next process judges trust
 	random *rand.Rand
 	logger *zap.Logger
 	logs   *observer.ObservedLogs
@@ -77,10 +78,9 @@ func simulateAlone(t *testing.T, test func(t *testing.T, w *world)) {
 				}
 			}
 		})
-		ctx := clock.With(context.Background(), func() time.Duration { return time.Since(began) })
 		test(t, &world{
-			Etcd: etcdsim.New(t, seed), t: t, ctx: ctx, random: rand.New(rand.NewPCG(seed, 1)),
-			logger: zap.New(core), logs: logs,
+			Etcd: etcdsim.New(t, seed), t: t, ctx: context.Background(), random: rand.New(rand.NewPCG(seed, 1)),
+			logger: zap.New(core), logs: logs, clock: timetest.Clock(),
 		})
 	})
 }
@@ -121,6 +121,7 @@ func (w *world) start(s consumer.Stream[int64], h handler, o options) *process {
 	o.OwnerID, o.Logger = "p"+strconv.Itoa(w.count), w.logger
 	o.Driver = o.Driver.Copy()
 	o.Driver.Lock = new(liveness.Lock)
+	o.Driver.Clock = w.clock
 	client, link := w.Client(w.dial...)
 	c, err := consumer.New(client, s, h, &o)
 	require.NoError(w.t, err)

@@ -20,7 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -36,8 +36,8 @@ type fleet struct {
 	t        *testing.T
 	sim      *etcdsim.Etcd // nil if etcd is real
 	connect  func() *clientv3.Client
-	timeout  time.Duration // only ends a test that hangs
-	clock    clock.Clock   // by which processes judge trust
+	timeout  time.Duration        // only ends a test that hangs
+	clock    func() time.Duration // by which processes judge trust; nil for the machine's
 	group    tenure.Group
 	ids      []string
 	client   *clientv3.Client
@@ -65,7 +65,7 @@ func run(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 func runReal(t *testing.T, parts int, test func(t *testing.T, f *fleet)) {
 	t.Helper()
 	t.Parallel()
-	f := &fleet{timeout: time.Minute, clock: clock.Boot()}
+	f := &fleet{timeout: time.Minute}
 	f.connect = func() *clientv3.Client { return etcdtest.NewClient(t, etcdtest.Shared()) }
 	test(t, f.init(t, parts))
 }
@@ -112,13 +112,14 @@ func (f *fleet) startWith(
 	observed, logs := observer.New(zap.InfoLevel)
 	options := Options{Options: balancer.Options{Capacity: 2}}
 	options.OwnerID = id
+	options.Driver = &driver.Config{Clock: f.clock}
 	options.Logger = zap.New(zapcore.NewTee(observed, zaptest.NewLogger(f.t, zaptest.Level(zap.WarnLevel)).Core()))
 	for _, change := range changes {
 		change(&options)
 	}
 	j, err := New(client, f.group, source, handler, &options)
 	require.NoError(f.t, err)
-	ctx, stop := context.WithCancel(clock.With(f.t.Context(), f.clock))
+	ctx, stop := context.WithCancel(f.t.Context())
 	p := &process{Job: j, fleet: f, logs: logs, stop: stop, done: make(chan struct{})}
 	go func() {
 		defer close(p.done)

@@ -18,7 +18,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
@@ -96,14 +95,13 @@ func (f *fleet) wait(d time.Duration) { <-time.After(d) }
 func (f *fleet) start(r release) *pod {
 	f.started++
 	client, link := f.etcd.Client()
-	ctx := clock.With(context.Background(), func() time.Duration { return time.Since(f.began) })
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(context.Background())
 	p := &pod{name: r.OwnerID, link: link, cancel: cancel}
 	if p.name == "" {
 		p.name = fmt.Sprintf("pod-%04x-%d", f.random.IntN(1<<16), f.started)
 	}
 	r.OwnerID, r.Logger, r.OnEvent = p.name, logger().Named(p.name), f.recordEvent
-	r.Driver = &driver.Config{Lock: new(liveness.Lock)}
+	r.Driver = &driver.Config{Lock: new(liveness.Lock), Clock: func() time.Duration { return time.Since(f.began) }}
 	for stream, partitions := range f.streams {
 		if r.skips != nil && r.skips(stream) {
 			continue

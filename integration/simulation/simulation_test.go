@@ -23,7 +23,6 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/plan"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
@@ -180,7 +179,7 @@ func (r *simulation) start(config *member.Config) {
 		defer close(a.ended)
 		a.err = member.RunActor(ctx, config, &member.Env{
 			Client: client, Logger: logger().Named(a.name), Now: r.now, Commands: a.orders, Seed: seed,
-			Clock: clock.Clock(func() time.Duration { return time.Since(began) }),
+			Clock: func() time.Duration { return time.Since(began) },
 			// Members have no locks, because files would make the order of goroutines depend on real time.
 			Lock: new(liveness.Lock),
 			Report: func(report member.Report) {

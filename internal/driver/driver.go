@@ -30,6 +30,9 @@ type Config struct {
 	// Lock shows that the process is alive, and the caller releases it. If it is nil, Member.Run acquires one.
 	Lock *liveness.Lock
 
+	// Clock is etcdstore.Options.Clock for the store that Member.Run creates. Only tests set it.
+	Clock func() time.Duration
+
 	// Command is published in the member's records, see [groups.Member].Command.
 	Command string
 

@@ -18,9 +18,10 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/internal/admission"
 	"github.com/tenure-go/tenure/balancer/job"
-	"github.com/tenure-go/tenure/internal/clock"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // These tests run in real time and share the gate of the process, so none of them is parallel.
@@ -350,9 +351,9 @@ func TestAdmission_ReadsTheTrustClockAfterTheWait(t *testing.T) {
 			release := admission.Hold(t)
 
 			var suspended atomic.Int64
-			boot := clock.Boot()
-			ctx := clock.With(t.Context(), func() time.Duration { return boot() + time.Duration(suspended.Load()) })
-			start(ctx, t, k(t, p))
+			now := timetest.Clock()
+			p.options.Driver = &driver.Config{Clock: func() time.Duration { return now() + time.Duration(suspended.Load()) }}
+			start(t.Context(), t, k(t, p))
 			awaitLine(t)
 
 			suspended.Store(int64(time.Hour))

@@ -16,8 +16,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-
-	"github.com/tenure-go/tenure/internal/clock"
 )
 
 // Run returns immediately unless [Start] started this process. In that case it runs a member or a caller until the
@@ -75,7 +73,7 @@ func run(config *Config) (err error) {
 		}
 	}()
 	return RunActor(ctx, config, &Env{
-		Client: client, Logger: log, Now: Now, Clock: clock.Boot(), Report: reporter.report, Commands: commands,
+		Client: client, Logger: log, Now: Now, Clock: Now, Report: reporter.report, Commands: commands,
 		Seed: rand.Uint64(),
 	})
 }

@@ -62,3 +62,10 @@ func stalled() (total time.Duration) {
 	}
 	return total
 }
+
+// Clock returns a clock for lease.Options that follows Go's monotonic clock. In a synctest bubble, that is virtual
+// time.
+func Clock() func() time.Duration {
+	began := time.Now()
+	return func() time.Duration { return time.Since(began) }
+}

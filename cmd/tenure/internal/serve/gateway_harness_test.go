@@ -30,9 +30,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/clock"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
+	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 const (
@@ -80,9 +80,10 @@ func realFleet(t *testing.T) *fleet {
 func simulate(t *testing.T, test func(*fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		etcd, began := etcdsim.New(t, 1), time.Now()
+		etcd := etcdsim.New(t, 1)
 		direct, _ := etcd.Client()
-		f := newFleet(clock.With(t.Context(), func() time.Duration { return time.Since(began) }), t, direct)
+		f := newFleet(t.Context(), t, direct)
+		f.options.Clock = timetest.Clock()
 		f.connect = func() *clientv3.Client {
 			client, link := etcd.Client()
 			f.links = append(f.links, link)

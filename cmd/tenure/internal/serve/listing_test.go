@@ -57,7 +57,7 @@ func (p rpcProgram) expired() (ids []string) {
 // newLeasedStore returns a store that can claim partitions and join the group.
 func (f *fleet) newLeasedStore() *etcdstore.Store {
 	f.Helper()
-	store, err := etcdstore.New(f.ctx, f.connect(), &etcdstore.Options{Logger: zap.NewNop()})
+	store, err := etcdstore.New(f.ctx, f.connect(), &etcdstore.Options{Logger: zap.NewNop(), Clock: f.options.Clock})
 	require.NoError(f, err)
 	f.Cleanup(func() { require.NoError(f, store.Close(context.WithoutCancel(f.ctx))) })
 	return store

@@ -1,4 +1,4 @@
-package clock
+package lease
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func TestForwardJumpsOfTheWallClockCount(t *testing.T) {
@@ -16,7 +17,7 @@ func TestForwardJumpsOfTheWallClockCount(t *testing.T) {
 }
 
 func TestClocksAdvance(t *testing.T) {
-	for _, clock := range []Clock{Boot(), wallClock()} {
+	for _, clock := range []func() time.Duration{machineClock(), wallClock()} {
 		start, first := time.Now(), clock()
 		for clock() == first {
 			require.Less(t, time.Since(start), time.Minute)
@@ -30,8 +31,14 @@ func TestClocksAdvance(t *testing.T) {
 	})
 }
 
-func TestAContextCarriesAClock(t *testing.T) {
-	stopped := func() time.Duration { return 42 }
-	require.Equal(t, time.Duration(42), Of(With(t.Context(), stopped))())
-	require.Greater(t, Of(t.Context())(), time.Duration(42))
+func TestOptions_Clock(t *testing.T) {
+	client := clientv3.NewCtxClient(t.Context())
+
+	given, err := (&Options{Clock: func() time.Duration { return 42 }}).withDefaults(client)
+	require.NoError(t, err)
+	require.Equal(t, time.Duration(42), given.Clock())
+
+	defaults, err := new(Options).withDefaults(client)
+	require.NoError(t, err)
+	require.Greater(t, defaults.Clock(), time.Duration(42))
 }

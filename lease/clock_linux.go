@@ -1,4 +1,4 @@
-package clock
+package lease
 
 import (
 	"time"
@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot returns the machine's clock. It reads CLOCK_BOOTTIME, which keeps running while the machine is suspended.
-func Boot() Clock {
+// machineClock returns the default of [Options].Clock. It reads CLOCK_BOOTTIME, which keeps running while the machine
+// is suspended.
+func machineClock() func() time.Duration {
 	var probe unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &probe); err != nil {
 		return wallClock() // Some sandboxes lack CLOCK_BOOTTIME.
@@ -15,7 +16,7 @@ func Boot() Clock {
 	return func() time.Duration {
 		var now unix.Timespec
 		if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-			panic("clock: read CLOCK_BOOTTIME: " + err.Error())
+			panic("lease: read CLOCK_BOOTTIME: " + err.Error())
 		}
 		return time.Duration(now.Nano())
 	}

@@ -1,4 +1,4 @@
-package clock
+package lease
 
 import (
 	"sync"
@@ -12,7 +12,7 @@ const clockStep = 50 * time.Millisecond
 // wallClock returns a clock that starts at 0 and counts forward jumps of the wall clock as elapsed time. On systems
 // whose monotonic clock stops during a suspend, only the wall clock reveals the missing time. If the wall clock is set
 // forward, trust in a lease expires early, which is safe.
-func wallClock() Clock {
+func wallClock() func() time.Duration {
 	var mu sync.Mutex
 	var elapsed time.Duration
 	last := time.Now()
