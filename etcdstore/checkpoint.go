@@ -30,8 +30,8 @@ type write struct {
 
 	// For the pipeline:
 	queue      *queue
-	superseded []*write // earlier queued writes, which are never sent
-	done       chan error
+	superseded []*write   // earlier queued writes, which are never sent
+	done       chan error // from [pipeline.sendAll] to [Store.await]
 }
 
 // isPlain reports whether the write carries no user operations.
@@ -78,6 +78,8 @@ func (o *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops .
 	return o.write(ctx, at, false, ops)
 }
 
+// write validates a checkpoint, and waits until etcd has applied or rejected its transaction, which is [write.cond].
+// With release, the same transaction deletes the ownership record.
 func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
 	s, began := o.store, time.Now()
 	namesPartition := at.Group != (tenure.Group{}) || at.PartitionID != ""
@@ -256,7 +258,8 @@ func (s *Store) endWrite(w *write, outcome error) {
 	s.writing.Release(1)
 }
 
-// send sends a write directly or queues it in the pipeline. If known is false, the outcome arrives on w.done.
+// send sends a write directly or queues it in the pipeline. If known is false, [pipeline.sendAll] passes the write to
+// [commitWrites], and the outcome arrives on w.done.
 func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) {
 	switch {
 	case s.session.Context().Err() != nil: // Close is no longer waiting for writes.
@@ -287,7 +290,7 @@ func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 	return true, w.complete(result)
 }
 
-// commitWrites returns the commit function for a pipeline.
+// commitWrites returns the commit function for a pipeline. It sends [write.cond] for each write of a batch.
 func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 	return func(ctx context.Context, batch []*write) []error {
 		outcomes := make([]error, len(batch))

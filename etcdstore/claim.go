@@ -91,8 +91,8 @@ func (s *Store) Claim(
 	}
 }
 
-// claimUnderLease claims partitions under the current term. It returns [tenure.ErrLeaseGone] if the term's lease is
-// gone.
+// claimUnderLease claims partitions under the current term, each with the transaction [attempt.cond]. It returns
+// [tenure.ErrLeaseGone] if the term's lease is gone.
 func (s *Store) claimUnderLease(
 	ctx context.Context, wanted []tenure.Ownership, options *ClaimOptions,
 ) ([]*Claim, error) {

@@ -41,7 +41,8 @@ type pipeline struct {
 
 // pipelineEnv holds the pipeline's dependencies. Tests replace them to run without etcd.
 type pipelineEnv struct {
-	// commit sends writes of different queues in one request, if they fit, and returns the outcome of each.
+	// commit sends writes of different queues in one request, if they fit, and returns the outcome of each. In a
+	// store, it is [commitWrites].
 	commit func(ctx context.Context, batch []*write) []error
 
 	// sent reports the number of writes in a request, and how many others they superseded.
@@ -60,7 +61,8 @@ func newPipeline(env pipelineEnv) *pipeline {
 	return p
 }
 
-// enqueue queues a write, whose outcome arrives on w.done. It returns false if the pipeline is closed.
+// enqueue queues a write for [pipeline.sendAll], which sends its outcome on w.done. It returns false if the pipeline is
+// closed.
 func (p *pipeline) enqueue(w *write) bool {
 	w.done = make(chan error, 1)
 	p.mu.Lock()
@@ -146,6 +148,8 @@ func (p *pipeline) sendAll() {
 		if batch == nil {
 			return
 		}
+
+		// See [commitWrites]. Each caller waits for its outcome in [Store.await].
 		outcomes := p.env.commit(p.lifetime, batch)
 		p.unblock(batch)
 		for i, w := range batch {

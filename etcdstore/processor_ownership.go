@@ -271,7 +271,7 @@ func (p *ProcessorStore) claimBatch(
 	return granted, errors.Join(failures...)
 }
 
-// claim claims partitions, each with the ETag that the Processor knows.
+// claim claims partitions, each with the ETag that the Processor knows. The transaction is [attempt.cond].
 func (p *ProcessorStore) claim(ctx context.Context, b processorBatch, wanted []tenure.Ownership) ([]*Claim, error) {
 	ids := make([]string, len(wanted))
 	known := make([]tenure.Ownership, len(wanted))
