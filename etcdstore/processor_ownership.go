@@ -156,7 +156,9 @@ type processorBatch struct {
 // stream. With [ProcessorOptions].NeedsOffset, neither is one whose checkpoint has no offset.
 //
 // Errors are as for [Store.Claim]. Successful claims are returned even if there is an error.
-func (p *ProcessorStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
+func (p *ProcessorStore) ClaimOwnership(
+	ctx context.Context, ownerships []tenure.Ownership,
+) ([]tenure.Ownership, error) {
 	if err := p.validate(ownerships); err != nil {
 		return nil, err
 	}
@@ -214,7 +216,9 @@ func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
 }
 
 // batches groups the claims to send, and omits those that must lose.
-func (p *ProcessorStore) batches(ctx context.Context, ownerships []tenure.Ownership) map[processorBatch][]tenure.Ownership {
+func (p *ProcessorStore) batches(
+	ctx context.Context, ownerships []tenure.Ownership,
+) map[processorBatch][]tenure.Ownership {
 	batches := make(map[processorBatch][]tenure.Ownership)
 
 	for _, o := range ownerships {
