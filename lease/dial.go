@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
-	"github.com/tenure-go/tenure/internal/etcdauth"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // The reconnect backoff, and the minimum timeout of a connection attempt.
@@ -32,7 +32,7 @@ const (
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay
-	logins := &etcdauth.Interceptor{}
+	logins := &etcdrpc.Interceptor{}
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
 		grpc.WithChainUnaryInterceptor(logins.InterceptRequest),

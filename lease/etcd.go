@@ -12,8 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/etcdauth"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // etcd sends the keeper's requests and classifies their errors. Tests of the time logic use a fake.
@@ -61,8 +60,8 @@ type requests struct {
 func newRequests(client *clientv3.Client) *requests {
 	s := share(client)
 	return &requests{
-		shared: s, leases: pb.NewLeaseClient(s.conn), keys: etcdauth.KV(client, s.conn),
-		hasPassword: etcdauth.HasPassword(client),
+		shared: s, leases: pb.NewLeaseClient(s.conn), keys: etcdrpc.KV(client, s.conn),
+		hasPassword: etcdrpc.HasPassword(client),
 	}
 }
 
@@ -99,7 +98,7 @@ func (r *requests) revoke(ctx context.Context, id clientv3.LeaseID) error {
 // failure classifies err. It also resets gRPC's connection backoff, which grows to two minutes regardless of the
 // lease's TTL. The keeper has its own backoff.
 func (r *requests) failure(ctx context.Context, err error) error {
-	err = etcderr.Classify(clientv3.ContextError(ctx, err))
+	err = etcdrpc.Classify(clientv3.ContextError(ctx, err))
 	if errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil {
 		r.client.ActiveConnection().ResetConnectBackoff()
 	}

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // fakeEtcd grants and expires leases as etcd does, in virtual time, behind a network that tests can break.
@@ -53,7 +53,7 @@ func (f *fakeEtcd) travel(ctx context.Context, name string) error {
 	f.mu.Unlock()
 	if silent {
 		<-ctx.Done()
-		return etcderr.Classify(ctx.Err())
+		return etcdrpc.Classify(ctx.Err())
 	}
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
@@ -61,7 +61,7 @@ func (f *fakeEtcd) travel(ctx context.Context, name string) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return etcderr.Classify(ctx.Err())
+		return etcdrpc.Classify(ctx.Err())
 	}
 }
 
@@ -89,7 +89,7 @@ func (f *fakeEtcd) request(ctx context.Context, name string, serve func() error)
 	if lost := f.travel(ctx, name); lost != nil {
 		return nil, lost
 	}
-	return header, etcderr.Classify(err)
+	return header, etcdrpc.Classify(err)
 }
 
 func (f *fakeEtcd) grant(ctx context.Context, ttl time.Duration) (*pb.LeaseGrantResponse, error) {

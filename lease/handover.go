@@ -12,7 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // Backoff between attempts to reclaim or to revoke.
@@ -101,7 +101,7 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 		k.log.Info("lease revoked", leaseID(id), zap.Bool("was_gone", err != nil))
 		k.removeLease(id)
 		return nil
-	}, etcderr.Transient)
+	}, etcdrpc.IsTransient)
 }
 
 // removeLease removes a lease that no longer exists from the keeper's list.

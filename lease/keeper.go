@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -89,7 +89,7 @@ func (k *Keeper) checkReadable(ctx context.Context) error {
 		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)})
 		return err
 	}, retriableAtStart)
-	if errors.Is(err, tenure.ErrPermissionDenied) && !etcderr.PasswordRefused(err) {
+	if errors.Is(err, tenure.ErrPermissionDenied) && !etcdrpc.PasswordRefused(err) {
 		return fmt.Errorf("this etcd user may not read %s, which each renewal reads: grant it read permission, or set "+
 			"Options.ReadKey to a key that it may read: %w", k.readKey, err)
 	}
@@ -123,7 +123,9 @@ func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 
 // retriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
 // configuration error. Later, it probably means that the password is being rotated.
-func retriableAtStart(err error) bool { return etcderr.Transient(err) && !etcderr.PasswordRefused(err) }
+func retriableAtStart(err error) bool {
+	return etcdrpc.IsTransient(err) && !etcdrpc.PasswordRefused(err)
+}
 
 // Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns
 // [ErrKeeperClosed] once the keeper is closed. If ctx is canceled first, the error wraps both ctx's error and the
@@ -407,7 +409,7 @@ func withReason(ctx context.Context, reason error) error {
 	if reason == nil {
 		return ctx.Err()
 	}
-	if reason = etcderr.Classify(reason); errors.Is(reason, ctx.Err()) {
+	if reason = etcdrpc.Classify(reason); errors.Is(reason, ctx.Err()) {
 		return reason
 	}
 	return fmt.Errorf("%w: %w", ctx.Err(), reason)

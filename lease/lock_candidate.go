@@ -19,8 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/clientdefaults"
-	"github.com/tenure-go/tenure/internal/etcdauth"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/loglimit"
@@ -85,7 +84,7 @@ func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *cand
 		c.options = *options
 	}
 	c.options.Holder = cmp.Or(c.options.Holder, clientdefaults.Of(etcd).OwnerID)
-	c.keys, c.log = etcdauth.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
+	c.keys, c.log = etcdrpc.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
 }
 
@@ -217,8 +216,8 @@ func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockR
 		if err == nil {
 			queue, revision = queueOf(c.key, answer.Responses[len(ops)].GetResponseRange().Kvs), answer.Header.Revision
 		}
-		return etcderr.Classify(err)
-	}, etcderr.Transient)
+		return etcdrpc.Classify(err)
+	}, etcdrpc.IsTransient)
 	return queue, revision, err
 }
 
@@ -262,9 +261,9 @@ func (c *candidate) awaitChange(ctx context.Context, v version, since int64) boo
 
 // watch reports whether a key changed after a revision, before the watch ended.
 func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
-	ctx, cancel := context.WithTimeout(ctx, etcdauth.MaxWatchDuration)
+	ctx, cancel := context.WithTimeout(ctx, etcdrpc.MaxWatchDuration)
 	defer cancel()
-	for response := range etcdauth.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
+	for response := range etcdrpc.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
 		if len(response.Events) > 0 {
 			return true
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // lockRecord is the record of a caller that holds a lock or waits for it.
@@ -72,7 +72,7 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 			queue = queueOf(key, found.Get().Kvs)
 			return nil
 		}
-		if err = etcderr.Classify(err); ctx.Err() == nil && retriableAtStart(err) {
+		if err = etcdrpc.Classify(err); ctx.Err() == nil && retriableAtStart(err) {
 			log.Warn("etcd does not respond (will retry)", zap.Error(err))
 		}
 		return err
@@ -82,7 +82,7 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 
 // explainDenial annotates a permission error with the permission that the lock needs.
 func explainDenial(key string, err error) error {
-	if !errors.Is(err, tenure.ErrPermissionDenied) || etcderr.PasswordRefused(err) {
+	if !errors.Is(err, tenure.ErrPermissionDenied) || etcdrpc.PasswordRefused(err) {
 		return err
 	}
 	return fmt.Errorf("grant this etcd user the permission \"readwrite\" for the prefix %s/: %w", key, err)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/internal/etcdauth"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // maxIdleStreams limits the keepalive streams that a client keeps open between renewals, regardless of the number of
@@ -56,7 +56,7 @@ func share(client *clientv3.Client) *shared {
 	defer clients.Unlock()
 	s := clients.shared[client]
 	if s == nil {
-		s = &shared{client: client, conn: etcdauth.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
+		s = &shared{client: client, conn: etcdrpc.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
 		clients.shared[client] = s
 	}
 	s.users++

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/internal/etcdauth"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -81,7 +81,7 @@ func TestAbandonedWaitsLeaveNoStreams(t *testing.T) {
 		for i := range 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
 			require.ErrorIs(t, lease.WithLock(ctx, client, lockKey, nothing, nil), context.DeadlineExceeded)
-			for range etcdauth.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
+			for range etcdrpc.Watch(ctx, client, lockKey, clientv3.WithRev(1)) {
 				t.Error("a response after the cancellation")
 			}
 			cancel()

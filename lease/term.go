@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -170,8 +170,8 @@ func (t *Term) expiryErr() error {
 		return fmt.Errorf("%w, or this process was paused: no renewal was confirmed in time", tenure.ErrUnreachable)
 	}
 
-	err := etcderr.Classify(t.lastErr)
-	if !etcderr.IsClassified(err) {
+	err := etcdrpc.Classify(t.lastErr)
+	if !etcdrpc.IsClassified(err) {
 		err = fmt.Errorf("%w: %w", tenure.ErrUnreachable, err)
 	}
 	return fmt.Errorf("no renewal was confirmed in time: %w", starvation.Explain(err, t.starved))

@@ -11,14 +11,14 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcdauth"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
 const (
 	// resyncInterval is how often Follow lists its range again even if the watch works: some etcd releases have lost
 	// watch events (etcd issues 17529, 18089, 19179). A jitter of up to a tenth is added.
-	resyncInterval = etcdauth.MaxWatchDuration * 10 / 11
+	resyncInterval = etcdrpc.MaxWatchDuration * 10 / 11
 
 	// resyncIntervalWithoutKeeper applies to a session without a keeper, which has no other way to detect a cluster
 	// change.
@@ -100,7 +100,7 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	if f.OnlyDeletions {
 		options = append(options, clientv3.WithFilterPut())
 	}
-	for resp := range etcdauth.Watch(ctx, s.Client, f.From, options...) {
+	for resp := range etcdrpc.Watch(ctx, s.Client, f.From, options...) {
 		if err := resp.Err(); err != nil {
 			return err
 		}

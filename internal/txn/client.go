@@ -15,8 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcdauth"
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -68,8 +67,8 @@ type Client struct {
 // NewClient returns a client that sends its requests through etcd.
 func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	c := &Client{etcd: etcd, keys: etcd, log: log, Starvation: func() error { return nil }}
-	if etcdauth.HasPassword(etcd) {
-		c.keys = etcdauth.KV(etcd, etcdauth.ConnectionOf(etcd))
+	if etcdrpc.HasPassword(etcd) {
+		c.keys = etcdrpc.KV(etcd, etcdrpc.ConnectionOf(etcd))
 	}
 	c.latency.Store(int64(initialLatency))
 	c.Limits.ops.Store(DefaultMaxOps)
@@ -91,7 +90,7 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 	response, err := retry(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		// Client.Do would copy each compare twice, by reflection.
 		response, err := c.keys.Txn(ctx).If(compares...).Then(then...).Else(otherwise...).Commit()
-		if err != nil && !etcderr.NotApplied(err) {
+		if err != nil && !etcdrpc.NotApplied(err) {
 			repeated = true
 		}
 		return response, err //nolint:wrapcheck // Retry classifies it.
@@ -111,7 +110,7 @@ func (c *Client) Try(ctx context.Context, cond Cond) (Result, bool) {
 		return c.keys.Txn(ctx).If(cond.If...).Then(cond.Then...).Commit()
 	})
 	if err != nil {
-		return Result{Repeated: !etcderr.NotApplied(err) && !errors.Is(err, errClientClosed)}, false
+		return Result{Repeated: !etcdrpc.NotApplied(err) && !errors.Is(err, errClientClosed)}, false
 	}
 	return Result{Outcome: Outcome{response.Succeeded, response.Responses}, Revision: response.Header.Revision},
 		response.Succeeded
@@ -179,8 +178,8 @@ func retry[T any](
 			return response, err
 		}
 
-		err = etcderr.Classify(err)
-		if ctx.Err() == nil && !etcderr.Transient(err) {
+		err = etcdrpc.Classify(err)
+		if ctx.Err() == nil && !etcdrpc.IsTransient(err) {
 			return zero, err
 		}
 		err = starvation.Explain(err, c.Starvation)

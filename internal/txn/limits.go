@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/etcderr"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
 )
 
 // etcd's default limits. DefaultMaxBytes leaves headroom for the rest of the request.
@@ -34,7 +34,7 @@ func (l *Limits) Reduce(err error, conds ...Cond) bool {
 	limit, exceeded := &l.ops, ops
 	switch {
 	case errors.Is(err, rpctypes.ErrTooManyOps):
-	case etcderr.TooLarge(err):
+	case etcdrpc.TooLarge(err):
 		limit, exceeded = &l.bytes, bytes
 	default:
 		return false

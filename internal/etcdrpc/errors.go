@@ -1,6 +1,4 @@
-// Package etcderr classifies errors of etcd and gRPC: why a request failed, whether to retry it, and whether a failed
-// write may have been applied.
-package etcderr
+package etcdrpc
 
 import (
 	"context"
@@ -75,12 +73,12 @@ func IsClassified(err error) bool {
 	return slices.ContainsFunc(sentinels, func(sentinel error) bool { return errors.Is(err, sentinel) })
 }
 
-// Transient reports whether the same request may succeed later: the cluster has lost or changed its leader, or is
+// IsTransient reports whether the same request may succeed later: the cluster has lost or changed its leader, or is
 // unreachable, out of space or overloaded; the attempt timed out; or the client's token has expired. A wrong password
 // is also transient: it was valid when the client was created, and a rotation may reach etcd and the program at
 // different times. [context.Canceled] is not transient, because the caller gave up. If a request has no per-attempt
-// timeout, check the caller's context first: Transient cannot distinguish the caller's deadline from an attempt's.
-func Transient(err error) bool {
+// timeout, check the caller's context first: IsTransient cannot distinguish the caller's deadline from an attempt's.
+func IsTransient(err error) bool {
 	if err == nil {
 		return false
 	}

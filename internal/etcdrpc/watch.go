@@ -1,4 +1,4 @@
-package etcdauth
+package etcdrpc
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
 const (
@@ -70,7 +69,7 @@ func watchOn(
 	defer context.AfterFunc(ctx, cancel)()
 	first := true
 	for response := range responses {
-		if first && HasPassword(client) && etcderr.TokenRefused(response.Err()) {
+		if first && HasPassword(client) && TokenRefused(response.Err()) {
 			return true
 		}
 		if first = false; !yield(response) {

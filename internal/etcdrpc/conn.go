@@ -1,4 +1,4 @@
-package etcdauth
+package etcdrpc
 
 import (
 	"context"
@@ -11,8 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
-
-	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
 // Connection wraps the connection of a client that may have been created without an [Interceptor]. When etcd rejects
@@ -69,10 +67,10 @@ func (c *Connection) try(
 	// gRPC calls this function before the client authenticates.
 	refused := grpc.OnFinish(func(err error) {
 		switch {
-		case authenticating.Load() || !etcderr.TokenRefused(err):
+		case authenticating.Load() || !TokenRefused(err):
 		case c.begin(ended):
 			authenticating.Store(true)
-			time.AfterFunc(Timeout, cancel)
+			time.AfterFunc(AuthTimeout, cancel)
 		default:
 			tooLate.Store(true)
 			cancel() // so that the client does not authenticate

@@ -1,9 +1,4 @@
-// Package etcdauth minimizes the Authenticate requests that clients with a password send to etcd.
-//
-// etcd's client authenticates for each gRPC stream that it opens, and for each request that was sent with an expired
-// token. Each authentication costs etcd about 70 ms of CPU time, even if the client has given up in the meantime, so
-// clients that retry after a timeout can saturate etcd.
-package etcdauth
+package etcdrpc
 
 import (
 	"context"
@@ -20,12 +15,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/backoff"
-	"github.com/tenure-go/tenure/internal/etcderr"
 )
 
 const (
-	// Timeout bounds an authentication. It is long because a whole fleet authenticates concurrently after etcd restarts.
-	Timeout = 2 * time.Minute
+	// AuthTimeout bounds an authentication. It is long because a whole fleet authenticates after etcd restarts.
+	AuthTimeout = 2 * time.Minute
 
 	// TokenReuse is how long new gRPC streams may use a cached token. By default, etcd's tokens are valid for five
 	// minutes, and a watch stream whose token has expired cannot start watches.
@@ -75,7 +69,7 @@ func (l *Interceptor) InterceptRequest(
 	if !isAuth {
 		number := l.current()
 		err := invoke(ctx, method, request, answer, conn, options...)
-		if etcderr.TokenRefused(err) {
+		if TokenRefused(err) {
 			l.expire(number)
 		}
 		return err
@@ -87,13 +81,13 @@ func (l *Interceptor) InterceptRequest(
 		if earlier := l.recall(user); earlier != nil {
 			return earlier.answer, earlier.err
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), Timeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
 		defer cancel()
 		received := &pb.AuthenticateResponse{}
 		for pause := backoff.New(minRetryDelay, maxRetryDelay); ; {
 			err := invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, received, conn)
 			// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time.
-			if errors.Is(etcderr.Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {
+			if errors.Is(Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {
 				continue
 			}
 			l.remember(user, received, err)
@@ -129,8 +123,8 @@ func (l *Interceptor) InterceptStream(
 	return &observedStream{ClientStream: opened, onReceive: func(message any, err error) {
 		answer, isWatch := message.(*pb.WatchResponse)
 		lost := err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil &&
-			!errors.Is(etcderr.Classify(err), tenure.ErrNoLeader)
-		if lost || isWatch && etcderr.TokenRefused(errors.New(answer.GetCancelReason())) {
+			!errors.Is(Classify(err), tenure.ErrNoLeader)
+		if lost || isWatch && TokenRefused(errors.New(answer.GetCancelReason())) {
 			l.expire(number)
 		}
 	}}, nil
@@ -182,7 +176,7 @@ func (l *Interceptor) recall(user account) *authResult {
 
 // remember caches a success or a rejected password. Other errors do not predict the next attempt.
 func (l *Interceptor) remember(user account, answer *pb.AuthenticateResponse, err error) {
-	if err != nil && !etcderr.PasswordRefused(err) {
+	if err != nil && !PasswordRefused(err) {
 		return
 	}
 	l.mu.Lock()

@@ -1,4 +1,4 @@
-package etcderr
+package etcdrpc
 
 import (
 	"context"
@@ -94,7 +94,7 @@ func TestErrors(t *testing.T) {
 					want := errors.Is(test.sentinel, sentinel)
 					require.Equal(t, want, errors.Is(classified, sentinel), "%v is %v", classified, sentinel)
 				}
-				require.Equal(t, test.transient, Transient(err))
+				require.Equal(t, test.transient, IsTransient(err))
 				require.Equal(t, test.notApplied, NotApplied(err))
 				require.Equal(t, test.tooLarge, TooLarge(err))
 				if err != nil {
