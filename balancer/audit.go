@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // auditsPerTTL is how many times per lease TTL a member audits its lease while an audit is likely to find a loss: in a
@@ -59,7 +59,7 @@ func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
 		switch {
 		case err == nil:
 			if a.alerts == alerts { // Otherwise the audit may have been too early.
-				a.auditedAt = time.Now().Add(-backoff.Jitter(a.timing.audit / 4)) // Spread out members that start together.
+				a.auditedAt = time.Now().Add(-retry.Jitter(a.timing.audit / 4)) // Spread out members that start together.
 			}
 			a.refusals.Accepted(readsRefused)
 		case errors.Is(err, tenure.ErrPermissionDenied):

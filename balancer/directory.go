@@ -10,9 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Directory tracks the owner of each partition of a group, and the owner's [Options].Address. It follows etcd with one
@@ -123,7 +123,7 @@ const (
 // has joined; [ErrNoAddress]; [tenure.ErrClosed]; or ctx's error, along with what Do was waiting for. Any other error
 // comes from send, and the request may have had an effect. So ctx's error alone does not mean that a retry is safe.
 func (d *Directory) Do(ctx context.Context, partition string, send func(ctx context.Context, owner Owner) error) error {
-	delay := backoff.New(minResendDelay, maxResendDelay)
+	delay := retry.NewBackoff(minResendDelay, maxResendDelay)
 	var waiting error
 	for ctx.Err() == nil {
 		found := d.owners.Lookup(partition)

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
@@ -96,7 +96,7 @@ func TestADirectoryFollowsOwnersFromBeforeTheFirstToAfterTheLast(t *testing.T) {
 		b := f.start("b", idleHandler, withAddress)
 		a.end()
 		<-draining
-		require.NoError(t, backoff.Sleep(soon(t), time.Second))
+		require.NoError(t, retry.Sleep(soon(t), time.Second))
 		owner, _ = f.directory(client).Owner("0")
 		close(drained)
 		require.Equal(t, want, owner)
@@ -248,7 +248,7 @@ func TestRequestsOfADirectoryDoNotGrowWithItsUse(t *testing.T) {
 		for range 210 {
 			d.Owner("missing")
 			require.NoError(t, d.Do(t.Context(), "0", onlyTo("a")))
-			require.NoError(t, backoff.Sleep(t.Context(), 100*time.Millisecond))
+			require.NoError(t, retry.Sleep(t.Context(), 100*time.Millisecond))
 		}
 		require.EqualValues(t, 4, requests.Swap(0), "one check of the watch every 5 s")
 
@@ -260,7 +260,7 @@ func TestRequestsOfADirectoryDoNotGrowWithItsUse(t *testing.T) {
 		}
 		for ctx.Err() == nil {
 			f.own("0", "a")
-			_ = backoff.Sleep(ctx, 30*time.Millisecond)
+			_ = retry.Sleep(ctx, 30*time.Millisecond)
 		}
 		waiting.Wait()
 		require.InDelta(t, 10, requests.Load(), 1, "one each second while calls wait")
@@ -280,7 +280,7 @@ func TestADirectoryCatchesUpAfterACompaction(t *testing.T) {
 		f.own("0", "b")
 		f.own("2", "b")
 		f.simulated.Compact()
-		require.NoError(t, backoff.Sleep(t.Context(), 10*time.Second))
+		require.NoError(t, retry.Sleep(t.Context(), 10*time.Second))
 		require.NoError(t, d.Do(soon(t), "1", onlyTo("a")), "without etcd, it keeps its contents")
 
 		link.Heal()

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // inboxSize is how many functions can be queued while the loop is busy.
@@ -99,7 +99,7 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 	l.goroutines.Go(func() {
 		defer close(done)
 		err := f(ctx)
-		for wait := backoff.New(minRetryPause, maxRetryPause); errors.Is(err, tenure.ErrPermissionDenied); err = f(ctx) {
+		for wait := retry.NewBackoff(minRetryPause, maxRetryPause); errors.Is(err, tenure.ErrPermissionDenied); err = f(ctx) {
 			l.logger.Warn("permission denied (will retry)", zap.Error(err))
 			if wait.Wait(ctx) != nil {
 				return
@@ -119,7 +119,7 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 type task struct {
 	inFlight  bool
 	notBefore time.Time // when the next request may be sent
-	backoff   *backoff.Backoff
+	backoff   *retry.Backoff
 }
 
 // Bounds of the backoff between two requests of a task.
@@ -146,7 +146,7 @@ func (l *loop) runTask(
 	ctx context.Context, t *task, name string, request func(context.Context) error, done func(error),
 ) {
 	if t.backoff == nil || time.Since(t.notBefore) > maxTaskPause {
-		t.backoff = backoff.New(minTaskPause, maxTaskPause)
+		t.backoff = retry.NewBackoff(minTaskPause, maxTaskPause)
 	}
 	t.inFlight = true
 	l.goroutines.Go(func() {

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Package balancertest tests the rules for marks that need no member.
@@ -35,7 +35,7 @@ func TestMarksAreStoredTogether(t *testing.T) {
 		f.ttl = longTTL
 		var sent traffic
 		f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
-			for backoff.Sleep(ctx, backoff.Jitter(time.Second)) == nil {
+			for retry.Sleep(ctx, retry.Jitter(time.Second)) == nil {
 				p.Mark(tenure.At(p.Position().SequenceNumber() + 1))
 			}
 			return nil
@@ -56,7 +56,7 @@ func TestAStoredPositionIsNotWrittenAgain(t *testing.T) {
 		f.ttl = longTTL
 		var sent traffic
 		f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
-			for backoff.Sleep(ctx, time.Second) == nil {
+			for retry.Sleep(ctx, time.Second) == nil {
 				p.Mark(tenure.At(7))
 			}
 			return nil

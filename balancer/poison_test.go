@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // poisoning has handlers that fail some partitions on every member.
@@ -307,7 +307,7 @@ func TestSlowPoisonPartition_MovesOnlyTwice(t *testing.T) {
 		p := &poisoning{owners: make(map[string][]string)}
 		for i := range 3 {
 			p.startTracked(f, memberName(i), func(ctx context.Context, partition *Partition) error {
-				if partition.ID() == "0" && backoff.Sleep(ctx, 90*time.Second) == nil {
+				if partition.ID() == "0" && retry.Sleep(ctx, 90*time.Second) == nil {
 					return errBroken
 				}
 				return idleHandler(ctx, partition)

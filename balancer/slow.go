@@ -6,8 +6,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // The member times calls of user code in the same way for every kind of handler. It logs slow calls, and publishes the
@@ -135,7 +135,7 @@ func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 		defer r.timesBacklog.Store(false)
 		defer r.Time(driver.Timed{Purpose: "make progress while events are waiting", Began: since})()
 		for waits() {
-			if backoff.Sleep(r.Owned(), time.Second) != nil {
+			if retry.Sleep(r.Owned(), time.Second) != nil {
 				return
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Backoff between attempts to reclaim or to revoke.
@@ -60,7 +60,7 @@ func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 // reclaim calls the dependent's Reclaim until it succeeds or the term ends. It reports whether the term is still
 // trusted.
 func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
-	wait := backoff.New(reclaimMinBackoff, reclaimMaxBackoff)
+	wait := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff)
 	for t.Err() == nil && ctx.Err() == nil {
 		d := k.attached()
 		if d == nil {
@@ -93,7 +93,7 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 
 // revoke revokes one lease. It retries transient failures until ctx is canceled.
 func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
-	return retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
+	return persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
 		err := k.etcd.revoke(ctx, id)
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			return err

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -85,7 +85,7 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 
 // checkReadable returns an error if the client's user may not read the key that confirms renewals.
 func (k *Keeper) checkReadable(ctx context.Context) error {
-	err := retry(ctx, backoff.New(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) error {
+	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) error {
 		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)})
 		return err
 	}, retriableAtStart)
@@ -308,7 +308,7 @@ func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
 func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, error) {
 	var t *Term
 	last := tenure.ErrUnreachable
-	err := retry(ctx, backoff.New(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) (err error) {
+	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) (err error) {
 		t, err = k.grantOnce(ctx)
 		return err
 	}, func(err error) bool {
@@ -327,10 +327,10 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 	return t, err
 }
 
-// retry calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The timeout
-// doubles with each attempt.
-func retry(
-	ctx context.Context, wait *backoff.Backoff, attempt func(context.Context) error, retriable func(error) bool,
+// persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
+// timeout doubles with each attempt.
+func persist(
+	ctx context.Context, wait *retry.Backoff, attempt func(context.Context) error, retriable func(error) bool,
 ) error {
 	last := tenure.ErrUnreachable
 	for timeout := minAttemptTimeout; ; timeout = min(2*timeout, maxAttemptTimeout) {

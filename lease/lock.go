@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // LockOptions configures [WithLock] and [Lead]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv],
@@ -134,7 +134,7 @@ func Lead(
 	}
 	c := newCandidate(etcd, key, options)
 	defer c.close(ctx)
-	for pause := backoff.New(grantMinBackoff, grantMaxBackoff); ; {
+	for pause := retry.NewBackoff(grantMinBackoff, grantMaxBackoff); ; {
 		lock, err := c.acquire(ctx)
 		if err != nil {
 			if ctx.Err() != nil {

@@ -17,12 +17,12 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 const (
@@ -211,7 +211,7 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 
 // list applies operations, and returns the queue after them and its revision.
 func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockRecord, revision int64, err error) {
-	err = retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
+	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
 		answer, err := c.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(append(ops, getRecords(c.key))...).Commit()
 		if err == nil {
 			queue, revision = queueOf(c.key, answer.Responses[len(ops)].GetResponseRange().Kvs), answer.Header.Revision
@@ -246,7 +246,7 @@ func (c *candidate) awaitChange(ctx context.Context, v version, since int64) boo
 	changed := func() { cancel(errRecordLost) }
 	c.followed.Store(&followed{v, changed})
 	defer c.followed.Store(nil)
-	for pause := backoff.New(reclaimMinBackoff, reclaimMaxBackoff/2); ctx.Err() == nil; since = 0 {
+	for pause := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff/2); ctx.Err() == nil; since = 0 {
 		unchanged := true
 		if since == 0 {
 			since, unchanged = c.check(ctx, v)
@@ -309,7 +309,7 @@ func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context
 	defer watching.Wait()
 	defer disown(nil)
 	watching.Go(func() {
-		if backoff.Sleep(owned, holderWatchDelay) == nil && c.awaitChange(owned, lock.record, 0) {
+		if retry.Sleep(owned, holderWatchDelay) == nil && c.awaitChange(owned, lock.record, 0) {
 			lock.term.end(errRecordLost)
 		}
 	})

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // lockRecord is the record of a caller that holds a lock or waits for it.
@@ -66,7 +66,7 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 
 // readQueue reads a lock's queue. It is the first request of a call, so it logs the reason for each retry.
 func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logger) (queue []lockRecord, err error) {
-	err = retry(ctx, backoff.New(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
+	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(attempt context.Context) error {
 		found, err := keys.Do(clientv3.WithRequireLeader(attempt), getRecords(key))
 		if err == nil {
 			queue = queueOf(key, found.Get().Kvs)

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -71,7 +71,7 @@ type renewer struct {
 	due       time.Duration // when the next renewal is due
 	next      time.Duration // when it is sent: at due, or earlier after a failure
 	raftTerm  uint64        // the Raft term that was known when the latest renewal was sent
-	retry     *backoff.Backoff
+	retry     *retry.Backoff
 }
 
 // attempt is one attempt to renew the lease.
@@ -89,7 +89,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 	r := &renewer{
 		k: k, term: t, lastDuration: expectedDuration, onActivate: onActivate,
 		results: make(chan attempt, maxAttempts),
-		retry:   backoff.New(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
+		retry:   retry.NewBackoff(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
@@ -166,7 +166,7 @@ func (r *renewer) interval() time.Duration {
 	every := r.term.ttl / renewDivisor
 	spare := r.term.expiryFor(0) - r.lastDuration
 	every = max(min(every, spare*4/5), r.term.ttl/minRenewDivisor)
-	every += backoff.Jitter(2*every/jitterDivisor) - every/jitterDivisor
+	every += retry.Jitter(2*every/jitterDivisor) - every/jitterDivisor
 	now := time.Now().Round(0)
 	return now.Add(every).Round(r.term.ttl / alignDivisor).Sub(now)
 }

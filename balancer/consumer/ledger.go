@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
@@ -86,7 +86,7 @@ const maxLedgerChanges = 5
 
 // intoLedgers delivers the partition's events to a ledger, and opens a new one whenever it reports a change.
 func (o *ownership[T]) intoLedgers(start driver.Progress) error {
-	pause := backoff.New(100*time.Millisecond, 10*time.Second)
+	pause := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
 	for changes := 1; ; changes++ {
 		d := o.newDelivery(start)
 		err := d.intoLedger()

@@ -12,8 +12,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // trickle returns a stream with the partitions "0" and "1". An event arrives in each of them every ten seconds, but "1"
@@ -27,7 +27,7 @@ func trickle(inSecond int64) stream {
 			if id == "1" && n >= inSecond {
 				arrives = began.Add(1000 * time.Hour)
 			}
-			if err := backoff.Sleep(ctx, time.Until(arrives)); err != nil {
+			if err := retry.Sleep(ctx, time.Until(arrives)); err != nil {
 				return page{}, err
 			}
 

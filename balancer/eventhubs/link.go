@@ -10,8 +10,8 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 const (
@@ -125,7 +125,7 @@ func (r *reader) awaitSilence(ctx context.Context) bool {
 	if !r.last.HasSequenceNumber() && !isSet(r.start.Earliest) {
 		return false // The next event may be in the distant future.
 	}
-	for behind := false; backoff.Sleep(ctx, r.options.SilenceLimit) == nil; {
+	for behind := false; retry.Sleep(ctx, r.options.SilenceLimit) == nil; {
 		if behind {
 			return true
 		}

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // maxErrorText is the maximum length in bytes of an error in a record, because the planner reads all records.
@@ -39,7 +39,7 @@ func (r *partRun) giveUp(ctx context.Context, lastError string) {
 	case j.wake <- struct{}{}:
 	default:
 	}
-	_ = backoff.Sleep(ctx, recheckAfter)
+	_ = retry.Sleep(ctx, recheckAfter)
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -50,7 +50,7 @@ func (r *partRun) giveUp(ctx context.Context, lastError string) {
 // the number of requests does not depend on how many parts fail.
 func (j *Job) giveUpParts(ctx context.Context) {
 	const shortest, longest = 100 * time.Millisecond, 5 * time.Second
-	pause := backoff.New(shortest, longest)
+	pause := retry.NewBackoff(shortest, longest)
 	var again <-chan time.Time
 	for {
 		select {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/reload"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -294,5 +294,5 @@ func start(ctx context.Context, work func(context.Context)) (stop func()) {
 
 // pause sleeps for d and reports whether ctx is still active.
 func pause(ctx context.Context, d time.Duration) bool {
-	return backoff.Sleep(ctx, d) == nil && ctx.Err() == nil
+	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
 }

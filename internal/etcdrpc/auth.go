@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 const (
@@ -84,7 +84,7 @@ func (l *Interceptor) InterceptRequest(
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
 		defer cancel()
 		received := &pb.AuthenticateResponse{}
-		for pause := backoff.New(minRetryDelay, maxRetryDelay); ; {
+		for pause := retry.NewBackoff(minRetryDelay, maxRetryDelay); ; {
 			err := invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, received, conn)
 			// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time.
 			if errors.Is(Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 const (
@@ -37,7 +37,7 @@ func Watch(
 	ctx context.Context, client *clientv3.Client, key string, options ...clientv3.OpOption,
 ) iter.Seq[clientv3.WatchResponse] {
 	return func(yield func(clientv3.WatchResponse) bool) {
-		pause := backoff.New(10*time.Millisecond, time.Second)
+		pause := retry.NewBackoff(10*time.Millisecond, time.Second)
 		for attempt := 0; ctx.Err() == nil; attempt++ {
 			if !watchOn(streamFor(ctx, client, attempt), client, key, options, yield) || pause.Wait(ctx) != nil {
 				return

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -69,7 +69,7 @@ func (o *Owners) SuspectList() { o.suspects.add(o.listKey) }
 func (o *Owners) verify() {
 	ctx := o.store.Context()
 	var outdated map[string]int64
-	for readAt := time.Now(); backoff.Sleep(ctx, verifyInterval) == nil; {
+	for readAt := time.Now(); retry.Sleep(ctx, verifyInterval) == nil; {
 		if o.hasAny(outdated) {
 			o.store.Resync(errSilent)
 			outdated = nil

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
@@ -80,7 +80,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*P
 		changing: semaphore.NewWeighted(1), member: member, ownerID: member.OwnerID, process: member.Process,
 	}
 	var first leaseSample
-	for pause := backoff.New(minPollPause, maxPollPause); ; {
+	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
 		err := p.onTerm(ctx, p.tryJoin)
 		if err == nil {
 			return p, nil

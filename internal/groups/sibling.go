@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // ErrAlreadyMember means that the process has another member in the group, and that at least one of the two has a
@@ -31,7 +31,7 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 	}
 	defer leave()
 	samples := make(map[clientv3.LeaseID]*leaseSample)
-	for pause := backoff.New(minPollPause, maxPollPause); ; {
+	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
 		siblings, err := p.siblings(ctx, defaultPrefix)
 		if err != nil || len(siblings) == 0 {
 			return err

@@ -1,5 +1,5 @@
-// Package retry defines the marks that a handler puts on an error to control retries. Package tenure sets them, and
-// packages consumer and job read them.
+// Package retry decides whether and when to try again. A [Class] is the mark that a handler puts on an error: package
+// tenure sets it, and the balancer reads it. A [Backoff] spaces the attempts.
 package retry
 
 import (

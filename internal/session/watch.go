@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -53,7 +53,7 @@ type Feed struct {
 // error. After the first listing, it also retries if etcd denies access, because an administrator may be changing a
 // role.
 func (s *Session) Follow(ctx context.Context, f Feed) error {
-	pause, denied := txn.NewBackoff(), backoff.New(time.Second, maxDeniedPause)
+	pause, denied := txn.NewBackoff(), retry.NewBackoff(time.Second, maxDeniedPause)
 	for listed := false; ; {
 		current := s.untilResync()
 		found, err := s.Txn.Get(ctx, f.From, clientv3.WithRange(f.To))
@@ -93,7 +93,7 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	if s.Keeper == nil {
 		interval = resyncIntervalWithoutKeeper
 	}
-	ctx, cancel := context.WithTimeout(ctx, interval+backoff.Jitter(interval/10))
+	ctx, cancel := context.WithTimeout(ctx, interval+retry.Jitter(interval/10))
 	defer cancel()
 	defer context.AfterFunc(current, cancel)()
 	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}

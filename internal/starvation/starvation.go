@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/runqueue"
 )
 
@@ -92,7 +92,7 @@ func (m *Meter) Run(ctx context.Context, ttl time.Duration) {
 
 	// A late timer reveals a pause or throttling, but not a long run queue, because the goroutine that it wakes runs
 	// next. Yielding puts this goroutine at the end of the queue, like one that the network wakes.
-	for backoff.Sleep(ctx, sleep) == nil {
+	for retry.Sleep(ctx, sleep) == nil {
 		m.noteRunQueue(runqueue.Length())
 		runtime.Gosched()
 		m.endProbe(sleep)

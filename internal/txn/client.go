@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/backoff"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
@@ -43,7 +43,7 @@ const (
 )
 
 // NewBackoff returns the backoff between attempts at a request.
-func NewBackoff() *backoff.Backoff { return backoff.New(minBackoff, maxBackoff) }
+func NewBackoff() *retry.Backoff { return retry.NewBackoff(minBackoff, maxBackoff) }
 
 // Client sends requests to etcd. It is safe for concurrent use.
 type Client struct {
@@ -87,7 +87,7 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 	}
 	repeated := false
 	extraTimeout := time.Duration(countOps(then)) * timeoutPerOp
-	response, err := retry(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+	response, err := retryWithTimeout(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		// Client.Do would copy each compare twice, by reflection.
 		response, err := c.keys.Txn(ctx).If(compares...).Then(then...).Else(otherwise...).Commit()
 		if err != nil && !etcdrpc.NotApplied(err) {
@@ -153,11 +153,11 @@ func (c *Client) Grant(ctx context.Context, seconds int64) (clientv3.LeaseID, er
 
 // Retry sends a request until it succeeds, it fails with an error that is not transient, or ctx is canceled.
 func Retry[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (T, error) {
-	return retry(ctx, c, 0, request)
+	return retryWithTimeout(ctx, c, 0, request)
 }
 
-// retry is like Retry, but adds extraTimeout to the timeout of the first attempt.
-func retry[T any](
+// retryWithTimeout is like Retry, but adds extraTimeout to the timeout of the first attempt.
+func retryWithTimeout[T any](
 	ctx context.Context, c *Client, extraTimeout time.Duration, request func(context.Context) (T, error),
 ) (T, error) {
 	var zero T

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Ticker stores the marks of many runs at the same instants, so that they share requests. The instants are multiples of
@@ -25,7 +25,7 @@ func (t *Ticker) Add(r *Run) {
 func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
-	for backoff.Sleep(ctx, interval-time.Duration(time.Now().UnixNano())%interval) == nil {
+	for retry.Sleep(ctx, interval-time.Duration(time.Now().UnixNano())%interval) == nil {
 		for key := range t.runs.Range {
 			if r, _ := key.(*Run); r.pendingMark() != nil {
 				writes.Go(r.StoreMark)

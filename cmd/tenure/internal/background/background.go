@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/backoff"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // Start runs work in a goroutine. stop cancels the context of work and waits until work has returned.
@@ -40,5 +40,5 @@ func Contain(log *zap.Logger, work func() error) (err error) {
 
 // Pause sleeps for d or until ctx is canceled. It reports whether ctx is still active.
 func Pause(ctx context.Context, d time.Duration) bool {
-	return backoff.Sleep(ctx, d) == nil && ctx.Err() == nil
+	return retry.Sleep(ctx, d) == nil && ctx.Err() == nil
 }

@@ -1,5 +1,4 @@
-// Package backoff implements exponential backoff with jitter.
-package backoff
+package retry
 
 import (
 	"context"
@@ -14,8 +13,8 @@ type Backoff struct {
 	shortest, longest, next time.Duration
 }
 
-// New returns a backoff whose waits double from shortest to longest. Jitter shortens each wait by up to half.
-func New(shortest, longest time.Duration) *Backoff {
+// NewBackoff returns a backoff whose waits double from shortest to longest. Jitter shortens each wait by up to half.
+func NewBackoff(shortest, longest time.Duration) *Backoff {
 	return &Backoff{shortest: shortest, longest: longest, next: shortest}
 }
 

@@ -1,4 +1,4 @@
-package backoff
+package retry
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 )
 
 func TestWaitsDoubleUpToTheLongest(t *testing.T) {
-	b := New(10*time.Millisecond, 50*time.Millisecond)
+	b := NewBackoff(10*time.Millisecond, 50*time.Millisecond)
 	for _, milliseconds := range []int{10, 20, 40, 50, 50} {
 		wait, full := b.Next(), time.Duration(milliseconds)*time.Millisecond
 		require.GreaterOrEqual(t, wait, full/2)
@@ -24,7 +24,7 @@ func TestWaitEndsWithTheContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		b := New(time.Minute, time.Minute)
+		b := NewBackoff(time.Minute, time.Minute)
 		start := time.Now()
 		require.ErrorIs(t, b.Wait(ctx), context.DeadlineExceeded)
 		require.Equal(t, time.Second, time.Since(start))
