@@ -16,7 +16,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/retry"
-	"github.com/tenure-go/tenure/internal/runqueue"
 )
 
 // A probe sleeps for TTL/sleepDivisor and then waits for a CPU. The process is starved if these waits add up to
@@ -93,7 +92,7 @@ func (m *Meter) Run(ctx context.Context, ttl time.Duration) {
 	// A late timer reveals a pause or throttling, but not a long run queue, because the goroutine that it wakes runs
 	// next. Yielding puts this goroutine at the end of the queue, like one that the network wakes.
 	for retry.Sleep(ctx, sleep) == nil {
-		m.noteRunQueue(runqueue.Length())
+		m.noteRunQueue(RunQueueLength())
 		runtime.Gosched()
 		m.endProbe(sleep)
 	}
@@ -145,6 +144,6 @@ func (m *Meter) Err() error {
 	}
 
 	// The current probe may be waiting in a queue that it has not seen yet.
-	found.RunQueue = max(found.RunQueue, runqueue.Length())
+	found.RunQueue = max(found.RunQueue, RunQueueLength())
 	return &found
 }

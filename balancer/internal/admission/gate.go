@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tenure-go/tenure/internal/runqueue"
+	"github.com/tenure-go/tenure/internal/starvation"
 )
 
 const (
@@ -119,7 +119,7 @@ func (g *gate) admitIfOpen() bool {
 
 	case now.Sub(g.checkedAt) >= probeInterval:
 		g.checkedAt = now
-		if runqueue.Length() <= shortQueue() {
+		if starvation.RunQueueLength() <= shortQueue() {
 			g.tolerance = minTolerance
 			break
 		}
@@ -141,7 +141,7 @@ func (g *gate) probe(began time.Time) {
 
 		g.mu.Lock()
 		now := time.Now()
-		isOpen = g.serve(&history, round{ended: now, delay: now.Sub(began), queue: runqueue.Length()})
+		isOpen = g.serve(&history, round{ended: now, delay: now.Sub(began), queue: starvation.RunQueueLength()})
 		g.mu.Unlock()
 
 		began = now

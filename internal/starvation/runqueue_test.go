@@ -1,4 +1,4 @@
-package runqueue
+package starvation
 
 import (
 	"runtime"
@@ -23,10 +23,10 @@ func TestLength_CountsRunnableGoroutines(t *testing.T) {
 		})
 	}
 
-	length := Length()
+	length := RunQueueLength()
 	stop.Store(true)
 	running.Wait()
 
 	require.GreaterOrEqual(t, length, goroutines)
-	require.Less(t, Length(), goroutines)
+	require.Less(t, RunQueueLength(), goroutines)
 }
