@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/liveness"
 	records "github.com/tenure-go/tenure/internal/record"
 )
 
@@ -17,7 +16,7 @@ import (
 func TestOtherMembersWaitForTheLeaseOfADeadOne(t *testing.T) {
 	run(t, 8, func(t *testing.T, f *fleet) {
 		const ttl = 3 * time.Second
-		lock, err := liveness.Acquire()
+		lock, err := identity.AcquireLock()
 		require.NoError(t, err)
 		defer lock.Release()
 		require.NoError(t, lock.File().Close())

@@ -20,7 +20,6 @@ import (
 	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/identity"
-	"github.com/tenure-go/tenure/internal/liveness"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/retry"
 )
@@ -51,7 +50,7 @@ type candidate struct {
 
 	// Set by join.
 	keeper  *Keeper
-	process *liveness.Lock
+	process *identity.Lock
 	value   string
 
 	hasQueued, hasRun bool
@@ -163,7 +162,7 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 		return err
 	}
 	if c.options.Holder != "" {
-		c.process, _ = liveness.Acquire() // Without it, a successor waits until the lease has expired.
+		c.process, _ = identity.AcquireLock() // Without it, a successor waits until the lease has expired.
 	}
 	value, err := json.Marshal(lockValue{Holder: cmp.Or(c.options.Holder, identity.NewOwnerID()), Lock: c.process.Name()})
 	if err != nil {
@@ -223,7 +222,7 @@ func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockR
 
 // isDeadPredecessor reports whether a record belongs to a provably dead process with the same Holder.
 func (c *candidate) isDeadPredecessor(r lockRecord) bool {
-	return r.Holder == c.options.Holder && liveness.IsDead(r.Lock)
+	return r.Holder == c.options.Holder && identity.IsDead(r.Lock)
 }
 
 // revokeDeadPredecessors revokes their leases, and reports whether it revoked any. Leases that it cannot revoke expire.
@@ -231,7 +230,7 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 	for _, r := range ahead {
 		if c.isDeadPredecessor(r) && c.keeper.revoke(ctx, r.lease) == nil {
 			c.log.Info("lease of a dead predecessor revoked", zap.String("holder", r.Holder), leaseID(r.lease))
-			liveness.Forget(r.Lock)
+			identity.ForgetLock(r.Lock)
 			revoked = true
 		}
 	}

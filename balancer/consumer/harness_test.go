@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/seqset"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/timetest"
@@ -120,7 +120,7 @@ func (w *world) start(s consumer.Stream[int64], h handler, o options) *process {
 	w.count++
 	o.OwnerID, o.Logger = "p"+strconv.Itoa(w.count), w.logger
 	o.Driver = o.Driver.Copy()
-	o.Driver.Lock = new(liveness.Lock)
+	o.Driver.Lock = new(identity.Lock)
 	o.Driver.Clock = w.clock
 	client, link := w.Client(w.dial...)
 	c, err := consumer.New(client, s, h, &o)

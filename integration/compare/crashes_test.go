@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 )
 
 const crashPartitions = 4
@@ -88,7 +88,7 @@ func (c *crash) kill(t *testing.T, process *exec.Cmd, owner string) time.Time {
 	require.NoError(t, err)
 	for _, m := range members {
 		if m.OwnerID == owner && !c.locked {
-			liveness.Forget(m.Lock)
+			identity.ForgetLock(m.Lock)
 		}
 	}
 	killed := time.Now()

@@ -212,11 +212,11 @@ func All() []Defect {
 			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.handled > d.durable:`, `	case false:`),
 		}, Finder{"balancer/consumer", "TestSinksAreFlushedBeforeAPartitionMoves"}},
 		{"A process that reuses an owner id does not check that its holder is dead", []build.Edit{
-			edit("internal/groups", "presence.go", `!liveness.IsDead(stored.Lock)`, `!liveness.IsDead("") && false`),
+			edit("internal/groups", "presence.go", `!identity.IsDead(stored.Lock)`, `!identity.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
 		{"Any unlocked file with the lock's name counts as proof that its holder is dead", []build.Edit{
-			edit("internal/liveness", "lock_linux.go", `nameOf(nonce, boot, info) != name`, `nameOf(nonce, boot, info) == ""`),
-		}, Finder{"internal/liveness", "TestOtherFilesProveNothingAndStay"}},
+			edit("internal/identity", "lock_linux.go", `nameOf(nonce, boot, info) != name`, `nameOf(nonce, boot, info) == ""`),
+		}, Finder{"internal/identity", "TestOtherFilesProveNothingAndStay"}},
 		{"The planner deletes a foreign key as a stale assignment", []build.Edit{
 			edit("internal/groups", "planner.go", `		case err == nil:
 			all[owner] = a`, `		case true:

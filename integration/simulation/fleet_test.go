@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/driver"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -101,7 +101,7 @@ func (f *fleet) start(r release) *pod {
 		p.name = fmt.Sprintf("pod-%04x-%d", f.random.IntN(1<<16), f.started)
 	}
 	r.OwnerID, r.Logger, r.OnEvent = p.name, logger().Named(p.name), f.recordEvent
-	r.Driver = &driver.Config{Lock: new(liveness.Lock), Clock: func() time.Duration { return time.Since(f.began) }}
+	r.Driver = &driver.Config{Lock: new(identity.Lock), Clock: func() time.Duration { return time.Since(f.began) }}
 	for stream, partitions := range f.streams {
 		if r.skips != nil && r.skips(stream) {
 			continue

@@ -23,7 +23,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/plan"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -181,7 +181,7 @@ func (r *simulation) start(config *member.Config) {
 			Client: client, Logger: logger().Named(a.name), Now: r.now, Commands: a.orders, Seed: seed,
 			Clock: func() time.Duration { return time.Since(began) },
 			// Members have no locks, because files would make the order of goroutines depend on real time.
-			Lock: new(liveness.Lock),
+			Lock: new(identity.Lock),
 			Report: func(report member.Report) {
 				r.mu.Lock()
 				defer r.mu.Unlock()

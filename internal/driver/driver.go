@@ -11,7 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 )
 
 // Defaults of balancer.Options that drivers need too.
@@ -28,7 +28,7 @@ type Config struct {
 	Store *etcdstore.Store
 
 	// Lock shows that the process is alive, and the caller releases it. If it is nil, Member.Run acquires one.
-	Lock *liveness.Lock
+	Lock *identity.Lock
 
 	// Clock is etcdstore.Options.Clock for the store that Member.Run creates. Only tests set it.
 	Clock func() time.Duration

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 )
@@ -45,7 +45,7 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 		}
 	}
 	s.revokeDeadPlanner(ctx, group, dead.OwnerID)
-	liveness.Forget(dead.Lock)
+	identity.ForgetLock(dead.Lock)
 }
 
 // revokeDeadPlanner revokes the planner's lease if the planner is a dead process with this owner id, so that a member
@@ -56,7 +56,7 @@ func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, owner
 		return
 	}
 	planner, err := record.Decode[PlannerRecord](found.GetValue())
-	if err != nil || planner.OwnerID != ownerID || !liveness.IsDead(planner.Lock) {
+	if err != nil || planner.OwnerID != ownerID || !identity.IsDead(planner.Lock) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -23,7 +23,7 @@ func aDeadMember(
 	t *testing.T, client *clientv3.Client, s *stores, group tenure.Group,
 ) (key string, id clientv3.LeaseID) {
 	t.Helper()
-	lock, err := liveness.Acquire()
+	lock, err := identity.AcquireLock()
 	require.NoError(t, err)
 	require.NoError(t, lock.File().Close())
 	var leases [2]clientv3.LeaseID
@@ -82,7 +82,7 @@ func TestOnlyTheSuccessorReplacesADeadPlanner(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, group := startMember(t, client, 10*time.Second), harness.Group(t)
-			lock, err := liveness.Acquire()
+			lock, err := identity.AcquireLock()
 			require.NoError(t, err)
 			defer lock.Release()
 			if test.dead {
@@ -107,7 +107,7 @@ func TestOnlyTheSuccessorReplacesADeadPlanner(t *testing.T) {
 func TestTwoSuccessorsAtOnce(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	lock, err := liveness.Acquire()
+	lock, err := identity.AcquireLock()
 	require.NoError(t, err)
 	defer lock.Release()
 	stores := []*stores{startMember(t, client, 10*time.Second), startMember(t, client, 10*time.Second)}

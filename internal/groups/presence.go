@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/session"
@@ -148,7 +148,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 			p.store.logReplacing(found)
 		// Another instance on the same lease is left over from an interrupted Join or Leave of this process.
 		case stored.Instance != p.member.Instance && id != term.ID():
-			if !liveness.IsDead(stored.Lock) {
+			if !identity.IsDead(stored.Lock) {
 				return nil, &OwnerInUseError{stored, id}
 			}
 			dead = deadMember{stored, id}

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 )
 
 // withChild is a script that writes the guard's process id and starts a child. Both ignore SIGTERM.
@@ -135,6 +135,6 @@ func TestLockOfAKilledSupervisorWhoseWorkerDoesNotExit(t *testing.T) {
 	require.NoError(t, err)
 	p.awaitEnd()
 	require.NoError(t, cmd.Process.Kill())
-	require.Eventually(t, func() bool { return liveness.IsDead(p.lock) }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return identity.IsDead(p.lock) }, testTimeout, time.Millisecond)
 	require.GreaterOrEqual(t, Now(), deadline)
 }

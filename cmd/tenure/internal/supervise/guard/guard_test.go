@@ -18,7 +18,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/tenure-go/tenure/internal/liveness"
+	"github.com/tenure-go/tenure/internal/identity"
 )
 
 const (
@@ -308,7 +308,7 @@ func supervisor(args []string) {
 		panic(err)
 	}
 	g, three := newGuard("/bin/sh", "sh", "-c", `eval "$SCRIPT"`), os.NewFile(3, "three")
-	lock, _ := liveness.Acquire() // nil on some systems
+	lock, _ := identity.AcquireLock() // nil on some systems
 	g.lock = lock.File()
 	// It makes sure that the guard runs before the deadline is computed.
 	first, err := g.Start(nil, [...]*os.File{os.Stderr, os.Stderr, os.Stderr, os.Stderr},
@@ -355,7 +355,7 @@ func supervise(t *testing.T, length time.Duration, order, script string) (*exec.
 	deadline, err := strconv.ParseInt(text, 10, 64)
 	require.NoError(t, err)
 	p.lock = lock
-	t.Cleanup(func() { liveness.Forget(lock) })
+	t.Cleanup(func() { identity.ForgetLock(lock) })
 	p.awaitLine("ready")
 	_, err = stdin.Write([]byte("\n"))
 	require.NoError(t, err)

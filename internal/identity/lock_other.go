@@ -1,6 +1,6 @@
 //go:build !linux
 
-package liveness
+package identity
 
 import "errors"
 
@@ -10,5 +10,5 @@ func acquire() (*Lock, error) { return nil, errors.ErrUnsupported }
 // IsDead returns false, because this process cannot tell.
 func IsDead(string) bool { return false }
 
-// Forget does nothing.
-func Forget(string) {}
+// ForgetLock does nothing.
+func ForgetLock(string) {}

@@ -1,4 +1,10 @@
-// Package liveness proves that a process on this machine has died, so that its successor need not wait until its lease
+package identity
+
+import (
+	"os"
+)
+
+// A liveness lock proves that a process on this machine has died, so that its successor need not wait until its lease
 // expires.
 //
 // A process holds a [Lock] on a file and publishes the lock's name. The kernel releases the lock when the last process
@@ -9,11 +15,6 @@
 // machine's boot ID and of the file's device and inode. A copy, or another file under that name, therefore proves
 // nothing, and this package never modifies or deletes it. Without the original file, and on systems other than Linux, a
 // process's state is unknown.
-package liveness
-
-import (
-	"os"
-)
 
 // Lock shows that a process is alive. The zero Lock has no name and no file, so it shows nothing.
 type Lock struct {
@@ -30,14 +31,14 @@ func (l *Lock) File() *os.File { return l.file }
 // Release deletes the file, after which the process's state is unknown.
 func (l *Lock) Release() {
 	if l.file != nil {
-		Forget(l.name)
+		ForgetLock(l.name)
 		_ = l.file.Close() // Nothing was written.
 	}
 }
 
-// Acquire creates a lock. It fails on systems other than Linux, and in sandboxes without a tmpfs at /dev/shm or without
+// AcquireLock creates a lock. It fails on systems other than Linux, and in sandboxes without a tmpfs at /dev/shm or without
 // the boot ID. It then returns the zero Lock with the error, because a process can do without.
-func Acquire() (*Lock, error) {
+func AcquireLock() (*Lock, error) {
 	lock, err := acquire()
 	if err != nil {
 		return new(Lock), err

@@ -1,4 +1,4 @@
-package liveness
+package identity
 
 import (
 	"crypto/rand"
@@ -16,7 +16,7 @@ import (
 
 func mustAcquire(t *testing.T) *Lock {
 	t.Helper()
-	l, err := Acquire()
+	l, err := AcquireLock()
 	require.NoError(t, err)
 	t.Cleanup(l.Release)
 	return l
