@@ -10,8 +10,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/attempts"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 const eventRetryHelp = `Retry a partition's failing events now, although their handler has asked for a delay with
@@ -40,7 +40,7 @@ func (s *session) retryEvents(partition string) error {
 
 	// The record was validated.
 	c := since.Checkpoints[partition]
-	failed, _ := attempts.Decode(c.Retries)
+	failed, _ := record.DecodeRetries(c.Retries)
 
 	delayed := 0
 	for i := range failed {
@@ -55,7 +55,7 @@ func (s *session) retryEvents(partition string) error {
 				"tenure partition show "+inspect.Quoted(s.called)+" "+partition)
 	}
 
-	c.Retries = attempts.Encode(failed)
+	c.Retries = record.EncodeRetries(failed)
 	c.OwnerID = operator()
 	err := s.store.RewriteCheckpoints(s.ctx, since, []tenure.Checkpoint{c}, &groups.RewriteOptions{TakeAway: true})
 	if err != nil {

@@ -1,4 +1,4 @@
-package attempts_test
+package record_test
 
 import (
 	"testing"
@@ -6,14 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/attempts"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 func TestEncode_RoundTrips(t *testing.T) {
 	t.Parallel()
 	due := time.Date(2026, 3, 1, 12, 34, 56, 789_000_000, time.UTC)
 
-	text := attempts.Encode([]attempts.Entry{
+	text := record.EncodeRetries([]record.Retry{
 		{SequenceNumber: 41},
 		{SequenceNumber: 42, Attempts: 3},
 		{SequenceNumber: 57, Due: due.Add(-time.Microsecond).In(time.FixedZone("", 3600))},
@@ -21,9 +21,9 @@ func TestEncode_RoundTrips(t *testing.T) {
 	})
 	require.Equal(t, "42,attempts=3 57,due=2026-03-01T12:34:56.789Z 60,attempts=1,stalled", text)
 
-	entries, ok := attempts.Decode(text + ",unknown=1")
+	entries, ok := record.DecodeRetries(text + ",unknown=1")
 	require.True(t, ok)
-	require.Equal(t, []attempts.Entry{
+	require.Equal(t, []record.Retry{
 		{SequenceNumber: 42, Attempts: 3},
 		{SequenceNumber: 57, Due: due},
 		{SequenceNumber: 60, Attempts: 1, Stalled: true},
@@ -36,7 +36,7 @@ func TestDecode_RejectsMalformedText(t *testing.T) {
 		" ", "x", "-1,stalled", "2,stalled 1,stalled", "1,stalled 1,stalled", "1,stalled  2,stalled",
 		"1,attempts", "1,attempts=-1", "1,attempts=99999999999", "1,due=tomorrow",
 	} {
-		_, ok := attempts.Decode(text)
+		_, ok := record.DecodeRetries(text)
 		require.False(t, ok, text)
 	}
 }

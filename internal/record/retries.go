@@ -1,10 +1,4 @@
-// Package attempts encodes the "retries" field of a checkpoint: what the next owner of a partition must know about the
-// events that have failed. See docs/wire-format.md.
-//
-// Entries are separated by spaces. Each is a sequence number, followed by comma-separated fields:
-//
-//	42,attempts=3 57,due=2026-03-01T12:34:56.789Z 60,attempts=1,stalled
-package attempts
+package record
 
 import (
 	"crypto/sha256"
@@ -14,11 +8,18 @@ import (
 	"time"
 )
 
-// Entry describes one event that has failed.
-type Entry struct {
+// This file encodes the "retries" field of a checkpoint: what the next owner of a partition must know about the
+// events that have failed. See docs/wire-format.md.
+//
+// Entries are separated by spaces. Each is a sequence number, followed by comma-separated fields:
+//
+//	42,attempts=3 57,due=2026-03-01T12:34:56.789Z 60,attempts=1,stalled
+
+// Retry describes one event that has failed.
+type Retry struct {
 	SequenceNumber int64
 
-	// ID is the [HashID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even if
+	// ID is the [HashEventID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even if
 	// its number changes.
 	ID uint64
 
@@ -32,17 +33,17 @@ type Entry struct {
 	Stalled bool
 }
 
-// HashID returns the value of [Entry].ID for an event's ID. The ID itself may be long or confidential.
-func HashID(id string) uint64 {
+// HashEventID returns the value of [Retry].ID for an event's ID. The ID itself may be long or confidential.
+func HashEventID(id string) uint64 {
 	sum := sha256.Sum256([]byte(id))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
 // IsEmpty reports whether the entry says nothing about its event.
-func (e Entry) IsEmpty() bool { return e.Attempts == 0 && e.Due.IsZero() && !e.Stalled }
+func (e Retry) IsEmpty() bool { return e.Attempts == 0 && e.Due.IsZero() && !e.Stalled }
 
-// Encode encodes entries, which must be in ascending order. It omits the empty ones.
-func Encode(entries []Entry) string {
+// EncodeRetries encodes entries, which must be in ascending order. It omits the empty ones.
+func EncodeRetries(entries []Retry) string {
 	var text []byte
 	for _, e := range entries {
 		if e.IsEmpty() {
@@ -73,8 +74,8 @@ func Encode(entries []Entry) string {
 	return string(text)
 }
 
-// Decode returns the entries in text, in ascending order. ok is false if text is malformed.
-func Decode(text string) (entries []Entry, ok bool) {
+// DecodeRetries returns the entries in text, in ascending order. ok is false if text is malformed.
+func DecodeRetries(text string) (entries []Retry, ok bool) {
 	if text == "" {
 		return nil, true
 	}
@@ -94,11 +95,11 @@ func Decode(text string) (entries []Entry, ok bool) {
 }
 
 // decodeEntry ignores unknown fields, which a later version may add.
-func decodeEntry(text string) (e Entry, ok bool) {
+func decodeEntry(text string) (e Retry, ok bool) {
 	number, fields, _ := strings.Cut(text, ",")
 	sequenceNumber, err := strconv.ParseUint(number, 10, 63)
 	if err != nil {
-		return Entry{}, false
+		return Retry{}, false
 	}
 	e.SequenceNumber = int64(sequenceNumber)
 
@@ -117,7 +118,7 @@ func decodeEntry(text string) (e Entry, ok bool) {
 		}
 
 		if err != nil {
-			return Entry{}, false
+			return Retry{}, false
 		}
 	}
 
