@@ -19,15 +19,15 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/lease"
 )
 
 // TestAFleetWithAPassword starts members concurrently, on an etcd where authentication is as expensive as in
 // production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its partition.
 func TestAFleetWithAPassword(t *testing.T) {
-	testenv.SkipUnderRace(t)
+	testkit.SkipUnderRace(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 1, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })
 	etcdtest.EnableAuth(t, etcd.Client(t), "secret")

@@ -17,13 +17,13 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // Fifty planners compete for their turns on a real etcd. integration/simulation has the other tests of several streams.
 func TestFiftyGroupsSettle(t *testing.T) {
-	testenv.SkipUnderRace(t)
+	testkit.SkipUnderRace(t)
 	const streams, pods = 50, 5
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
 	f := newFleet(t, etcd.Endpoints(), 1)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/metrics"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/metricstest"
 )
 
 func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
@@ -25,7 +25,7 @@ func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
 	lost, err := b.Claim(harness.Context(t), group, "b", harness.Partitions(2), nil)
 	require.NoError(t, err)
 	require.Empty(t, lost)
-	require.Equal(t, 2, metricstest.Read(t, b.Metrics())[`tenure_claims_total{outcome="lost"}`])
+	require.Equal(t, 2, testkit.ReadMetrics(t, b.Metrics())[`tenure_claims_total{outcome="lost"}`])
 
 	for i, o := range won {
 		require.NoError(t, o.Checkpoint(harness.Context(t), tenure.At(int64(i))))
@@ -37,7 +37,7 @@ func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
 	require.ErrorIs(t, won[1].Checkpoint(harness.Context(t), tenure.At(9)),
 		tenure.ErrCheckpointConflict)
 
-	read := metricstest.Read(t, a.Metrics())
+	read := testkit.ReadMetrics(t, a.Metrics())
 	require.Equal(t, 3, read[`tenure_claims_total{outcome="won"}`])
 	require.Equal(t, 3, read[`tenure_checkpoints_total{outcome="durable"}`])
 	require.Equal(t, 1, read[`tenure_checkpoints_total{outcome="ownership_lost"}`])
@@ -62,7 +62,7 @@ func TestMetricsTellOfFolds(t *testing.T) {
 	}
 	d.road.Deliver()
 	returned.Wait()
-	read := metricstest.Read(t, d.Metrics())
+	read := testkit.ReadMetrics(t, d.Metrics())
 	require.Equal(t, writes, read[`tenure_checkpoints_total{outcome="durable"}`])
 	require.Equal(t, writes-2, read["tenure_checkpoints_folded_total"], "the first and the last were written")
 	require.Equal(t, 2, read["tenure_checkpoint_batch_partitions"])

@@ -17,9 +17,9 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // world plays a random history of one partition. It is the model: it knows what the store cannot, namely which reader
@@ -129,7 +129,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func (w *world) open() *etcdstore.Store {
 	client, _ := w.etcd.Client()
-	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: timetest.Clock()})
+	store, err := etcdstore.New(w.ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: testkit.Clock()})
 	require.NoError(w, err)
 	w.Cleanup(func() { require.NoError(w, store.Close(w.ctx)) })
 

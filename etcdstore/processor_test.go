@@ -15,12 +15,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // processor is a process with a Processor, in a group that the test's processes share.
@@ -314,7 +314,7 @@ func simulatedProcessors(t *testing.T) func(name string) *processor {
 	ctx := t.Context()
 	return func(name string) *processor {
 		client, _ := etcd.Client()
-		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: timetest.Clock()})
+		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: testkit.Clock()})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
 		return &processor{etcdstore.NewProcessorStore(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}

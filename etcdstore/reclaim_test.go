@@ -18,11 +18,11 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -444,7 +444,7 @@ func TestReclaimedPartitionsAreClaimedOrReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
 		group := harness.Group(t)
-		keeper, err := lease.NewKeeper(t.Context(), client, &lease.Options{Clock: timetest.Clock()})
+		keeper, err := lease.NewKeeper(t.Context(), client, &lease.Options{Clock: testkit.Clock()})
 		require.NoError(t, err)
 		s := startStore(t, client, keeper)
 		won := claimAll(t, s, group, "owner", harness.Partitions(3))

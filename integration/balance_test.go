@@ -12,17 +12,16 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // Three members handle 64 busy partitions. A fourth one joins, and one of the first three leaves. Every event is
 // handled exactly once, and the partitions of the member that left are handled again within 100 ms of its last drain.
 func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 	const limit = 100 * time.Millisecond
-	timetest.Within(t, limit, func(t *testing.T) time.Duration {
+	testkit.Within(t, limit, func(t *testing.T) time.Duration {
 		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64)
 		c.start("a", "b", "c")
 		c.awaitShared("a", "b", "c")
@@ -50,7 +49,7 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 		limit  = ttl + time.Second
 	)
 	kills := 8 / groups
-	if testenv.Integration {
+	if testkit.Integration {
 		kills = 20 / groups
 	}
 	endpoints := etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints()
@@ -58,7 +57,7 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 		for i := range groups {
 			t.Run(strconv.Itoa(i), func(t *testing.T) {
 				t.Parallel()
-				timetest.Within(t, limit, func(t *testing.T) time.Duration {
+				testkit.Within(t, limit, func(t *testing.T) time.Duration {
 					c := newProcessGroup(t, endpoints, 16)
 					names := []string{"a", "b", "c"}
 					c.start(names...)
@@ -87,13 +86,13 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 // Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
 // drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
 func TestAMemberLeavesAThousandPartitions(t *testing.T) {
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 	const (
 		partitions = 1024
 		maxWrites  = partitions / 16
 		limit      = 250 * time.Millisecond
 	)
-	timetest.Within(t, limit, func(t *testing.T) time.Duration {
+	testkit.Within(t, limit, func(t *testing.T) time.Duration {
 		etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1)
 		c := newProcessGroup(t, etcd.Endpoints(), 2*partitions, func(config *member.Config) {
 			config.TTL, config.Stream.Every, config.Quiet = 10*time.Second, 0, true
@@ -165,7 +164,7 @@ func fenceBefore(reports []member.Report, partition string, before time.Duration
 // Handlers ignore their contexts, and a paused member resumes. The checks find the events that it begins without trust.
 // The guarantees that do not depend on handlers still hold.
 func TestIgnoredContextsAreFound(t *testing.T) {
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24, func(config *member.Config) {
 		config.IgnoreContext = true
@@ -203,7 +202,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 // The leader of a three-node etcd is disconnected from its peers while partitions move to a new member. Clients can
 // still reach it. All guarantees hold, and all partitions are handled again.
 func TestTheLeaderIsIsolatedWhilePartitionsMove(t *testing.T) {
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 3)
 	c := newProcessGroup(t, etcd.Endpoints(), 48)

@@ -12,8 +12,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -52,7 +52,7 @@ func tenureBinary(t *testing.T) string {
 func memberBinary(t *testing.T) string {
 	t.Helper()
 	skipIfShort(t)
-	if !testenv.Integration {
+	if !testkit.Integration {
 		path, err := os.Executable()
 		require.NoError(t, err)
 		return path

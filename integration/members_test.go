@@ -8,9 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // Three consumers share a growing stream. A fourth one joins, and one of the first three leaves. Every event is printed
@@ -52,7 +51,7 @@ func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
 		limit = ttl + time.Second
 	)
 	eachStream(t, func(t *testing.T, newStream func(*testing.T) stream) {
-		timetest.Within(t, limit, func(t *testing.T) time.Duration {
+		testkit.Within(t, limit, func(t *testing.T) time.Duration {
 			f := newFleet(t, newStream(t), etcdtest.Start(t).Endpoints(), "--ttl", ttl.String())
 			f.start("a", "b", "c")
 			f.awaitShared("a", "b", "c")
@@ -82,7 +81,7 @@ func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
 
 // A second process with the owner id of a running one exits with an error. The first one continues.
 func TestAnOwnerIDInUseIsRefused(t *testing.T) {
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 	t.Parallel()
 	const exitUsage = 2
 	stream, etcd := newFiles(t, twelveFiles()...), etcdtest.Start(t).Endpoints()
@@ -115,7 +114,7 @@ func newModerateHub(t *testing.T) hub {
 func eachStream(t *testing.T, test func(t *testing.T, newStream func(*testing.T) stream)) {
 	t.Helper()
 	t.Run("hub", func(t *testing.T) {
-		testenv.SkipUnlessIntegration(t)
+		testkit.SkipUnlessIntegration(t)
 		t.Parallel()
 		test(t, func(t *testing.T) stream { return newModerateHub(t) })
 	})

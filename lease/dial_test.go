@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -107,7 +107,7 @@ func TestRenewalsDoNotLogIn(t *testing.T) {
 func TestAClientLogsInOnce(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) {
-		if !testenv.UnderRace { // The race detector makes even the lowest cost slow enough.
+		if !testkit.UnderRace { // The race detector makes even the lowest cost slow enough.
 			cfg.BcryptCost = embed.NewConfig().BcryptCost
 		}
 	})

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { etcdtest.Main(m) }
@@ -235,7 +235,7 @@ func TestStartAndStop(t *testing.T) {
 	client := etcdtest.Start(t).Client(t)
 	random := rand.New(rand.NewPCG(testSeed(t), 0))
 	var running errgroup.Group
-	for range testenv.Trials(100) {
+	for range testkit.Trials(100) {
 		wait := time.Duration(random.IntN(1500)) * time.Millisecond
 		revoke, closers := random.IntN(2) == 0, 1+random.IntN(3)
 		running.Go(func() error {

@@ -1,6 +1,6 @@
 package lease
 
-import "github.com/tenure-go/tenure/internal/testkit/timetest"
+import "github.com/tenure-go/tenure/internal/testkit"
 
 // OnGoClock returns a copy of options, which may be nil, for a lock that also works in virtual time.
 func OnGoClock(options *LockOptions) *LockOptions {
@@ -8,7 +8,7 @@ func OnGoClock(options *LockOptions) *LockOptions {
 	if options != nil {
 		changed = *options
 	}
-	changed.clock = timetest.Clock()
+	changed.clock = testkit.Clock()
 
 	return &changed
 }

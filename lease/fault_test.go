@@ -19,9 +19,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 const (
@@ -252,7 +252,7 @@ func TestDoneClosesBeforeTheKeyIsGone(t *testing.T) {
 	worst := stallMeter(metering)
 	var group errgroup.Group
 	group.SetLimit(trialsAtOnce)
-	if testenv.UnderRace {
+	if testkit.UnderRace {
 		group.SetLimit(trialsAtOnceUnderRace)
 	}
 	stream := uint64(0)

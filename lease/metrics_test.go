@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/testkit/metricstest"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
@@ -19,7 +19,7 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		term := currentTerm(t, k)
 		require.NoError(t, k.Err())
 		pause(t.Context(), time.Minute)
-		at := metricstest.Read(t, k.Metrics())
+		at := testkit.ReadMetrics(t, k.Metrics())
 		renewals := at["tenure_lease_renewal_duration_seconds"]
 		require.InDelta(t, 18, renewals, 2, "every third of 10 s")
 		require.InDelta(t, 8, at["tenure_lease_trust_remaining_seconds"], 2)
@@ -29,7 +29,7 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		f.set(func() { delete(f.leases, term.ID()) })
 		pause(t.Context(), time.Minute)
 		require.NoError(t, k.Err())
-		at = metricstest.Read(t, k.Metrics())
+		at = testkit.ReadMetrics(t, k.Metrics())
 		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="lease_gone"}`])
 		require.Equal(t, 2, at["tenure_lease_grants_total"])
 
@@ -41,7 +41,7 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		require.ErrorIs(t, k.Err(), tenure.ErrNoLeader)
 		pause(t.Context(), time.Minute)
 		require.ErrorIs(t, k.Err(), tenure.ErrNoLeader)
-		at = metricstest.Read(t, k.Metrics())
+		at = testkit.ReadMetrics(t, k.Metrics())
 		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="no_leader"}`])
 		require.Zero(t, at["tenure_lease_trust_remaining_seconds"])
 		require.Greater(t, at["tenure_lease_renewal_failures_total"], 1)
@@ -51,7 +51,7 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		require.NoError(t, k.Err())
 		require.NoError(t, k.Close(t.Context()))
 		require.ErrorIs(t, k.Err(), ErrKeeperClosed)
-		at = metricstest.Read(t, k.Metrics())
+		at = testkit.ReadMetrics(t, k.Metrics())
 		require.Zero(t, at["tenure_lease_trust_remaining_seconds"])
 		require.Equal(t, 1, at[`tenure_lease_losses_total{reason="no_leader"}`], "closing is no loss")
 	})

@@ -15,14 +15,14 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/seqset"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Random deploys, each with a different concurrency, and occasional failed calls. The stream uses every third sequence
 // number. Nothing is repeated, and each key stays in order.
 func TestDeploysWithKeysAndGaps(t *testing.T) {
 	t.Parallel()
-	for i := range testenv.Trials(10) {
+	for i := range testkit.Trials(10) {
 		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
 			const events = 1000
 			s := consumer.Poll(group, balancer.Fixed("0"), time.Second,

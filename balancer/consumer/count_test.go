@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/counted"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // inboxCursor begins each cursor of an inbox. It resembles the offsets of Poll, which must not be confused by that.
@@ -155,7 +155,7 @@ func TestPoll_DeploysRepeatNothing(t *testing.T) {
 // The source deletes each item that is handled, so a page that is fetched again begins with other events.
 func TestPoll_DeletedItemsLoseNothing(t *testing.T) {
 	t.Parallel()
-	for i := range testenv.Trials(16) {
+	for i := range testkit.Trials(16) {
 		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
 			source := &inbox{sizes: []int{25, 7, 400}[:1+i%3], endsOpen: i&1 != 0, newTokens: i&2 != 0, items: upTo(300)}
 			o := options{Concurrency: 1 + 3*(i/4%2)}

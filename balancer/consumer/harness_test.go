@@ -23,8 +23,8 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // The value of an event is its index in the partition.
@@ -80,7 +80,7 @@ func simulateAlone(t *testing.T, test func(t *testing.T, w *world)) {
 		})
 		test(t, &world{
 			Etcd: etcdsim.New(t, seed), t: t, ctx: context.Background(), random: rand.New(rand.NewPCG(seed, 1)),
-			logger: zap.New(core), logs: logs, clock: timetest.Clock(),
+			logger: zap.New(core), logs: logs, clock: testkit.Clock(),
 		})
 	})
 }

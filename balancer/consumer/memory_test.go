@@ -18,8 +18,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/testkit/retained"
 )
 
 // tracker counts the objects that are still in memory.
@@ -186,16 +186,16 @@ func TestMemory_FollowsTheBacklog(t *testing.T) {
 					return nil
 				}), options{Concurrency: test.concurrency, BufferBytes: buffer})
 				pass(10 * time.Second)
-				idle := retained.Heap()
+				idle := testkit.RetainedHeap()
 
 				close(arrived)
 				pass(time.Second)
-				full := retained.Heap() - idle
+				full := testkit.RetainedHeap() - idle
 
 				close(unblocked)
 				w.await("all are handled", func() bool { return handled.Load() == partitions*events })
 				pass(10 * time.Second)
-				after := retained.Heap() - idle
+				after := testkit.RetainedHeap() - idle
 
 				t.Logf("%.2f times BufferBytes, then %d bytes per partition", float64(full)/buffer, after/partitions)
 				require.InEpsilon(t, buffer, full, 0.35)
@@ -248,7 +248,7 @@ func heapAfterStart(t *testing.T, events, buffer int64, interval time.Duration) 
 		for _, id := range paused {
 			require.NoError(t, operator.SetControl(w.ctx, group, groups.Pause, groups.Control{}, id))
 		}
-		before := retained.Heap()
+		before := testkit.RetainedHeap()
 
 		unblocked := make(chan struct{})
 		defer close(unblocked)
@@ -264,7 +264,7 @@ func heapAfterStart(t *testing.T, events, buffer int64, interval time.Duration) 
 			require.NoError(t, err)
 			pass(interval)
 		}
-		growth = retained.Heap() - before
+		growth = testkit.RetainedHeap() - before
 	})
 	return growth
 }

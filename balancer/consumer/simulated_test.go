@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/seqset"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
 )
 
 // effects records what handlers have done with the events of a partition.
@@ -173,7 +173,7 @@ func (f *fleet) isDone() bool {
 // a while. No event is lost, the events of each key are in order, and planned moves repeat nothing.
 func TestConcurrentCalls(t *testing.T) {
 	t.Parallel()
-	for i := range testenv.Trials(40) {
+	for i := range testkit.Trials(40) {
 		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
 			f := newFleet(w, 2000, "0")
 			e := f.partitions["0"]
@@ -233,7 +233,7 @@ func (f *fleet) heal() {
 // repeated.
 func TestConcurrentCallsOnASimulatedEtcd(t *testing.T) {
 	t.Parallel()
-	for i := range testenv.Trials(20) {
+	for i := range testkit.Trials(20) {
 		subtest(t, strconv.Itoa(i), func(_ *testing.T, w *world) {
 			f := newFleet(w, 1500, "0", "1")
 			f.join()

@@ -10,9 +10,9 @@ import (
 
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // A shutdown waits for the call without canceling it, and begins no other part. What the call has done is not repeated.
@@ -91,7 +91,7 @@ func TestInterruptedCallDoesNotCount(t *testing.T) {
 func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var ahead, calls atomic.Int64
-		now := timetest.Clock()
+		now := testkit.Clock()
 		f.clock = func() time.Duration { return now() + time.Duration(ahead.Load()) }
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			if calls.Add(1) == 1 {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // "tenure top" reports that etcd is silent, instead of showing stale state as current.
@@ -39,7 +39,7 @@ func TestSIGTERMWhileEtcdIsAway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			timetest.Within(t, drainTimeout+runTTL+runTTL/10, func(t *testing.T) time.Duration {
+			testkit.Within(t, drainTimeout+runTTL+runTTL/10, func(t *testing.T) time.Duration {
 				f := newFleet(t, 2)
 				f.ttl = runTTL
 				etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))

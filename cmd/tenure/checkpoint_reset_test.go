@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/golden"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The commands show, set and delete checkpoints. They refuse partitions that have an owner.
@@ -17,10 +17,10 @@ func TestCheckpointsAreReset(t *testing.T) {
 	s := see(t)
 	r := s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--dry-run")
 	r.require(t, exitOK)
-	golden.Require(t, "checkpoint-reset-dry-run.txt", r.stdout)
+	testkit.RequireGolden(t, "checkpoint-reset-dry-run.txt", r.stdout)
 	r = s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--force", "--dry-run")
 	r.require(t, exitOK)
-	golden.Require(t, "checkpoint-reset-take-away-dry-run.txt", r.stdout)
+	testkit.RequireGolden(t, "checkpoint-reset-take-away-dry-run.txt", r.stdout)
 	list := func() string { return s.command("checkpoint", "list", "orders/billing").stdout }
 	before := list()
 

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/internal/testkit/golden"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // An import restores an export, even in an empty etcd. An invalid file changes nothing.
@@ -20,7 +20,7 @@ func TestCheckpointsAreExportedAndImported(t *testing.T) {
 	from.command("checkpoint", "export", "orders/billing", file).require(t, exitOK, "3 checkpoints written to")
 	exported, err := os.ReadFile(file)
 	require.NoError(t, err)
-	golden.Require(t, "export.jsonl", times.ReplaceAllString(string(exported), `"TIME"`))
+	testkit.RequireGolden(t, "export.jsonl", times.ReplaceAllString(string(exported), `"TIME"`))
 	require.Equal(t, string(exported), from.command("checkpoint", "export", "orders/billing").stdout)
 
 	from.command("checkpoint", "import", "orders/billing", file).require(t, exitFailure, "partition is owned")

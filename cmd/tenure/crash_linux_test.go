@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // deafBeater is a beater that ignores SIGTERM, and keeps running when its checkpoints are no longer read.
@@ -25,7 +25,7 @@ func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
 	fences := f.awaitBeats(nil)
 	for range 3 {
 		r.signal(syscall.SIGKILL)
-		restart := timetest.Start()
+		restart := testkit.StartStopwatch()
 		_ = r.ended() // It was killed.
 		r = f.run("--owner-id", "crashing", "--", "sh", "-c", beater)
 		r.logged("worker started", 2)

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // Changes require authentication, and authentication requires TLS. --allowed-hosts accepts only host names.
@@ -43,7 +43,7 @@ func TestTheMonitorIsProtected(t *testing.T) {
 // A monitor that has lost its network does not wait for its query of an event hub, nor for etcd.
 func TestTheMonitorStopsWithoutANetwork(t *testing.T) {
 	t.Parallel()
-	timetest.Within(t, 10*time.Second, func(t *testing.T) time.Duration {
+	testkit.Within(t, 10*time.Second, func(t *testing.T) time.Duration {
 		f, secrets := newFleet(t, 0), t.TempDir()
 		hub, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 		require.NoError(t, err)

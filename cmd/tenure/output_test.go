@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/golden"
 )
 
 // seen is an etcd with a group that has records of every kind.
@@ -125,7 +125,7 @@ func TestAFleetIsSeen(t *testing.T) {
 		r := s.command(strings.Fields(args)...)
 		r.require(t, exitOK)
 		require.Empty(t, r.stderr, args)
-		golden.Require(t, name, times.ReplaceAllString(r.stdout, `"TIME"`))
+		testkit.RequireGolden(t, name, times.ReplaceAllString(r.stdout, `"TIME"`))
 	}
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // beater is a worker that counts. It writes each number to its partition's file, with its fence and the time, and
@@ -307,7 +307,7 @@ func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
 	r.signal(syscall.SIGTERM)
 	r.logged("draining", 1)
 	<-time.After(2 * duplicateWindow) // An earlier one would count as a duplicate.
-	second := timetest.Start()
+	second := testkit.StartStopwatch()
 	r.signal(syscall.SIGTERM)
 	require.Error(t, r.ended())
 	require.Equal(t, exitBySignal+int(syscall.SIGTERM), r.ProcessState.ExitCode())

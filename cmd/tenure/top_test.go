@@ -22,9 +22,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/brokengroups"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/golden"
 )
 
 // terminal is a terminal that runs a command.
@@ -211,7 +211,7 @@ func TestLagIsShown(t *testing.T) {
 	}
 	r := s.command("partition", "list", "orders/billing", "--source", "files:"+folder)
 	r.require(t, exitOK)
-	golden.Require(t, "partition-list-lag.txt", r.stdout)
+	testkit.RequireGolden(t, "partition-list-lag.txt", r.stdout)
 	x := onTerminal(t, "top", "orders/billing", "--endpoints", s.endpoints, "--source", "files:"+folder)
 	x.shows("LAG", "42")
 	s.command("partition", "list", "orders/billing", "--source", "files:/nowhere").

@@ -17,7 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Every edit matches the code. If you change a quoted line, update its defect too.
@@ -25,7 +25,7 @@ import (
 // Only "make defects" and "make ci" check this, so that a correct change in progress does not fail "go test ./...".
 func TestDefectsFitTheCode(t *testing.T) {
 	t.Parallel()
-	testenv.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t)
 
 	for _, defect := range All() {
 		assert.NoError(t, build.CheckEdits(defect.Edits...), defect.Name)

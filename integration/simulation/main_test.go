@@ -9,7 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // binary is the path of the program that simulates groups: this program with the edits of package detsched or, if they
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 }
 
 func buildBinary(folder string) (string, error) {
-	if !testenv.Integration {
+	if !testkit.Integration {
 		return os.Executable() // Building it takes minutes, and only exact repetitions need it.
 	}
 	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {

@@ -19,10 +19,10 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/metricstest"
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
@@ -262,7 +262,7 @@ func TestMirrorAfterCompaction(t *testing.T) {
 		requireSame(t, snapshotAt(t, s, w.client, w.group, snapshot.Revision, true), snapshot)
 	}
 	require.NoError(t, m.Err())
-	require.GreaterOrEqual(t, metricstest.Read(t, s.Metrics())[`tenure_watch_resyncs_total{reason="lost"}`], 5)
+	require.GreaterOrEqual(t, testkit.ReadMetrics(t, s.Metrics())[`tenure_watch_resyncs_total{reason="lost"}`], 5)
 }
 
 // TestMirrorOnAMemberWithoutLeader leaves a mirror on an etcd node that has lost its quorum. The mirror must not stay

@@ -19,9 +19,9 @@ import (
 	"github.com/tenure-go/tenure/balancer/internal/admission"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 // These tests run in real time and share the gate of the process, so none of them is parallel.
@@ -351,7 +351,7 @@ func TestAdmission_ReadsTheTrustClockAfterTheWait(t *testing.T) {
 			release := admission.Hold(t)
 
 			var suspended atomic.Int64
-			now := timetest.Clock()
+			now := testkit.Clock()
 			p.options.Driver = &driver.Config{Clock: func() time.Duration { return now() + time.Duration(suspended.Load()) }}
 			start(t.Context(), t, k(t, p))
 			awaitLine(t)

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // leakTimeout is how long findLeaks waits for goroutines to exit. Connections between embedded etcd nodes outlive the
@@ -24,7 +24,7 @@ func Main(m *testing.M) { os.Exit(Run(m)) }
 // goleak.VerifyTestMain, it waits for the goroutines that outlive etcd by a few seconds.
 func Run(m *testing.M, options ...goleak.Option) int {
 	RunMember()
-	testenv.RaiseParallelism()
+	testkit.RaiseParallelism()
 	code := m.Run()
 	err := shared.stop()
 	if code == 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -137,7 +137,7 @@ func TestDelayKeepsOrderAndRate(t *testing.T) {
 	conn := connect(t, p)
 	p.Delay(delay)
 	text := bytes.Repeat([]byte("0123456789"), 100_000)
-	start, watch := time.Now(), timetest.Start()
+	start, watch := time.Now(), testkit.StartStopwatch()
 	go func() {
 		for rest := text; len(rest) > 0; rest = rest[1000:] {
 			if _, err := conn.Write(rest[:1000]); err != nil {
@@ -220,7 +220,7 @@ func TestThrottleLimitsTheRate(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, time.Since(start), 200*time.Millisecond)
 	p.Heal(DeliverHeld)
-	watch := timetest.Start()
+	watch := testkit.StartStopwatch()
 	send(t, conn, text)
 	receive(t, conn, text)
 	require.Less(t, watch.Elapsed(), 40*time.Millisecond)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/retained"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Many keys fail once and recover. The first event never ends, so the scheduler is never empty.
@@ -16,7 +16,7 @@ import (
 //nolint:paralleltest // It measures the heap of the process.
 func TestEnd_FreesTheMemoryOfABacklog(t *testing.T) {
 	const keys = 10_000
-	before := retained.Heap()
+	before := testkit.RetainedHeap()
 
 	f := newFeeder(4)
 	f.feed("slow")
@@ -38,6 +38,6 @@ func TestEnd_FreesTheMemoryOfABacklog(t *testing.T) {
 	}
 
 	// A pointer for each key would be 80 kB.
-	require.Less(t, retained.Heap()-before, int64(40_000))
+	require.Less(t, testkit.RetainedHeap()-before, int64(40_000))
 	runtime.KeepAlive(f)
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/balancertest"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/testkit/retained"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -284,11 +284,11 @@ func TestPrinter_IdlePartitionKeepsNoBuffer(t *testing.T) {
 		p := startPrintingTo(t, io.Discard)
 		p.write(1)
 		pass(time.Minute)
-		before := retained.Heap()
+		before := testkit.RetainedHeap()
 
 		p.write(15_000)
 		pass(time.Minute)
-		after := retained.Heap()
+		after := testkit.RetainedHeap()
 
 		p.Drain()
 		require.NoError(t, <-p.ended)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/metricstest"
 )
 
 func TestMain(m *testing.M) {
@@ -64,7 +64,7 @@ func TestMetricsOfThePlanner(t *testing.T) {
 	read := func(s groups.Snapshot) map[string]int {
 		s.Group, s.Ownerships = hubGroup, map[string]tenure.Ownership{"0": {PartitionID: "0", OwnerID: "sdk"}}
 		all.Update(&s, time.Now())
-		return metricstest.Read(t, metrics)
+		return testkit.ReadMetrics(t, metrics)
 	}
 	const name = `tenure_monitor_group_planner{group="ns.servicebus.windows.net/orders/billing"}`
 	require.NotContains(t, read(groups.Snapshot{}), name, "an SDK's processor has none")
@@ -90,7 +90,7 @@ func TestMetricsOfTheLoad(t *testing.T) {
 		},
 	}
 	all.Update(s, time.Now())
-	read := metricstest.Read(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
+	read := testkit.ReadMetrics(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
 	const group = `{group="ns.servicebus.windows.net/orders/billing",`
 	require.Equal(t, 3, read["tenure_monitor_partition_load_ratio"+group+`partition="0"}`])
 	require.Equal(t, 3, read["tenure_monitor_member_load_ratio"+group+`member="a"}`])
@@ -117,7 +117,7 @@ func TestCheckpointAgesByTheMonitorsClock(t *testing.T) {
 	requireAges(5, 0, time.Hour+time.Second, time.Second)
 	requireAges(6, time.Minute, time.Second, time.Second)
 	requireAges(6, 2*time.Minute, time.Minute+time.Second, time.Minute+time.Second)
-	exported := metricstest.Read(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
+	exported := testkit.ReadMetrics(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}})
 	const name = `tenure_monitor_partition_checkpoint_age_seconds{group="ns.servicebus.windows.net/orders/billing",`
 	require.InDelta(t, 9*60+150, exported[name+`partition="behind"}`], 150)
 	requireAges(4, 3*time.Minute, time.Hour+3*time.Minute+time.Second, time.Second) // etcd was restored

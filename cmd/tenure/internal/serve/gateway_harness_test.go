@@ -30,9 +30,9 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
 )
 
 const (
@@ -83,7 +83,7 @@ func simulate(t *testing.T, test func(*fleet)) {
 		etcd := etcdsim.New(t, 1)
 		direct, _ := etcd.Client()
 		f := newFleet(t.Context(), t, direct)
-		f.options.Clock = timetest.Clock()
+		f.options.Clock = testkit.Clock()
 		f.connect = func() *clientv3.Client {
 			client, link := etcd.Client()
 			f.links = append(f.links, link)

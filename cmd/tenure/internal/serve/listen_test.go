@@ -19,7 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // certificate creates a self-signed certificate for servers and clients.
@@ -185,7 +185,7 @@ func TestManyUnauthenticatedConnections(t *testing.T) {
 	authenticated := bufio.NewScanner(connect(hello))
 	require.True(t, authenticated.Scan(), "%v", authenticated.Err())
 
-	login := timetest.Start()
+	login := testkit.StartStopwatch()
 	for range 2 * maxUnauthenticated {
 		connect("")
 	}

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/testkit/timetest"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // memoryListener accepts in-memory connections, so that tests can use a fake clock.
@@ -121,7 +121,7 @@ func TestSilentClientsDoNotBlockProbes(t *testing.T) {
 		require.NoError(t, err)
 		defer silent.Close() //nolint:errcheck // The server may have closed it.
 	}
-	probe := timetest.Start()
+	probe := testkit.StartStopwatch()
 	response, err := http.Get(server.URL() + "/healthz")
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())

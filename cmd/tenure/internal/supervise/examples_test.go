@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The example workers print each line of a file once, even if several workers handle the partition one after the other.
@@ -22,7 +22,7 @@ func TestExampleWorkers(t *testing.T) {
 	} {
 		t.Run(file, func(t *testing.T) {
 			if interpreter != "sh" {
-				testenv.SkipUnlessIntegration(t)
+				testkit.SkipUnlessIntegration(t)
 			}
 			folder := t.TempDir()
 			t.Setenv("EVENTS", folder)

@@ -20,7 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // testTimeout is how long a test waits for events, even on a busy machine.
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 		panic(err)
 	}
-	testenv.RaiseParallelism()
+	testkit.RaiseParallelism()
 	goleak.VerifyTestMain(m)
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // These programs read descriptor 4 until EOF, and keep descriptor 3 open. In a job they exit when nothing else is left
@@ -36,7 +36,7 @@ print('{"sequence_number":1}', file=reports)`},
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if program[0] != "sh" {
-				testenv.SkipUnlessIntegration(t)
+				testkit.SkipUnlessIntegration(t)
 			}
 			path, err := exec.LookPath(program[0])
 			require.NoError(t, err)

@@ -13,8 +13,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/testkit/golden"
-	"github.com/tenure-go/tenure/internal/testkit/testenv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // sampleFrame is a group of 30 partitions and three members, of which one is being drained.
@@ -80,10 +79,10 @@ func TestFrames(t *testing.T) {
 	} {
 		f := sampleFrame()
 		change(f)
-		golden.Require(t, name+"-80x24.txt", f.render(80, 24, screen.Ink{})+"\n")
+		testkit.RequireGolden(t, name+"-80x24.txt", f.render(80, 24, screen.Ink{})+"\n")
 	}
-	golden.Require(t, "partitions-120x40.txt", sampleFrame().render(120, 40, screen.Ink{})+"\n")
-	golden.Require(t, "partitions-50x12.txt", sampleFrame().render(50, 12, screen.Ink{})+"\n")
+	testkit.RequireGolden(t, "partitions-120x40.txt", sampleFrame().render(120, 40, screen.Ink{})+"\n")
+	testkit.RequireGolden(t, "partitions-50x12.txt", sampleFrame().render(50, 12, screen.Ink{})+"\n")
 }
 
 // lag sets the lags of all partitions but one.
@@ -111,7 +110,7 @@ func TestFramesFit(t *testing.T) {
 			f := sampleFrame()
 			f.tab, f.detail, f.chosen = v, open, 20
 			const widths = 130
-			for width := 0; width < widths; width += widths / testenv.Trials(widths) {
+			for width := 0; width < widths; width += widths / testkit.Trials(widths) {
 				for _, height := range []int{0, 1, 5, 12, 24, 60} {
 					plain := f.render(width, height, screen.Ink{})
 					lines := strings.Split(plain, "\n")

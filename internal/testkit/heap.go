@@ -1,10 +1,9 @@
-// Package retained measures the memory that a process keeps.
-package retained
+package testkit
 
 import "runtime"
 
-// Heap returns the size in bytes of all reachable objects. A test that calls it must not run in parallel to others.
-func Heap() int64 {
+// RetainedHeap returns the size in bytes of all reachable objects. A test that calls it must not run in parallel to others.
+func RetainedHeap() int64 {
 	// The contents of a sync.Pool survive one collection.
 	runtime.GC()
 	runtime.GC()

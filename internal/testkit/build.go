@@ -1,6 +1,4 @@
-// Package testenv tells tests how they were built. Most tests that need the build tag "integration" simply have it at
-// the top of their file. This package is for files that hold both kinds, and for tests that do more with the tag.
-package testenv
+package testkit
 
 import (
 	"flag"

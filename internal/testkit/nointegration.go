@@ -1,6 +1,6 @@
 //go:build !integration
 
-package testenv
+package testkit
 
 // Integration reports whether the tests were built with -tags integration.
 const Integration = false

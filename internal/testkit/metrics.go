@@ -1,5 +1,4 @@
-// Package metricstest reads metrics in tests.
-package metricstest
+package testkit
 
 import (
 	"math"
@@ -11,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Read returns a collector's values, rounded to integers and keyed by name and labels, such as a_total{reason="b"}. The
-// value of a histogram is its sample count. Read fails the test if promlint finds a problem.
-func Read(tb testing.TB, collector prometheus.Collector) map[string]int {
+// ReadMetrics returns a collector's values, rounded to integers and keyed by name and labels, such as a_total{reason="b"}. The
+// value of a histogram is its sample count. ReadMetrics fails the test if promlint finds a problem.
+func ReadMetrics(tb testing.TB, collector prometheus.Collector) map[string]int {
 	tb.Helper()
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(tb, registry.Register(collector))

@@ -1,5 +1,4 @@
-// Package timetest checks time limits on busy machines.
-package timetest
+package testkit
 
 import (
 	"io/fs"
@@ -44,8 +43,8 @@ type Stopwatch struct {
 	stalled time.Duration
 }
 
-// Start returns a running stopwatch.
-func Start() Stopwatch { return Stopwatch{time.Now(), stalled()} }
+// StartStopwatch returns a running stopwatch.
+func StartStopwatch() Stopwatch { return Stopwatch{time.Now(), stalled()} }
 
 // Elapsed returns the time since the start.
 func (s Stopwatch) Elapsed() time.Duration { return time.Since(s.began) - (stalled() - s.stalled) }

@@ -1,6 +1,6 @@
 //go:build !race
 
-package testenv
+package testkit
 
 // UnderRace reports whether the tests were built with -race.
 const UnderRace = false

@@ -1,5 +1,4 @@
-// Package golden compares output with files in testdata.
-package golden
+package testkit
 
 import (
 	"os"
@@ -9,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Require fails the test if got differs from the file testdata/name. TENURE_GOLDEN=write writes the file instead.
-func Require(tb testing.TB, name, got string) {
+// RequireGolden fails the test if got differs from the file testdata/name. TENURE_GOLDEN=write writes the file instead.
+func RequireGolden(tb testing.TB, name, got string) {
 	tb.Helper()
 	file := filepath.Join("testdata", name)
 	if os.Getenv("TENURE_GOLDEN") == "write" {
