@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clientdefaults"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/loglimit"
@@ -82,7 +82,7 @@ func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *cand
 	if options != nil {
 		c.options = *options
 	}
-	c.options.Holder = cmp.Or(c.options.Holder, clientdefaults.Of(etcd).OwnerID)
+	c.options.Holder = cmp.Or(c.options.Holder, defaults.OfClient(etcd).OwnerID)
 	c.keys, c.log = etcdrpc.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
 }

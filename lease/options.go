@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/clientdefaults"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/loglimit"
 )
 
@@ -56,10 +56,10 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	if o != nil {
 		filled = *o
 	}
-	defaults := clientdefaults.Of(client)
-	filled.TTL = cmp.Or(filled.TTL, defaults.LeaseTTL)
-	if filled.ReadKey == "" && defaults.Prefix != "" {
-		filled.ReadKey = defaults.Prefix + "/"
+	deployment := defaults.OfClient(client)
+	filled.TTL = cmp.Or(filled.TTL, deployment.LeaseTTL)
+	if filled.ReadKey == "" && deployment.Prefix != "" {
+		filled.ReadKey = deployment.Prefix + "/"
 	}
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/leasettl"
+	"github.com/tenure-go/tenure/internal/defaults"
 )
 
 // bubble runs a test in a synctest bubble with a fake etcd and a clock.
@@ -350,7 +350,7 @@ func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
 	const electionTimeout, shortest = 5 * time.Second, 7 * time.Second // the least that etcd derives from it
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
-		f.ttl, f.delay = leasettl.Default(shortest), func() time.Duration { return 20 * time.Millisecond }
+		f.ttl, f.delay = defaults.LeaseTTL(shortest), func() time.Duration { return 20 * time.Millisecond }
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
 		for range 300 {
 			pause(t.Context(), f.ttl+rand.N(f.ttl))

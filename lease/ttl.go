@@ -7,7 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/leasettl"
+	"github.com/tenure-go/tenure/internal/defaults"
 )
 
 // chooseTTL sets the default TTL if the keeper has none yet, so only the first grant changes it.
@@ -19,7 +19,7 @@ func (k *Keeper) chooseTTL(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	k.ttl = leasettl.Default(shortest)
+	k.ttl = defaults.LeaseTTL(shortest)
 	k.log.Info("using the default lease TTL", zap.Duration("ttl", k.ttl), zap.Duration("shortest_ttl", shortest))
 	return nil
 }

@@ -12,9 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/leasettl"
 )
 
 // Error lists the permanently failed parts. All other parts are done; running the job again retries the failed ones.
@@ -157,8 +156,8 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	}
 	defer records.Close()
 	// Operators allow the drain timeout plus the TTL for a shutdown. The member may have used that up during an outage.
-	allowed := cmp.Or(j.options.DrainTimeout, driver.DefaultDrainTimeout) +
-		cmp.Or(j.options.LeaseTTL, leasettl.MinDefault)
+	allowed := cmp.Or(j.options.DrainTimeout, defaults.DrainTimeout) +
+		cmp.Or(j.options.LeaseTTL, defaults.MinLeaseTTL)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(statusTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
 	defer j.endings.awaitAll(ctx)

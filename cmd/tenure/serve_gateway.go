@@ -23,7 +23,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -62,7 +62,7 @@ func (f *gatewayFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.listen, "blob-listen", "", "run the Blob gateway on this loopback `address`, as a sidecar")
 	flags.StringVar(&f.keyFile, "account-key-file", "",
 		"--blob-listen: `file` with the key of the storage account \""+serve.BlobAccount+"\", in base64")
-	flags.DurationVar(&f.drainTimeout, "drain-timeout", driver.DefaultDrainTimeout,
+	flags.DurationVar(&f.drainTimeout, "drain-timeout", defaults.DrainTimeout,
 		"time for the gateway's client to write its last checkpoints and exit after a stop signal")
 }
 

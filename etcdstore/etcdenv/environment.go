@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/trim"
 )
@@ -45,8 +45,8 @@ func (e *environment) connection() connect.Settings {
 	return s
 }
 
-// defaults returns the defaults that the client carries.
-func (e *environment) defaults() clientdefaults.Values {
+// deployment returns the defaults that the client carries.
+func (e *environment) deployment() defaults.Deployment {
 	prefix := e.text("prefix")
 	keys, err := record.NewKeys(prefix)
 	e.problems.Check(err == nil, "", prefix, "a prefix such as "+record.DefaultPrefix)
@@ -56,7 +56,7 @@ func (e *environment) defaults() clientdefaults.Values {
 	if host, port, err := net.SplitHostPort(address); err == nil && net.ParseIP(host) != nil {
 		address = net.JoinHostPort(host, port)
 	}
-	return clientdefaults.Values{
+	return defaults.Deployment{
 		Prefix: keys.Prefix, OwnerID: e.text("owner-id"), Address: address, LeaseTTL: ttl,
 		DrainTimeout: e.duration("drain-timeout"),
 	}

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clientdefaults"
 	"github.com/tenure-go/tenure/internal/connect"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -49,12 +49,13 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 		filled.LookupEnv = os.LookupEnv
 	}
 	env := &environment{lookup: filled.LookupEnv}
-	defaults, settings := env.defaults(), env.connection()
+	deployment := env.deployment()
+	settings := env.connection()
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
-	settings.Prefix = defaults.Prefix
-	settings.Values = clientdefaults.With(context.Background(), defaults)
+	settings.Prefix = deployment.Prefix
+	settings.Values = defaults.ForClient(context.Background(), deployment)
 	connection, err := connect.Open(ctx, settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
@@ -90,7 +91,7 @@ type Settings struct {
 // SettingsOf returns the settings that [Connect] read for a client, for example to put a lock's key under the prefix.
 // For any other client, it returns the defaults.
 func SettingsOf(client *clientv3.Client) Settings {
-	settings := Settings(clientdefaults.Of(client))
+	settings := Settings(defaults.OfClient(client))
 	settings.Prefix = cmp.Or(settings.Prefix, record.DefaultPrefix)
 	return settings
 }

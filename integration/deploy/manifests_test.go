@@ -27,7 +27,7 @@ import (
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
-	"github.com/tenure-go/tenure/internal/leasettl"
+	"github.com/tenure-go/tenure/internal/defaults"
 )
 
 // schemas is the module with Kubernetes' OpenAPI documents, and schemasRelease the release of Kubernetes.
@@ -428,7 +428,7 @@ func (f flags) duration(t *testing.T, name string) time.Duration {
 func (f flags) ttl(t *testing.T) time.Duration {
 	t.Helper()
 	if _, given := f["ttl"]; !given {
-		return leasettl.MinDefault
+		return defaults.MinLeaseTTL
 	}
 	return f.duration(t, "ttl")
 }

@@ -14,12 +14,6 @@ import (
 	"github.com/tenure-go/tenure/internal/identity"
 )
 
-// Defaults of balancer.Options that drivers need too.
-const (
-	DefaultCheckpointInterval = 5 * time.Second
-	DefaultDrainTimeout       = 25 * time.Second
-)
-
 // Config changes how a member runs. Ordinary programs get the zero value.
 //
 // The command sets the first group of fields. A consumer or a job copies that Config, and adds the second.

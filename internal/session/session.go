@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/clientdefaults"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
@@ -59,7 +59,7 @@ type Session struct {
 
 // KeysFor validates the arguments of a store, and returns the keys under its prefix.
 func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
-	keys, err := record.NewKeys(cmp.Or(prefix, clientdefaults.Of(client).Prefix))
+	keys, err := record.NewKeys(cmp.Or(prefix, defaults.OfClient(client).Prefix))
 	if client == nil {
 		err = errors.Join(err, &tenure.ArgumentError{Field: "client", Value: "nil", Want: "an etcd client"})
 	}

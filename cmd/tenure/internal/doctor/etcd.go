@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/cluster"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/leasettl"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -94,7 +94,7 @@ func (e *examination) latency(ctx context.Context) {
 		}
 		cancel()
 	}
-	e.TTL = cmp.Or(e.TTL, leasettl.Default(shortest))
+	e.TTL = cmp.Or(e.TTL, defaults.LeaseTTL(shortest))
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
 	if len(commits) == 0 && e.Etcd.Blocked != nil {
 		return // Etcd.Blocked explains why there were none.

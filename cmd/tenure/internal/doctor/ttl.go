@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/leasettl"
+	"github.com/tenure-go/tenure/internal/defaults"
 )
 
 // ttl checks which etcd outages the fleet's TTL outlasts. shortest is the minimum TTL that etcd grants.
@@ -16,10 +16,10 @@ func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 		e.found(inspect.Warning, "leases", fmt.Sprintf("%s, longer than --ttl %v", text, e.TTL),
 			"The partitions of a process that dies stay owned for that long. etcd's --election-timeout sets it.")
 	} else {
-		e.found(inspect.OK, "leases", fmt.Sprintf("%s, and the default TTL is %v", text, leasettl.Default(shortest)), "")
+		e.found(inspect.OK, "leases", fmt.Sprintf("%s, and the default TTL is %v", text, defaults.LeaseTTL(shortest)), "")
 	}
 
-	granted, needed := max(e.TTL, shortest), leasettl.ForElection(shortest)
+	granted, needed := max(e.TTL, shortest), defaults.TTLForElection(shortest)
 	if granted < needed {
 		e.found(inspect.Warning, "elections",
 			fmt.Sprintf("with --ttl %v, handlers may stop when etcd loses its leader", e.TTL),
@@ -29,7 +29,7 @@ func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 			fmt.Sprintf("with a TTL of %v or more, handlers keep running when etcd loses its leader", needed), "")
 	}
 
-	if needed := leasettl.ForRestart(shortest); granted < needed && !e.Own && e.isSingleNode(ctx) {
+	if needed := defaults.TTLForRestart(shortest); granted < needed && !e.Own && e.isSingleNode(ctx) {
 		e.found(inspect.Note, "restarts",
 			"etcd has one node, so handlers may stop when it restarts while other programs watch it",
 			fmt.Sprintf("etcd waits for their watch streams before it exits. Run three nodes, or use --ttl %v.", needed))
