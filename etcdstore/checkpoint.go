@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // write is a pending checkpoint of a claim.
@@ -188,9 +189,9 @@ func (u *userOps) finish(s *Store, at tenure.Checkpoint) {
 
 // validateCheckpoint returns all problems with a checkpoint.
 func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
-	p := new(record.Problems).At("checkpoint")
+	p := new(validate.Problems).At("checkpoint")
 	p.Group(c.Group)
-	p.Checkpoint(s.session.Keys, c)
+	s.session.Keys.CheckCheckpoint(p, c)
 	if !record.HasPosition(c) {
 		p.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
 	}

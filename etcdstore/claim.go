@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -206,7 +207,7 @@ type attempt struct {
 func (s *Store) wanted(
 	group tenure.Group, owner string, partitions []string, options *ClaimOptions,
 ) ([]tenure.Ownership, error) {
-	p := record.Validate(group)
+	p := validate.Group(group)
 	p.At("owner").Text("", owner)
 	p.At("ClaimOptions").Address(options.Address)
 	p.At("ClaimOptions").Text("Host", options.Host)
@@ -224,7 +225,7 @@ func (s *Store) wanted(
 		p.Check(!seen[id], "", id, "each partition once")
 		p.Text("Reason", o.Reason)
 		p.Text("PreviousOwner", o.PreviousOwner)
-		p.Ownership(s.session.Keys, o)
+		s.session.Keys.CheckOwnership(p, o)
 		seen[id], wanted[i] = true, o
 	}
 	for i, o := range options.Take {

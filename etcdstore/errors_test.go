@@ -16,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 func TestRecordError(t *testing.T) {
@@ -55,7 +56,7 @@ var errTest = errors.New("a test's error")
 
 func TestArgumentError(t *testing.T) {
 	t.Parallel()
-	err := record.Validate(tenure.Group{Stream: "orders", Name: "\xff"}).Err()
+	err := validate.Group(tenure.Group{Stream: "orders", Name: "\xff"}).Err()
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.NotErrorIs(t, err, tenure.ErrCorruptRecord)
 	require.EqualError(t, err, `invalid argument: group.Namespace is "", want a non-empty string`+"\n"+

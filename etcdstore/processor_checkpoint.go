@@ -15,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // ListCheckpoints returns the group's checkpoints, at most one per partition. It logs and omits corrupt ones, whose
@@ -26,7 +27,7 @@ import (
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group) ([]tenure.Checkpoint, error) {
-	if err := record.Validate(name).Err(); err != nil {
+	if err := validate.Group(name).Err(); err != nil {
 		return nil, err
 	}
 
@@ -114,7 +115,7 @@ func (p *ProcessorStore) PeekCheckpoint(
 
 // validatePartition returns all problems with the arguments that name a partition.
 func validatePartition(group tenure.Group, id string) error {
-	problems := record.Validate(group)
+	problems := validate.Group(group)
 	problems.At("id").Name("", id)
 
 	return problems.Err()

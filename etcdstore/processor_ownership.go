@@ -13,6 +13,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // processorOwnership is the process's current or former ownership of a partition.
@@ -95,7 +96,7 @@ func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) 
 func (p *ProcessorStore) ListOwnershipAt(
 	ctx context.Context, group tenure.Group,
 ) (listed []tenure.Ownership, at time.Time, err error) {
-	ctx, leave, err := p.session.Enter(ctx, record.Validate(group).Err())
+	ctx, leave, err := p.session.Enter(ctx, validate.Group(group).Err())
 	if err != nil {
 		return nil, at, err
 	}
@@ -195,7 +196,7 @@ func (p *ProcessorStore) ClaimOwnership(
 
 // validate returns all problems with the ownerships to claim. A malformed ETag is not an error: its claim is lost.
 func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
-	problems := new(record.Problems)
+	problems := new(validate.Problems)
 	seen := make(map[partitionKey]int, len(ownerships))
 
 	for i, o := range ownerships {
@@ -203,7 +204,7 @@ func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
 		problems.Group(o.Group)
 		problems.Name("PartitionID", o.PartitionID)
 		problems.Text("OwnerID", o.OwnerID)
-		problems.Ownership(p.session.Keys, o)
+		p.session.Keys.CheckOwnership(problems, o)
 
 		if first, isDuplicate := seen[partitionOf(o)]; isDuplicate {
 			problems.Add("PartitionID", o.PartitionID, fmt.Sprintf("a unique partition (duplicate of ownerships[%d])", first))

@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/retry"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // LockOptions configures [WithLock] and [Lead]. With a client from [github.com/tenure-go/tenure/etcdstore/etcdenv],
@@ -201,8 +201,8 @@ func Holder(ctx context.Context, etcd *clientv3.Client, key string) (string, err
 	return queue[0].Holder, nil
 }
 
-func validateKey(etcd *clientv3.Client, key string) *record.Problems {
-	p := new(record.Problems)
+func validateKey(etcd *clientv3.Client, key string) *validate.Problems {
+	p := new(validate.Problems)
 	p.At("etcd").Check(etcd != nil, "", "nil", "an etcd client")
 	p.At("key").Check(key != "", "", key, "a key in etcd, such as /labels/printer")
 	return p
@@ -210,7 +210,7 @@ func validateKey(etcd *clientv3.Client, key string) *record.Problems {
 
 func validateLock(
 	etcd *clientv3.Client, key string, fn func(context.Context, *Lock) error, options *LockOptions,
-) *record.Problems {
+) *validate.Problems {
 	p := validateKey(etcd, key)
 	p.At("fn").Check(fn != nil, "", "nil", "a function")
 	if options != nil {

@@ -10,12 +10,12 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 func TestDefaults(t *testing.T) {
 	t.Parallel()
-	problems := new(record.Problems)
+	problems := new(validate.Problems)
 	filled := (*Options)(nil).withDefaults(1, false, problems)
 	require.NotNil(t, filled.Logger)
 	filled.Logger = nil

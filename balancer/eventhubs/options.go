@@ -8,7 +8,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // defaultSilenceLimit is the interval at which members poll the lag, so that both share a query.
@@ -48,7 +48,7 @@ type Options struct {
 
 // withDefaults returns the options with defaults filled in, and an error for each invalid one.
 func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
-	problems := new(record.Problems)
+	problems := new(validate.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
 	check := func(field string, start azeventhubs.StartPosition) { // The SDK validates it without connecting.
 		if _, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{StartPosition: start}); err != nil {

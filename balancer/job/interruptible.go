@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // Interruptible returns a handler that processes a part in one long call, which stores its own checkpoints and is told
@@ -110,8 +110,8 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 		return &tenure.ArgumentError{Field: "at", Value: "the zero position", Want: "a sequence number, an offset, or both"}
 	}
 
-	problems := new(record.Problems)
+	problems := new(validate.Problems)
 	checkpoint := tenure.Checkpoint{Group: r.part.Group, PartitionID: r.part.ID, Position: at}
-	problems.At("at").Checkpoint(r.run.Records().Keys, checkpoint)
+	r.run.Records().Keys.CheckCheckpoint(problems.At("at"), checkpoint)
 	return problems.Err()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/trim"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 // environment reads variables by the names of the corresponding flags, and collects validation errors.
 type environment struct {
 	lookup   connect.Environment
-	problems record.Problems
+	problems validate.Problems
 }
 
 // connection returns the settings of the connection, without the prefix.

@@ -11,6 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // ErrGroupInUse means that a group was not deleted because it has members, owners or readers without claims,
@@ -27,7 +28,7 @@ var ErrGroupInUse = errors.New("group is in use")
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the deletion may have been applied or may still
 // be; [tenure.ErrPermissionDenied].
 func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
-	ctx, leave, err := s.Enter(ctx, record.Validate(since.Group).Err())
+	ctx, leave, err := s.Enter(ctx, validate.Group(since.Group).Err())
 	if err != nil {
 		return err
 	}

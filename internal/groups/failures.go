@@ -9,6 +9,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // Failure describes a partition whose handler keeps failing. It is informational.
@@ -61,7 +62,7 @@ func decodeFailure(value []byte) (Failure, error) {
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied]. The call can be repeated.
 func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []Failure, cleared []string) error {
-	p := record.Validate(group)
+	p := validate.Group(group)
 	p.Names("cleared", "PartitionID", cleared)
 	for i, f := range failures {
 		p.Element("failures", i)

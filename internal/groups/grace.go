@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // errGraceReplaced means that another process has replaced the grace record.
@@ -26,7 +27,7 @@ const graceRenewalsPerTTL = 3
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
 func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member, grace time.Duration) error {
-	p := record.Validate(group)
+	p := validate.Group(group)
 	p.At("member").Name("OwnerID", member.OwnerID)
 	if grace < time.Second || grace%time.Second != 0 {
 		p.At("grace").Add("", grace.String(), "whole seconds, at least 1 s")

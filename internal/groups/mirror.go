@@ -14,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // WatchOptions configures a [Mirror].
@@ -50,7 +51,7 @@ func newMirror(keys record.Keys, group tenure.Group) *Mirror {
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOptions) (*Mirror, error) {
-	ctx, leave, err := s.Enter(ctx, record.Validate(group).Err())
+	ctx, leave, err := s.Enter(ctx, validate.Group(group).Err())
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -68,7 +69,7 @@ var _ session.Leased = (*Presence)(nil)
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the record may have been put or may still be:
 // a later Join of the same store replaces it; [tenure.ErrPermissionDenied].
 func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*Presence, error) {
-	problems := record.Validate(group)
+	problems := validate.Group(group)
 	member.validate(problems.At("member"))
 	ctx, leave, err := s.Enter(ctx, problems.Err())
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // ErrOwned means that a partition has an owner, which would continue from its own position and overwrite the
@@ -97,14 +98,14 @@ func (s *Store) RewriteCheckpoints(
 }
 
 func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoint, options *RewriteOptions) error {
-	p, owned := new(record.Problems), &OwnedError{}
+	p, owned := new(validate.Problems), &OwnedError{}
 	seen := make(map[string]bool, len(checkpoints))
 	for i, c := range checkpoints {
 		p.Element("checkpoints", i)
 		if c.Group != since.Group {
 			p.Add("Group", c.Group.String(), since.Group.String()+", the snapshot's")
 		}
-		p.Checkpoint(s.Keys, c)
+		s.Keys.CheckCheckpoint(p, c)
 		if seen[c.PartitionID] {
 			p.Add("PartitionID", c.PartitionID, "each partition once")
 		}

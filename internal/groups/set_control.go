@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 // SetControl sets a control on members or partitions, given their owner ids or partition ids. It replaces their
@@ -92,7 +93,7 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 //
 // Errors: the same as for [Store.SetControl].
 func (s *Store) Readmit(ctx context.Context, group tenure.Group, ownerID string, partitions ...string) error {
-	p := record.Validate(group)
+	p := validate.Group(group)
 	p.At("ownerID").Name("OwnerID", ownerID)
 	p.Names("partitions", "PartitionID", partitions)
 	ctx, leave, err := s.Enter(ctx, p.Err())
@@ -106,7 +107,7 @@ func (s *Store) Readmit(ctx context.Context, group tenure.Group, ownerID string,
 	})
 }
 
-func validateReason(p *record.Problems, control Control) {
+func validateReason(p *validate.Problems, control Control) {
 	p.Text("Reason", control.Reason)
 	p.Text("SetBy", control.SetBy)
 	p.Text("Error", control.Error)
@@ -116,8 +117,8 @@ func validateReason(p *record.Problems, control Control) {
 	}
 }
 
-func validateControl(group tenure.Group, kind ControlKind, names []string) *record.Problems {
-	p := record.Validate(group)
+func validateControl(group tenure.Group, kind ControlKind, names []string) *validate.Problems {
+	p := validate.Group(group)
 	field := "PartitionID"
 	switch kind {
 	case Cordon, Drain:

@@ -12,6 +12,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/vectors"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 func TestKeyspacePrefix(t *testing.T) {
@@ -108,7 +109,7 @@ func FuzzKeyRoundTrip(f *testing.F) {
 	f.Add("a", "b", "c/ownership", "0")
 	f.Fuzz(func(t *testing.T, namespace, hub, group, name string) {
 		g := tenure.Group{Namespace: namespace, Stream: hub, Name: group}
-		if Validate(g).Err() != nil || name == "" || !utf8.ValidString(name) {
+		if validate.Group(g).Err() != nil || name == "" || !utf8.ValidString(name) {
 			return
 		}
 		k := Keys{Prefix: DefaultPrefix}
@@ -137,7 +138,7 @@ func FuzzParseKey(f *testing.F) {
 		k := Keys{Prefix: DefaultPrefix}
 		if g, kd, name, err := k.Parse(key); err == nil {
 			require.Equal(t, key, k.Key(g, kd, name))
-			require.NoError(t, Validate(g).Err())
+			require.NoError(t, validate.Group(g).Err())
 		}
 	})
 }

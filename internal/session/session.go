@@ -25,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -241,7 +242,7 @@ func JoinDistinct(errs []error) error {
 func (s *Session) List(
 	ctx context.Context, group tenure.Group, kind record.Kind,
 ) (kvs []*mvccpb.KeyValue, revision int64, err error) {
-	ctx, leave, err := s.Enter(ctx, record.Validate(group).Err())
+	ctx, leave, err := s.Enter(ctx, validate.Group(group).Err())
 	if err != nil {
 		return nil, 0, err
 	}

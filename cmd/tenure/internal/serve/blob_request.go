@@ -11,7 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/hubrules"
-	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 const (
@@ -152,7 +152,7 @@ func (q *blobRequest) parseName(name string) (kind string) {
 		return ""
 	}
 	group := hubrules.Fold(tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]})
-	if record.Validate(group).Err() != nil {
+	if validate.Group(group).Err() != nil {
 		return ""
 	}
 	q.Group, q.PartitionID = group, strings.Join(parts[4:], "")

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 var signingKey = []byte("0123456789abcdef")
@@ -147,10 +148,10 @@ func FuzzParseBlobRequest(f *testing.F) {
 		case q.Operation == opAcknowledge, q.Operation == opListNothing:
 			return
 		case q.Operation == opListOwnership, q.Operation == opListCheckpoints:
-			require.NoError(t, record.Validate(q.Group).Err())
+			require.NoError(t, validate.Group(q.Group).Err())
 			q.respondList(response, []blob{ownershipBlob(tenure.Ownership{PartitionID: q.PartitionID + "0"}, time.Time{})})
 		default:
-			problems := record.Validate(q.Group)
+			problems := validate.Group(q.Group)
 			problems.Name("PartitionID", q.PartitionID)
 			problems.Text("OwnerID", q.OwnerID)
 			problems.Text("Offset", q.Position.Offset())
