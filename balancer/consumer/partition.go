@@ -56,8 +56,8 @@ func (p *Partition) CountDuplicates(events int) {
 // consumer group that the broker does not know. It returns immediately. The consumer drains all its partitions and
 // leaves the group, as if its context were canceled, but [Consumer.Run] returns err. Only the first call counts.
 //
-// It does not change the meaning of the caller's own result: a handler that has not processed its events must still
-// return an error.
+// A handler that has not processed its events must still return an error. From now on, the errors of all handler calls
+// are treated as [tenure.Transient]: they use up no attempt, and no event is skipped.
 func (p *Partition) FailConsumer(err error) {
 	if err == nil {
 		err = errors.New("consumer: Partition.FailConsumer was called with a nil error")

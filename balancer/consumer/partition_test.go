@@ -99,3 +99,26 @@ func TestAlive_AsksTheStream(t *testing.T) {
 		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
 	})
 }
+
+//nolint:tparallel // subtest makes the subtests parallel.
+func TestPartition_FailConsumerSkipsNoEvent(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{"plain": errBroken, "permanent": tenure.Permanent(errBroken)} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			misconfigured := consumer.Each(func(_ context.Context, e event) error {
+				e.Partition.FailConsumer(err)
+				return err
+			})
+
+			for range 4 {
+				p := w.start(backlog(2), misconfigured, options{SkipAfter: 2})
+				<-p.ended
+				require.ErrorIs(t, p.err, errBroken)
+			}
+			require.Empty(t, w.skipped())
+
+			w.start(backlog(2), consumer.Batch(1, 0, w.record), options{})
+			w.awaitHandled(2)
+		})
+	}
+}

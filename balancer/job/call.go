@@ -47,7 +47,7 @@ func goCall(f func() error) <-chan error {
 }
 
 // watch waits for the result of a call. The member times the call, and the run is aborted at the stall limit. Both
-// timers restart whenever the call stores a checkpoint.
+// timers restart whenever the call marks a new position or stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
 	end, stall := r.run.Time(driver.Timed{Began: time.Now()}), r.stallTimer()
 	for {

@@ -17,11 +17,16 @@ import (
 // do continues after [Call.Position], and its result means the same whether or not the part is draining:
 //   - true and nil: the part is done.
 //   - false and nil: it has stopped midway. That is not a failure. do is called again from its latest position, by the
-//     next owner if the part is draining, and otherwise by this process without a delay.
+//     next owner if the part is draining, and otherwise by this process without a delay. To wait for something,
+//     return [tenure.RetryAfter] instead.
 //   - an error: the attempt has failed, see the package documentation. The retry continues from the latest position.
 //
 // A drain closes [Call.Draining] and does not cancel ctx, so do can finish its current piece of work. As for other
-// handlers, a call whose ctx was canceled is repeated, whatever it returns.
+// handlers, a call whose ctx was canceled is repeated, whatever it returns. If you stop a library by canceling a context
+// of your own at the drain, do not pass its error on: that would be a failed attempt.
+//
+// The call counts as slow, and toward Options.StallLimit, only from its latest progress. If its process dies, that costs
+// one attempt even after progress, so with a MaxAttempts of 1 a part does not survive a crash.
 func Interruptible(do func(ctx context.Context, part Part, call *Call) (done bool, err error)) Handler {
 	return Handler{interruptible: do}
 }
@@ -55,11 +60,12 @@ func (c *Call) Draining() <-chan struct{} { return c.run.draining }
 // that has failed. Initially it is the stored checkpoint, or the zero position if there is none.
 func (c *Call) Position() tenure.Position { return c.run.position() }
 
-// Remaining is [balancer.Partition.Remaining].
-func (c *Call) Remaining() time.Duration { return c.run.run.Remaining() }
+// LeaseRemaining is [balancer.Partition.LeaseRemaining]. It is not the time that is left for a drain.
+func (c *Call) LeaseRemaining() time.Duration { return c.run.run.Remaining() }
 
 // Mark records a position in memory and returns immediately. It is stored within Options.CheckpointInterval, and before
-// the part is released. A position other than the current one is progress, and gives the part fresh attempts.
+// the part is released. A position other than the current one is progress: it gives the part fresh attempts, and
+// restarts Options.StallLimit.
 //
 // Mark returns [tenure.ErrInvalidArgument] if the position is zero or cannot be stored, and another error if the
 // function has returned or its context is canceled. It then records nothing.
@@ -78,12 +84,13 @@ func (c *Call) Mark(at tenure.Position) error {
 	// A function that repeats its position before each failure makes no progress, and must run out of attempts.
 	if at != r.position() {
 		r.succeeded(at)
+		r.restartTimers()
 	}
 	return nil
 }
 
 // Checkpoint is Mark, but blocks until the position is durable. It retries for as long as the process owns the part.
-// It also restarts Options.StallLimit, even if the position is the same.
+// It restarts Options.StallLimit even if the position is the same.
 //
 // After [tenure.ErrInvalidArgument] the function can continue. After any other error its context is canceled.
 func (c *Call) Checkpoint(at tenure.Position) error {

@@ -2,6 +2,7 @@ package job
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -140,5 +141,23 @@ func TestCall_CheckpointsPreventAStall(t *testing.T) {
 		}), maxAttempts(2), func(o *Options) { o.StallLimit = 3 * time.Second })
 		require.Equal(t, map[string]string{"0": "broken"}, p.failed())
 		require.Equal(t, map[string]int{"0": 2, "1": 5}, calls.all())
+	})
+}
+
+func TestCall_MarksPreventAStall(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls tally
+		p := f.start("a", Interruptible(func(ctx context.Context, part Part, call *Call) (bool, error) {
+			calls.add(part.ID)
+			for n := call.Position().SequenceNumber() + 1; n < 5; n++ {
+				if err := errors.Join(work(ctx, time.Second), call.Mark(tenure.At(n))); err != nil {
+					return false, err
+				}
+			}
+			return true, nil
+		}), func(o *Options) { o.StallLimit = 3 * time.Second })
+
+		require.NoError(t, p.result())
+		require.Equal(t, once("0"), calls.all())
 	})
 }

@@ -96,7 +96,7 @@ func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			if calls.Add(1) == 1 {
 				const stopTimeout = time.Second // a tenth of the TTL
-				ahead.Add(int64(call.Remaining() - stopTimeout*9/10))
+				ahead.Add(int64(call.LeaseRemaining() - stopTimeout*9/10))
 			}
 			return true, nil
 		}))

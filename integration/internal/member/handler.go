@@ -199,7 +199,7 @@ const maxReadingTime = 100 * time.Microsecond
 func (r *handlerRun) trustedUntil() time.Duration {
 	for {
 		before := r.Now()
-		remaining := r.p.Remaining()
+		remaining := r.p.LeaseRemaining()
 		if r.Now()-before < maxReadingTime {
 			return before + time.Duration(float64(remaining)/r.config.clockRate())
 		}

@@ -62,7 +62,7 @@ var errLost = errors.New("the partition was lost")
 type fakePartition struct {
 	id       string
 	start    tenure.Position
-	trust    time.Duration // what Remaining returns
+	trust    time.Duration // what LeaseRemaining returns
 	draining chan struct{}
 	drain    func()
 	lose     context.CancelCauseFunc // cancels the context of Handle; startHandle sets it
@@ -82,11 +82,11 @@ func newFakePartition(id string) *fakePartition {
 	return p
 }
 
-func (p *fakePartition) ID() string                { return p.id }
-func (p *fakePartition) FencingToken() int64       { return 4711 }
-func (p *fakePartition) Position() tenure.Position { return p.start }
-func (p *fakePartition) Draining() <-chan struct{} { return p.draining }
-func (p *fakePartition) Remaining() time.Duration  { return p.trust }
+func (p *fakePartition) ID() string                    { return p.id }
+func (p *fakePartition) FencingToken() int64           { return 4711 }
+func (p *fakePartition) Position() tenure.Position     { return p.start }
+func (p *fakePartition) Draining() <-chan struct{}     { return p.draining }
+func (p *fakePartition) LeaseRemaining() time.Duration { return p.trust }
 
 func (p *fakePartition) Checkpoint(at tenure.Position) error {
 	if p.onCheckpoint != nil {

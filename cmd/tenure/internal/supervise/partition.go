@@ -16,7 +16,7 @@ type Partition interface {
 	ID() string
 	FencingToken() int64
 	Position() tenure.Position
-	Remaining() time.Duration
+	LeaseRemaining() time.Duration
 	Draining() <-chan struct{}
 	Checkpoint(at tenure.Position) error
 	Mark(at tenure.Position) error

@@ -84,7 +84,7 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 		return w, err
 	}
 	w.process, err = s.guard.Start(s.environment(p, w.from, w.checkpoints, w.answers),
-		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.Remaining)
+		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.LeaseRemaining)
 	started()
 	_ = w.checkpoints.theirs.Close() // The guard has copies, and nothing was written.
 	_ = w.answers.theirs.Close()
