@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -27,7 +27,7 @@ func (s *Store) releaseContext(ctx context.Context) (context.Context, context.Ca
 		return ctx, func() {}
 	}
 
-	return cleanupctx.Context(ctx)
+	return timelimit.ForCleanup(ctx)
 }
 
 // release deletes the ownership records of claims.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 // releases are the calls that release an ownership, with the position that they leave if it was 10 before.
@@ -54,7 +54,7 @@ func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
 func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ timeout, want time.Duration }{
-		{-time.Second, cleanupctx.Limit}, {time.Second, time.Second},
+		{-time.Second, timelimit.CleanupGrace}, {time.Second, time.Second},
 	} {
 		for _, release := range releases {
 			t.Run(test.timeout.String()+", "+release.name, func(t *testing.T) {

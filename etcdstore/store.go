@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/session"
+	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -165,7 +165,7 @@ func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
 		return s.session.Keeper.Close(ctx) // It calls stop.
 	}
-	ctx, cancel := cleanupctx.Context(ctx)
+	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 	s.stop(ctx)
 	return nil

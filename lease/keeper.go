@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 // Backoff between attempts to grant a lease.
@@ -201,7 +201,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // the keys even after a signal. The extra 2 s also apply if ctx has already expired, but never extend a deadline that
 // was still in the future when Close was called.
 func (k *Keeper) Close(ctx context.Context) error {
-	late, cancel := cleanupctx.Context(ctx)
+	late, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 	if ctx.Err() != nil {
 		ctx = late // Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.

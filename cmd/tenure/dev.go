@@ -12,7 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/blocking"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 const devHelp = `Run a development etcd on this machine until you press Ctrl-C. Programs connect to it with an etcd
@@ -59,7 +59,7 @@ func (a *app) dev(ctx context.Context, listen string) error {
 		return errors.Join(err, listener.Close())
 	}
 	ready := fmt.Sprintf(devReady, version.Version, listen, a.etcd.DevDir) // The etcd works without the message.
-	blocking.New(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.stdout, ready) })
+	timelimit.NewCalls(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.stdout, ready) })
 	return errors.Join(session.Forward(ctx, listener), session.Close())
 }
 

@@ -21,7 +21,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/supervise/guard"
-	"github.com/tenure-go/tenure/internal/blocking"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 // Exit statuses listed in the help text. Package problem defines the others.
@@ -70,7 +70,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 		return exitBrokenPipe
 	}
 	if a.serves {
-		blocking.New(time.Second, nil).Do(func() { a.report(err) }) // The pipe may no longer be read.
+		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) }) // The pipe may no longer be read.
 	} else {
 		a.report(err)
 	}

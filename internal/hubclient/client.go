@@ -17,8 +17,8 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
 	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -179,7 +179,7 @@ func (c *Client) GetPartitionProperties(
 
 // Close is [azeventhubs.ConsumerClient.Close]. If ctx is canceled or has expired, it still tries for up to 2 s.
 func (c *Client) Close(ctx context.Context) error {
-	ctx, cancel := cleanupctx.Context(ctx)
+	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 	return c.SDK().Close(ctx) //nolint:wrapcheck // Same errors as the SDK.
 }

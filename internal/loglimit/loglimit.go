@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/tenure-go/tenure/internal/blocking"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 // Each message can be written burst times in a row, and then once per interval.
@@ -37,7 +37,7 @@ func New(log *zap.Logger) *zap.Logger {
 			return to
 		}
 		c := &core{Core: to, limits: &limits{messages: make(map[message]*state)}}
-		c.calls = blocking.New(writeTimeout, func(dropped int) {
+		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
 			}, []zapcore.Field{notLogged(dropped)})
@@ -67,7 +67,7 @@ type core struct {
 	zapcore.Core
 
 	limits *limits // nil without limits
-	calls  *blocking.Calls
+	calls  *timelimit.Calls
 }
 
 // With implements [zapcore.Core].

@@ -16,8 +16,8 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
-	"github.com/tenure-go/tenure/internal/blocking"
 	"github.com/tenure-go/tenure/internal/hubclient"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 const (
@@ -323,7 +323,7 @@ func (h *Hubs) Close() {
 		})
 	}
 	h.mu.Unlock()
-	blocking.New(closeTimeout, func(int) {}).Do(h.running.Wait)
+	timelimit.NewCalls(closeTimeout, func(int) {}).Do(h.running.Wait)
 }
 
 // close closes the client of a hub, which may be nil.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
-	"github.com/tenure-go/tenure/internal/cleanupctx"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 const (
@@ -92,7 +92,7 @@ func (s *session) serve(ctx context.Context, remote bool) {
 	s.log.Info("client connected", zap.Duration("session_timeout", s.timeout))
 	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. They do so only briefly,
 	// because handleCalls may be blocked on one.
-	callCtx, cancelCalls := cleanupctx.Context(ctx)
+	callCtx, cancelCalls := timelimit.ForCleanup(ctx)
 	err := background.Contain(s.log, func() error { return s.handleCalls(ctx, callCtx) })
 	if errors.Is(err, io.EOF) && remote {
 		s.log.Info("connection lost, the client keeps its partitions until the session times out")

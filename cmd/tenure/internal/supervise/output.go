@@ -20,8 +20,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/blocking"
 	"github.com/tenure-go/tenure/internal/redact"
+	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
 // lastLines keeps the tail of a worker's standard error, which often explains a failure.
@@ -159,7 +159,7 @@ func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.Fil
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	printing := blocking.New(stderrTimeout, func(dropped int) {
+	printing := timelimit.NewCalls(stderrTimeout, func(dropped int) {
 		o.stderr.write(worker, format(fmt.Appendf(nil,
 			"tenure: %d lines are missing, because nobody read standard error\n", dropped)))
 	})

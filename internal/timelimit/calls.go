@@ -1,12 +1,11 @@
-// Package blocking bounds the wait for calls that can block forever, such as writes to a full pipe.
-package blocking
+package timelimit
 
 import (
 	"sync"
 	"time"
 )
 
-// Calls runs calls, and drops new ones while an earlier one is blocked.
+// Calls runs calls that can block forever, such as writes to a full pipe. It drops new ones while one is blocked.
 type Calls struct {
 	timeout time.Duration
 	resumed func(dropped int)
@@ -16,9 +15,9 @@ type Calls struct {
 	dropped int
 }
 
-// New returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once all
+// NewCalls returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once all
 // blocked calls have returned.
-func New(timeout time.Duration, resumed func(dropped int)) *Calls {
+func NewCalls(timeout time.Duration, resumed func(dropped int)) *Calls {
 	return &Calls{timeout: timeout, resumed: resumed}
 }
 

@@ -1,7 +1,4 @@
-// Package cleanupctx derives contexts for calls that release or close something. Programs typically make such a call
-// after their context is canceled, and the call itself may cancel it, so the call must briefly outlive the
-// cancellation.
-package cleanupctx
+package timelimit
 
 import (
 	"context"
@@ -9,14 +6,16 @@ import (
 	"time"
 )
 
-// Limit is how long a call continues after its context was canceled.
-const Limit = 2 * time.Second
+// CleanupGrace is how long a call continues after its context was canceled.
+const CleanupGrace = 2 * time.Second
 
-// Context returns the context for a call that releases or closes something. It is canceled [Limit] after ctx, or at
+// ForCleanup returns the context for a call that releases or closes something. It is canceled [CleanupGrace] after ctx, or at
 // ctx's deadline if that comes first. A deadline that has already passed counts as a cancellation.
 //
+// Programs typically make such a call after their context is canceled, and the call itself may cancel it.
+//
 // Extensions add up, so only the outermost function of a call may use it, and must pass the result to the others.
-func Context(ctx context.Context) (context.Context, context.CancelFunc) {
+func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	extended, cancelDeadline := context.WithoutCancel(ctx), func() {}
 	deadline, bounded := ctx.Deadline()
 	passed := bounded && time.Until(deadline) <= 0 // ctx.Err may still be nil, because timers fire late.
@@ -28,13 +27,13 @@ func Context(ctx context.Context) (context.Context, context.CancelFunc) {
 			err = context.DeadlineExceeded
 		}
 		// A deadline lets the call divide its time among its steps.
-		extended, cancel := context.WithTimeoutCause(extended, Limit, expired(err))
+		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err))
 		return extended, func() { cancel(); cancelDeadline() }
 	}
 	extended, cancel := context.WithCancelCause(extended)
 	stop := context.AfterFunc(ctx, func() {
 		select {
-		case <-time.After(Limit):
+		case <-time.After(CleanupGrace):
 			cancel(expired(ctx.Err()))
 		case <-extended.Done():
 		}
@@ -44,4 +43,6 @@ func Context(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // expired returns the cause for a context whose extension has run out. It omits the original cause, because the cause
 // of an ownership's context would read as the outcome of its release.
-func expired(err error) error { return fmt.Errorf("%w, and no response within another %v", err, Limit) }
+func expired(err error) error {
+	return fmt.Errorf("%w, and no response within another %v", err, CleanupGrace)
+}

@@ -1,4 +1,4 @@
-package blocking
+package timelimit
 
 import (
 	"testing"
@@ -14,7 +14,7 @@ func TestABlockedCallHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		resumed := make(chan int, 1)
-		calls := New(time.Second, func(dropped int) { resumed <- dropped })
+		calls := NewCalls(time.Second, func(dropped int) { resumed <- dropped })
 		began, blocked := time.Now(), make(chan struct{})
 		calls.Do(func() { <-blocked })
 		require.Equal(t, time.Second, time.Since(began))

@@ -1,4 +1,4 @@
-package cleanupctx
+package timelimit
 
 import (
 	"context"
@@ -19,9 +19,9 @@ func TestContext(t *testing.T) {
 		want               time.Duration
 		err                error
 	}{
-		{"canceled before", 0, never, Limit, context.Canceled},
-		{"canceled during the call", 5 * s, never, 5*s + Limit, context.Canceled},
-		{"a deadline that has passed", never, -s, Limit, context.DeadlineExceeded},
+		{"canceled before", 0, never, CleanupGrace, context.Canceled},
+		{"canceled during the call", 5 * s, never, 5*s + CleanupGrace, context.Canceled},
+		{"a deadline that has passed", never, -s, CleanupGrace, context.DeadlineExceeded},
 		{"a near deadline", never, s, s, context.DeadlineExceeded},
 		{"a far deadline", never, 30 * s, 30 * s, context.DeadlineExceeded},
 		{"canceled before, with a near deadline", 0, s, s, context.DeadlineExceeded},
@@ -37,7 +37,7 @@ func TestContext(t *testing.T) {
 				defer cancelDeadline()
 				synctest.Wait()
 
-				late, done := Context(ctx)
+				late, done := ForCleanup(ctx)
 				defer done()
 				<-late.Done()
 				require.Equal(t, test.want, time.Since(began))
