@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -89,7 +88,7 @@ func (p *ProcessorStore) startIn(hub string, c tenure.Checkpoint) tenure.Checkpo
 		p.session.Log.Warn("event hub was recreated, starting at its first event",
 			zap.Stringer("group", c.Group), zap.String("partition", c.PartitionID),
 			zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", hub))
-		c.Position = hubrules.BeforeFirst().WithGeneration(c.Position.Generation())
+		c.Position = record.BeforeFirst().WithGeneration(c.Position.Generation())
 	}
 	return c
 }

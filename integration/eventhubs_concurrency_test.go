@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // keyTest starts processes that run runKeyConsumer, and records when each event was last handled.
@@ -177,7 +177,7 @@ func TestKeysStayInOrderInChaos(t *testing.T) {
 				processes[i], ended[i] = k.start(owners[i])
 			default:
 			}
-			checkpoints, err := store.ListCheckpoints(t.Context(), hubrules.Fold(k.group()))
+			checkpoints, err := store.ListCheckpoints(t.Context(), record.FoldGroup(k.group()))
 			require.NoError(t, err)
 			done = 0
 			for _, c := range checkpoints {

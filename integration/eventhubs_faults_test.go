@@ -26,7 +26,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -52,7 +52,7 @@ func TestLinkLossRepeatsNothing(t *testing.T) {
 				s.hub.Append("", partitions)
 				s.awaitAll()
 			}
-			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), hubrules.Fold(s.group()))
+			checkpoints, err := openStore(t, s).ListCheckpoints(t.Context(), record.FoldGroup(s.group()))
 			require.NoError(t, err)
 			for _, c := range checkpoints {
 				require.Equal(t, int64(-1), c.Position.SequenceNumber(), "only the start is stored")
@@ -220,14 +220,14 @@ func TestRefusedCheckpoint(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	require.NoError(t, openStore(t, s).SetCheckpoint(t.Context(), tenure.Checkpoint{
-		Group: hubrules.Fold(s.group()), PartitionID: "1", Position: tenure.AtOffset("99999"),
+		Group: record.FoldGroup(s.group()), PartitionID: "1", Position: tenure.AtOffset("99999"),
 	}))
 	failed := newFailureRecorder()
 	a := s.join("a", program{retries: &noRetries, options: consumer.Options{
 		Options: balancer.Options{OnEvent: failed.record},
 	}})
 	err := failed.await(t, eventhubs.ErrStartRefused)
-	group := hubrules.Fold(s.group()).String()
+	group := record.FoldGroup(s.group()).String()
 	require.ErrorContains(t, err, "partition 1 of "+group+" cannot start after offset 99999")
 	require.ErrorContains(t, err, "tenure checkpoint reset '"+group+"' '1' --to earliest --force")
 	s.await("the other partition is read", func() bool { return len(s.handled["0"]) == 10 })

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -29,7 +29,7 @@ func TestASlowReaderOfAPipeIsCheckpointed(t *testing.T) {
 	store, err := groupstest.New(etcdtest.NewClient(t, s.etcd), nil, nil)
 	require.NoError(t, err)
 	covered := func() int64 {
-		checkpoints, err := store.ListCheckpoints(t.Context(), hubrules.Fold(s.group()))
+		checkpoints, err := store.ListCheckpoints(t.Context(), record.FoldGroup(s.group()))
 		require.NoError(t, err)
 		if len(checkpoints) == 0 {
 			return -1

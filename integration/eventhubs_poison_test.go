@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // A handler always fails at some events, with an error or a panic. With SkipAfter, the consumer skips them after some
@@ -40,7 +40,7 @@ func TestPoisonedEventsAreSkipped(t *testing.T) {
 	s.requireAllExcept(20, 40)
 
 	store := openStore(t, s)
-	group := hubrules.Fold(s.group())
+	group := record.FoldGroup(s.group())
 	all, err := store.ListSkipped(t.Context(), group)
 	require.NoError(t, err)
 	require.Len(t, all, 2)
@@ -87,7 +87,7 @@ func TestUndecodableEventsAreSkipped(t *testing.T) {
 	s.awaitAll()
 	a.stop()
 	s.requireAllExcept(1)
-	all, err := openStore(t, s).ListSkipped(t.Context(), hubrules.Fold(s.group()))
+	all, err := openStore(t, s).ListSkipped(t.Context(), record.FoldGroup(s.group()))
 	require.NoError(t, err)
 	require.Len(t, all, 1)
 	require.Contains(t, all[0].Error, "cannot be decoded")
@@ -111,7 +111,7 @@ func TestSkippedEventsAreReplayed(t *testing.T) {
 	p.options.SkipAfter = 1
 	a := s.join("a", p)
 	s.awaitAll()
-	group := hubrules.Fold(s.group()).String()
+	group := record.FoldGroup(s.group()).String()
 	run := func(arguments ...string) string {
 		t.Helper()
 		out, err := s.command(arguments...)
@@ -154,7 +154,7 @@ func TestAnEventIsSkippedByHand(t *testing.T) {
 				return strconv.FormatInt(event.SequenceNumber%4, 10)
 			}
 			a := s.join("a", p)
-			group := hubrules.Fold(s.group()).String()
+			group := record.FoldGroup(s.group()).String()
 			awaitCheckpoint(t, s, "0", 3)
 			_, err := s.command("event", "skip", group, "0", "3")
 			require.Error(t, err, "it is handled")

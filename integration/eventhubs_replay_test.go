@@ -16,14 +16,14 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // skippedHub returns an event hub whose events 3, 4 and 5 were skipped.
 func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 	t.Helper()
 	s = newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
-	store, group := openStore(t, s), hubrules.Fold(s.group())
+	store, group := openStore(t, s), record.FoldGroup(s.group())
 	require.NoError(t, store.AddPartitions(t.Context(), group, []string{"0"}))
 	properties, err := s.client("reader", azeventhubs.RetryOptions{}).GetEventHubProperties(t.Context(), nil)
 	require.NoError(t, err)
@@ -56,7 +56,7 @@ func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 			s, skipped := skippedHub(t)
 			from, to, err := os.Pipe()
 			require.NoError(t, err)
-			replay := exec.CommandContext(t.Context(), tenureBinary(t), "event", "replay", hubrules.Fold(s.group()).String(),
+			replay := exec.CommandContext(t.Context(), tenureBinary(t), "event", "replay", record.FoldGroup(s.group()).String(),
 				"--endpoints", strings.Join(s.etcd, ","))
 			replay.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 			var stderr strings.Builder
@@ -88,7 +88,7 @@ func TestEventsOfAnEarlierHubAreNotReplayed(t *testing.T) {
 	s, skipped := skippedHub(t)
 	s.hub.Recreate(1)
 	s.hub.Append("0", 10)
-	out, err := s.command("event", "replay", hubrules.Fold(s.group()).String())
+	out, err := s.command("event", "replay", record.FoldGroup(s.group()).String())
 	require.NoError(t, err)
 	require.Empty(t, out)
 	require.Equal(t, []int64{3, 4, 5}, skipped())

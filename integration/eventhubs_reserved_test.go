@@ -20,7 +20,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // reservedHubEnv holds the connection string of a real event hub for "make test-azure". It is not the variable that
@@ -219,7 +219,7 @@ func testPeekAndReset(t *testing.T, s *hubTest, hub *reservedHub) {
 	a := s.join("a", program{})
 	hub.awaitAll(s)
 	a.stop()
-	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0",
+	_, err := s.command("checkpoint", "reset", record.FoldGroup(s.group()).String(), "0",
 		"--source", "eventhubs", "--to", "sequence:5")
 	require.NoError(t, err)
 	before := len(s.handled["0"])

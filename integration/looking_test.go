@@ -20,7 +20,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -151,7 +151,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	a := s.join("a", program{})
 	s.awaitAll()
-	store, group := openStore(t, s), hubrules.Fold(s.group())
+	store, group := openStore(t, s), record.FoldGroup(s.group())
 	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
 		Group: group, PartitionID: "0", SequenceNumber: 4, Time: time.Now(),
 	}))
@@ -194,7 +194,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	s.startProcessor("processor")
 	s.awaitAll()
-	_, err := s.command("checkpoint", "reset", hubrules.Fold(s.group()).String(), "0", "--force", "--to", "sequence:3",
+	_, err := s.command("checkpoint", "reset", record.FoldGroup(s.group()).String(), "0", "--force", "--to", "sequence:3",
 		"--source", "eventhubs")
 	require.Error(t, err)
 	require.Zero(t, s.steals())
@@ -230,7 +230,7 @@ func TestConsumeTakesOverInASharedGroup(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
-	store, group := openStore(t, s), hubrules.Fold(s.group())
+	store, group := openStore(t, s), record.FoldGroup(s.group())
 	other := groups.New(s.store().Session())
 	presence, err := other.Join(t.Context(), group, groups.Member{OwnerID: "other", Instance: "1", Leaving: true})
 	require.NoError(t, err)

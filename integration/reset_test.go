@@ -19,7 +19,6 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -30,7 +29,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	store := s.store()
-	group := hubrules.Fold(s.group())
+	group := record.FoldGroup(s.group())
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
 	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"0", "1"}))
@@ -85,7 +84,7 @@ func TestAProcessorStartsAfterAReset(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
-	group := hubrules.Fold(s.group())
+	group := record.FoldGroup(s.group())
 	require.NoError(t, groups.New(s.store().Session()).AddPartitions(t.Context(), group, []string{"0", "1"}))
 	for id, to := range map[string]string{"0": "earliest", "1": "sequence:4"} {
 		_, err := s.command("checkpoint", "reset", group.String(), id, "--to", to, "--source", "eventhubs")
@@ -105,7 +104,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
 	store := s.store()
-	group := hubrules.Fold(s.group())
+	group := record.FoldGroup(s.group())
 	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "import", group.String(), "-",
 		"--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
@@ -178,7 +177,7 @@ func TestAResetWhileAMemberRuns(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})
 	s.awaitAll()
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", hubrules.Fold(s.group()).String(),
+	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", record.FoldGroup(s.group()).String(),
 		"--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())

@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/hubclient/amqpcompat"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // gapPause is how long to ignore gaps after one that was not caused by expired events. A compacted hub has many.
@@ -88,7 +88,7 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	case isForeignOffset(err) && !r.returned:
 		r.partition.Logger().Warn("offset unknown because of geo-replication, starting at the earliest event",
 			zap.Error(err))
-		r.resumeAfter(hubrules.BeforeFirst().WithGeneration(r.generation))
+		r.resumeAfter(record.BeforeFirst().WithGeneration(r.generation))
 		r.announce = true
 	case isForeignOffset(err): // Only the first page of an ownership can go back.
 		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))

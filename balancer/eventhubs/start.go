@@ -11,7 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // hubAge is the maximum age of the hub's cached properties when a partition is opened. A hub cannot be deleted and
@@ -65,7 +65,7 @@ func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Pos
 		r.partition.Logger().Warn("event hub was recreated, starting at its first event",
 			zap.String("checkpoint_of", after.Generation()),
 			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
-		return hubrules.BeforeFirst(), nil
+		return record.BeforeFirst(), nil
 	}
 	return after, nil
 }

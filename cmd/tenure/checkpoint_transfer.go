@@ -20,7 +20,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/transfer"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 const blobHelp = `
@@ -146,7 +146,7 @@ func checkReadable(s *groups.Snapshot) error {
 func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exactNames, dryRun bool) error {
 	names := s.group
 	if exactNames {
-		if names, _ = tenure.ParseGroup(s.called); hubrules.Fold(names) != hubrules.Fold(s.group) {
+		if names, _ = tenure.ParseGroup(s.called); record.FoldGroup(names) != record.FoldGroup(s.group) {
 			return problem.Misuse("--exact-names needs the full name of the group", "Write GROUP as namespace/hub/group.")
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // readLimit is the timeout for reading or changing records in etcd.
@@ -182,7 +182,7 @@ func shellExpansionHint(text string) string {
 func parseGroup(text string) (tenure.Group, error) {
 	group, err := tenure.ParseGroup(text)
 	if group.Namespace != "local" {
-		group = hubrules.Fold(group)
+		group = record.FoldGroup(group)
 	}
 	return group, err // The error already describes the name.
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // hubTimeout is how long a client's request waits for the event hub.
@@ -88,7 +88,7 @@ func latestPosition(ctx context.Context, client *hubconn.Client, id string) (ten
 	}
 	at := tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset)
 	if end.IsEmpty && (at.SequenceNumber() < 0 || at.Offset() == "") {
-		at = hubrules.BeforeFirst()
+		at = record.BeforeFirst()
 	}
 	return at.WithGeneration(client.Generation()), nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // latestStart implements --start latest, which is meant for a new group. A partition that is added later would lose the
@@ -44,7 +44,7 @@ func (s latestStart) position(ctx context.Context, group tenure.Group, id string
 	// Do not add the partition to the list. If we crashed before its checkpoint is written, the next owner would start
 	// at the latest event.
 	if !slices.Contains(listed, id) {
-		return hubrules.BeforeFirst().WithGeneration(client.Generation()), nil
+		return record.BeforeFirst().WithGeneration(client.Generation()), nil
 	}
 
 	return latestPosition(ctx, client, id)

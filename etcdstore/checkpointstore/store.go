@@ -11,7 +11,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -183,7 +182,7 @@ func (c *CheckpointStore) SetCheckpoint(
 
 // groupOf returns the group with case-folded names, as used in keys.
 func groupOf(namespace, hub, consumerGroup string) tenure.Group {
-	return hubrules.Fold(tenure.Group{
+	return record.FoldGroup(tenure.Group{
 		Namespace: namespace,
 		Stream:    hub,
 		Name:      consumerGroup,

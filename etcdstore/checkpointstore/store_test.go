@@ -19,7 +19,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/processtest"
@@ -225,7 +225,7 @@ func TestListingIsDatedAfterTheAnswer(t *testing.T) {
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
 	store := checkpointstore.On(p.Store, nil)
-	_, err := p.Store.Claim(t.Context(), hubrules.Fold(groupOf(namespace, hub, group)), "member", []string{"0"}, nil)
+	_, err := p.Store.Claim(t.Context(), record.FoldGroup(groupOf(namespace, hub, group)), "member", []string{"0"}, nil)
 	require.NoError(t, err)
 	cluster.Member(0).Stop()
 
@@ -337,7 +337,7 @@ func TestCorruptRecordsAreNoErrors(t *testing.T) {
 	core, logged := observer.New(zapcore.ErrorLevel)
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), &etcdstore.Options{Logger: zap.New(core)})
 	store := checkpointstore.On(p.Store, nil)
-	prefix := "/tenure/v1/" + hubrules.Fold(groupOf(namespace, hub, group)).String()
+	prefix := "/tenure/v1/" + record.FoldGroup(groupOf(namespace, hub, group)).String()
 	put := func(key, value string) {
 		_, err := p.Client.Put(t.Context(), prefix+key, value)
 		require.NoError(t, err)

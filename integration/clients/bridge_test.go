@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	records "github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
@@ -38,16 +38,16 @@ type bridge struct {
 }
 
 type response struct {
-	ID     int      `json:"id"`
-	Result []record `json:"result"`
+	ID     int            `json:"id"`
+	Result []bridgeRecord `json:"result"`
 	Error  *struct {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 	} `json:"error"`
 }
 
-// record is an ownership or a checkpoint, with Python's names for the fields.
-type record struct {
+// bridgeRecord is an ownership or a checkpoint, with Python's names for the fields.
+type bridgeRecord struct {
 	Namespace      string  `json:"fully_qualified_namespace"`
 	EventHub       string  `json:"eventhub_name"`
 	ConsumerGroup  string  `json:"consumer_group"`
@@ -121,7 +121,7 @@ func (b *bridge) open(t *testing.T, options map[string]any) *bridgeStore {
 	return s
 }
 
-func (s *bridgeStore) call(ctx context.Context, method string, argument any) ([]record, error) {
+func (s *bridgeStore) call(ctx context.Context, method string, argument any) ([]bridgeRecord, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -165,7 +165,7 @@ func storeError(code, message string) error {
 }
 
 func (s *bridgeStore) ClaimOwnership(ctx context.Context, ownerships []tenure.Ownership) ([]tenure.Ownership, error) {
-	claims := make([]record, len(ownerships))
+	claims := make([]bridgeRecord, len(ownerships))
 	for i, o := range ownerships {
 		claims[i] = recordOf(o.Group, o.PartitionID)
 		claims[i].OwnerID, claims[i].ETag = &o.OwnerID, o.ETag
@@ -182,7 +182,7 @@ func (s *bridgeStore) ListOwnership(ctx context.Context, g tenure.Group) ([]tenu
 	return s.ownerships(listed), err
 }
 
-func (s *bridgeStore) ownerships(records []record) []tenure.Ownership {
+func (s *bridgeStore) ownerships(records []bridgeRecord) []tenure.Ownership {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ownerships := make([]tenure.Ownership, len(records))
@@ -204,7 +204,7 @@ func (s *bridgeStore) ListCheckpoints(ctx context.Context, g tenure.Group) ([]te
 	listed, err := s.call(ctx, "list_checkpoints", []string{g.Namespace, g.Stream, g.Name})
 	checkpoints := make([]tenure.Checkpoint, len(listed))
 	for i, r := range listed {
-		checkpoints[i] = records.WithNullable(tenure.Checkpoint{Group: r.group(), PartitionID: r.PartitionID}, nil, r.Offset)
+		checkpoints[i] = record.WithNullable(tenure.Checkpoint{Group: r.group(), PartitionID: r.PartitionID}, nil, r.Offset)
 		if r.SequenceNumber == nil {
 			continue
 		}
@@ -212,14 +212,14 @@ func (s *bridgeStore) ListCheckpoints(ctx context.Context, g tenure.Group) ([]te
 		if err != nil {
 			return nil, err
 		}
-		checkpoints[i] = records.WithNullable(checkpoints[i], &n, records.NullableOffset(checkpoints[i]))
+		checkpoints[i] = record.WithNullable(checkpoints[i], &n, record.NullableOffset(checkpoints[i]))
 	}
 	return checkpoints, err
 }
 
 func (s *bridgeStore) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint) error {
 	r := recordOf(c.Group, c.PartitionID)
-	r.Offset = records.NullableOffset(c)
+	r.Offset = record.NullableOffset(c)
 	if c.Position.HasSequenceNumber() {
 		r.SequenceNumber = new(strconv.FormatInt(c.Position.SequenceNumber(), 10))
 	}
@@ -227,13 +227,13 @@ func (s *bridgeStore) UpdateCheckpoint(ctx context.Context, c tenure.Checkpoint)
 	return err
 }
 
-func recordOf(g tenure.Group, partition string) record {
-	return record{
+func recordOf(g tenure.Group, partition string) bridgeRecord {
+	return bridgeRecord{
 		Namespace: g.Namespace, EventHub: g.Stream, ConsumerGroup: g.Name,
 		PartitionID: partition,
 	}
 }
 
-func (r record) group() tenure.Group {
+func (r bridgeRecord) group() tenure.Group {
 	return tenure.Group{Namespace: r.Namespace, Stream: r.EventHub, Name: r.ConsumerGroup}
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
@@ -95,7 +95,7 @@ func newHubTest(t *testing.T, etcd string, records *groupstest.Store, options hu
 
 // group returns the group as clients name it, in lower case.
 func (s *hubTest) group() tenure.Group {
-	return hubrules.Fold(tenure.Group{
+	return record.FoldGroup(tenure.Group{
 		Namespace: s.hub.Address(), Stream: s.hub.Hub(), Name: "$Default",
 	})
 }

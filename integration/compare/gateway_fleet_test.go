@@ -21,7 +21,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -235,7 +235,7 @@ func (f *blobFleet) etags() map[string]string {
 			etags[o.PartitionID] = string(*o.ETag)
 		}
 	} else {
-		group := hubrules.Fold(tenure.Group{Namespace: f.hub.Address(), Stream: f.hub.Hub(), Name: f.group})
+		group := record.FoldGroup(tenure.Group{Namespace: f.hub.Address(), Stream: f.hub.Hub(), Name: f.group})
 		listed, err := f.bench.etcd.store.ListOwnership(f.t.Context(), group)
 		require.NoError(f.t, err)
 		for _, o := range listed {

@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -38,7 +38,7 @@ func (w *environment) newProcessors(
 	parsed, err := azeventhubs.ParseConnectionString(hub.HubConnectionString())
 	require.NoError(t, err)
 	w.groups++
-	id := hubrules.Fold(tenure.Group{
+	id := record.FoldGroup(tenure.Group{
 		Namespace: parsed.FullyQualifiedNamespace, Stream: *parsed.EntityPath,
 		Name: fmt.Sprintf("processors-%d", w.groups),
 	})

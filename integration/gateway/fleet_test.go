@@ -16,7 +16,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -89,7 +88,7 @@ func newFleetOn(t *testing.T, store store, hub hubsim.Options) *fleet {
 }
 
 func (f *fleet) group() tenure.Group {
-	return hubrules.Fold(tenure.Group{Namespace: f.hub.Address(), Stream: f.hub.Hub(), Name: "$Default"})
+	return record.FoldGroup(tenure.Group{Namespace: f.hub.Address(), Stream: f.hub.Hub(), Name: "$Default"})
 }
 
 // prefix returns the prefix of the group's keys of one kind.

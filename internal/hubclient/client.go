@@ -17,7 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/trim"
 )
@@ -123,7 +123,7 @@ func readSecret(name string) (string, error) {
 func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
 	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
-		group: hubrules.Fold(group), transport: to, cache: cache{querying: semaphore.NewWeighted(1)},
+		group: record.FoldGroup(group), transport: to, cache: cache{querying: semaphore.NewWeighted(1)},
 		credentials:  "the Azure identity",
 		AuthFailures: new(authfail.Log),
 	}

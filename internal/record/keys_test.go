@@ -10,7 +10,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/testkit/vectors"
 	"github.com/tenure-go/tenure/internal/validate"
 )
@@ -224,9 +223,9 @@ func TestVectorsOfKeys(t *testing.T) {
 
 	require.NotEmpty(t, all.Folded)
 	for _, v := range all.Folded {
-		folded := hubrules.Fold(tenure.Group{Namespace: v.Name, Stream: v.Name, Name: v.Name})
+		folded := FoldGroup(tenure.Group{Namespace: v.Name, Stream: v.Name, Name: v.Name})
 		require.Equal(t, tenure.Group{Namespace: v.Folded, Stream: v.Folded, Name: v.Folded},
 			folded)
-		require.Equal(t, folded, hubrules.Fold(folded))
+		require.Equal(t, folded, FoldGroup(folded))
 	}
 }

@@ -82,7 +82,7 @@ func DecodeRetries(text string) (entries []Retry, ok bool) {
 
 	last := int64(-1)
 	for word := range strings.SplitSeq(text, " ") {
-		entry, ok := decodeEntry(word)
+		entry, ok := decodeRetry(word)
 		if !ok || entry.SequenceNumber <= last {
 			return nil, false
 		}
@@ -94,8 +94,8 @@ func DecodeRetries(text string) (entries []Retry, ok bool) {
 	return entries, true
 }
 
-// decodeEntry ignores unknown fields, which a later version may add.
-func decodeEntry(text string) (e Retry, ok bool) {
+// decodeRetry ignores unknown fields, which a later version may add.
+func decodeRetry(text string) (e Retry, ok bool) {
 	number, fields, _ := strings.Cut(text, ",")
 	sequenceNumber, err := strconv.ParseUint(number, 10, 63)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-func TestEncode_RoundTrips(t *testing.T) {
+func TestEncodeRetries_RoundTrips(t *testing.T) {
 	t.Parallel()
 	due := time.Date(2026, 3, 1, 12, 34, 56, 789_000_000, time.UTC)
 
@@ -30,7 +30,7 @@ func TestEncode_RoundTrips(t *testing.T) {
 	}, entries)
 }
 
-func TestDecode_RejectsMalformedText(t *testing.T) {
+func TestDecodeRetries_RejectsMalformedText(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		" ", "x", "-1,stalled", "2,stalled 1,stalled", "1,stalled 1,stalled", "1,stalled  2,stalled",

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/internal/authfail"
 	"github.com/tenure-go/tenure/internal/hubclient"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/trim"
 )
 
@@ -116,8 +116,8 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 	if err != nil {
 		return nil, invalidConnectionString(c.ConnectionString) // The SDK's error can quote a key if a semicolon is missing.
 	}
-	of := hubrules.Fold(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
-	if namespace != "" && of != hubrules.Fold(group).Namespace {
+	of := record.FoldGroup(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
+	if namespace != "" && of != record.FoldGroup(group).Namespace {
 		return nil, problem.Misuse(fmt.Sprintf("the connection string is for %s, but the group belongs to %s", of, namespace),
 			"Give the connection string of "+namespace+".")
 	}

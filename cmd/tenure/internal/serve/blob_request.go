@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -151,7 +151,7 @@ func (q *blobRequest) parseName(name string) (kind string) {
 	if len(parts) < 4 || len(parts) > 5 || parts[3] != kindOwnership && parts[3] != kindCheckpoint {
 		return ""
 	}
-	group := hubrules.Fold(tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]})
+	group := record.FoldGroup(tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]})
 	if validate.Group(group).Err() != nil {
 		return ""
 	}
@@ -204,7 +204,7 @@ func (q *blobRequest) parseCheckpoint(header http.Header) error {
 		}
 		at = tenure.At(n)
 	}
-	if q.Position = hubrules.Clean(at.WithOffset(offset)); q.Position.IsZero() {
+	if q.Position = record.CleanPosition(at.WithOffset(offset)); q.Position.IsZero() {
 		return blobInvalid("InvalidMetadata", "the checkpoint has no position, want sequencenumber, offset or both")
 	}
 	return checkText("InvalidMetadata", "offset", offset)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/hubrules"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // rpcProgram calls the JSON-RPC methods of a service.
@@ -239,7 +239,7 @@ func TestAMoveBeforeTheFirstCheckpoint(t *testing.T) {
 	})
 	simulate(t, func(f *fleet) {
 		var hubErr error
-		latest := []tenure.Position{event(5), hubrules.BeforeFirst(), event(9)}
+		latest := []tenure.Position{event(5), record.BeforeFirst(), event(9)}
 		f.options.Start = func(context.Context, tenure.Group, string) (at tenure.Position, err error) {
 			at, latest = latest[0], latest[1:]
 			return at, hubErr

@@ -9,7 +9,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -154,7 +153,7 @@ func (c *rpcClient) partition(o ownership) partition {
 
 // group returns the group with its names folded, as in etcd's keys.
 func (c *rpcClient) group(names group) tenure.Group {
-	return hubrules.Fold(tenure.Group{
+	return record.FoldGroup(tenure.Group{
 		Namespace: cmp.Or(c.namespace, names.Namespace),
 		Stream:    names.EventHub,
 		Name:      names.ConsumerGroup,

@@ -21,7 +21,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -114,7 +113,7 @@ func offsetOf(at tenure.Position) *string {
 	case at.Offset() != "":
 		return new(at.Offset())
 	case at.WithGeneration("") == tenure.Earliest():
-		return new(hubrules.BeforeFirst().Offset())
+		return new(record.BeforeFirst().Offset())
 	}
 
 	return nil
@@ -132,7 +131,7 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 	if err != nil {
 		return err
 	}
-	found.spellings[names], found.spellings[hubrules.Fold(names)] = true, true
+	found.spellings[names], found.spellings[record.FoldGroup(names)] = true, true
 	writing, ctx := errgroup.WithContext(ctx)
 	writing.SetLimit(parallelWrites)
 	for _, checkpoint := range all {
@@ -232,9 +231,9 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 	}
 	kind, partition := strings.ToLower(parts[3]), parts[4]
 	spelling := tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]}
-	switch isOurs := hubrules.Fold(spelling) == hubrules.Fold(l.group); {
+	switch isOurs := record.FoldGroup(spelling) == record.FoldGroup(l.group); {
 	case !isOurs && kind == "checkpoint":
-		l.Others[hubrules.Fold(spelling).String()] = true
+		l.Others[record.FoldGroup(spelling).String()] = true
 	case !isOurs:
 	case kind == "ownership":
 		l.spellings[spelling] = true
@@ -281,7 +280,7 @@ func parseMetadata(metadata map[string]*string) (tenure.Checkpoint, error) {
 	if offset := valueOf(metadata, "offset"); offset != nil {
 		c.Position = c.Position.WithOffset(*offset)
 	}
-	c = hubrules.CleanCheckpoint(c)
+	c = record.CleanCheckpoint(c)
 	if c.Position.IsZero() {
 		return c, errors.New("its metadata have neither sequencenumber nor offset")
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -105,7 +104,7 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	case l.Partition == "":
 		return tenure.Checkpoint{}, errors.New("partition is missing")
 	}
-	c := hubrules.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
+	c := record.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
 		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID,
 		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead, Ledger: l.Ledger,
 	}, l.SequenceNumber, l.Offset))

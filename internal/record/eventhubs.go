@@ -1,6 +1,4 @@
-// Package hubrules implements the conventions that the checkpoint stores of all Event Hubs clients share: how names are
-// case-folded, and which values are placeholders. It does not import the SDK.
-package hubrules
+package record
 
 import (
 	"math"
@@ -9,13 +7,16 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// Fold returns the group with normalized names:
+// This file has the conventions that the checkpoint stores of all Event Hubs clients share: how names are case-folded,
+// and which values are placeholders.
+
+// FoldGroup returns the group with normalized names:
 //
 //   - ASCII letters are in lower case. Event Hubs ignores the case of namespaces, hubs and consumer groups, and the
 //     .NET, Java, JavaScript and Python checkpoint stores fold it too. Other letters are unchanged, because languages
 //     and locales disagree about them.
 //   - The namespace has no port. An emulator's is localhost:5672 for some clients, and localhost for others.
-func Fold(g tenure.Group) tenure.Group {
+func FoldGroup(g tenure.Group) tenure.Group {
 	if host, port, found := strings.Cut(g.Namespace, ":"); found && isNumber(port) {
 		g.Namespace = host
 	}
@@ -42,9 +43,9 @@ func foldASCII(s string) string {
 // BeforeFirst is [tenure.Earliest] with the offset that the SDKs' processors need.
 func BeforeFirst() tenure.Position { return tenure.Earliest().WithOffset("-1") }
 
-// Clean removes the placeholders that Event Hubs clients store for an unknown offset or sequence number. The result may
+// CleanPosition removes the placeholders that Event Hubs clients store for an unknown offset or sequence number. The result may
 // be zero. Offset -1 becomes [BeforeFirst].
-func Clean(at tenure.Position) tenure.Position {
+func CleanPosition(at tenure.Position) tenure.Position {
 	var clean tenure.Position
 	if at.HasSequenceNumber() && at.SequenceNumber() != math.MinInt64 {
 		clean = tenure.At(at.SequenceNumber())
@@ -59,11 +60,11 @@ func Clean(at tenure.Position) tenure.Position {
 	return clean.WithGeneration(at.Generation())
 }
 
-// CleanCheckpoint applies [Clean], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
+// CleanCheckpoint applies [CleanPosition], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
 // namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
 	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
-		c.Position, c.EmptyOffset = Clean(c.Position), false
+		c.Position, c.EmptyOffset = CleanPosition(c.Position), false
 	}
 	return c
 }

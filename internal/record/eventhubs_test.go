@@ -1,4 +1,4 @@
-package hubrules_test
+package record_test
 
 import (
 	"math"
@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/hubrules"
 	"github.com/tenure-go/tenure/internal/record"
 )
 
@@ -34,7 +33,7 @@ func TestPlaceholdersAreNoPositions(t *testing.T) {
 	} {
 		test.want.Group = test.group
 		c := record.WithNullable(tenure.Checkpoint{Group: test.group}, test.sequenceNumber, test.offset)
-		require.Equal(t, test.want, hubrules.CleanCheckpoint(c), name)
+		require.Equal(t, test.want, record.CleanCheckpoint(c), name)
 	}
 }
 
@@ -44,7 +43,7 @@ func TestAnEventHubsNamespaceHasNoPort(t *testing.T) {
 		"localhost:5672": "localhost", "Hub.Example:1": "hub.example", "localhost": "localhost",
 		"localhost:": "localhost:", "a:b": "a:b", "[::1]:5672": "[::1]:5672",
 	} {
-		got := hubrules.Fold(tenure.Group{Namespace: name, Stream: "A:1", Name: "B:2"})
+		got := record.FoldGroup(tenure.Group{Namespace: name, Stream: "A:1", Name: "B:2"})
 		require.Equal(t, tenure.Group{Namespace: folded, Stream: "a:1", Name: "b:2"}, got, name)
 	}
 }
