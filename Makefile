@@ -57,7 +57,7 @@ test-race: ## Run the short tests under the race detector; needs a C compiler an
 	$(INTEGRATION_TEST) -race -short $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$')
 
 # The packages in which the tag makes a difference. "make test" has already run all tests of the others.
-TAGGED = $(call packages,^//go:build .*integration|testenv\.(SkipUnless)?Integration)
+TAGGED = $(call packages,^//go:build .*integration|testkit\.(SkipUnless)?Integration)
 
 # ./balancer and ./integration run alone, because their tests use short leases on a real etcd.
 .PHONY: test-integration

@@ -8,37 +8,91 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// The public API must not expose internal types: programs can neither name them nor see their documentation. The
-// exception is etcdstore.Store.Session, which is for this module's packages.
+// Programs can neither name internal types nor see their documentation. Decision 87 explains the exceptions.
 func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
 	t.Parallel()
-	fset, checked := token.NewFileSet(), 0
+
+	var found []string
+	for name, file := range parseProduct(t) {
+		if !strings.Contains(name, "internal/") && !strings.HasPrefix(name, "cmd/") {
+			for _, internal := range internalTypesOf(file) {
+				found = append(found, name+": "+types.ExprString(internal))
+			}
+		}
+	}
+
+	require.ElementsMatch(t, []string{
+		"balancer/options.go: driver.Config",
+		"balancer/run.go: runstate.Run",
+		"etcdstore/store.go: session.Session",
+	}, found)
+}
+
+// Dependencies are parameters. Decision 87 explains the exceptions.
+func TestContextsCarryNoDependencies(t *testing.T) {
+	t.Parallel()
+
+	var found []string
+	for name, file := range parseProduct(t) {
+		for node := range ast.Preorder(file) {
+			if selector, ok := node.(*ast.SelectorExpr); ok && types.ExprString(selector) == "context.WithValue" {
+				found = append(found, path.Dir(name))
+			}
+		}
+	}
+
+	require.ElementsMatch(t, []string{
+		"internal/defaults",          // of an etcd client
+		"cmd/tenure/internal/limits", // the connection of an HTTP request
+		"cmd/tenure/internal/serve",  // the same
+	}, found)
+}
+
+// Whatever our own stream needs from a consumer, other people's streams need too.
+func TestEventHubsUsesOnlyThePublicConsumer(t *testing.T) {
+	t.Parallel()
+
+	for name, file := range parseProduct(t) {
+		if path.Dir(name) != "balancer/eventhubs" {
+			continue
+		}
+		for _, spec := range file.Imports {
+			require.NotRegexp(t, `/balancer/.*internal/|/internal/driver`, spec.Path.Value, name)
+		}
+	}
+}
+
+// parseProduct returns the source files of the libraries and the command by their paths, without tests.
+func parseProduct(t *testing.T) map[string]*ast.File {
+	t.Helper()
+
+	files := make(map[string]*ast.File)
 	require.NoError(t, filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
-		top, _, _ := strings.Cut(filepath.ToSlash(name), "/")
-		isPublic := top == "." || top == "balancer" || top == "etcdstore" || top == "lease"
+		name = filepath.ToSlash(name)
+		top, _, _ := strings.Cut(name, "/")
+		isProduct := slices.Contains([]string{".", "balancer", "cmd", "etcdstore", "internal", "lease"}, top)
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (!isPublic || entry.Name() == "internal"):
+		case entry.IsDir() && (!isProduct || name == "internal/testkit"):
 			return filepath.SkipDir
-		case filepath.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
+		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
 			return nil
 		}
-		file, err := parser.ParseFile(fset, name, nil, parser.SkipObjectResolution)
-		require.NoError(t, err)
-		for _, found := range internalTypesOf(file) {
-			t.Errorf("%v: %s.%s is internal", fset.Position(found.Pos()), found.X, found.Sel)
-		}
-		checked++
-		return nil
+
+		files[name], err = parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		return err
 	}))
-	require.Greater(t, checked, 50)
+
+	require.Greater(t, len(files), 200)
+	return files
 }
 
 // internalTypesOf returns the places where a file's exported declarations refer to types of internal packages.
@@ -57,9 +111,6 @@ func internalTypesOf(file *ast.File) (found []*ast.SelectorExpr) {
 		switch node := node.(type) {
 		case *ast.FuncDecl:
 			node.Body = nil
-			if file.Name.Name == "etcdstore" && node.Name.Name == "Session" { // It is documented as not stable.
-				return false
-			}
 			return node.Recv == nil || isExported(node.Recv.List[0].Type)
 		case *ast.ValueSpec:
 			node.Values = nil // A public error or default may be defined by an internal one.

@@ -24,7 +24,8 @@ import (
 //
 // Blob storage is the specification: a program that is correct there is correct here. The store adds two things:
 //
-//   - Ownerships are attached to the [Store]'s lease, so they end with their process.
+//   - Ownerships are attached to the [Store]'s lease, so they end with their process. They also end if etcd is
+//     unreachable for the lease TTL, even if the Processor's own expiration is longer.
 //   - Checkpoints are fenced, although a checkpoint does not say which reader has written it. The store remembers what
 //     its process has claimed and listed, and rejects checkpoints that would undo another writer's.
 //
@@ -45,7 +46,8 @@ type ProcessorStore struct {
 	startBackground func() // starts report and watchHubs, once
 }
 
-// ProcessorOptions configures [NewProcessorStore].
+// ProcessorOptions configures [NewProcessorStore]. A Processor in the same process needs none of them, except perhaps
+// Stream and Host. Most of the others adapt the store to a particular SDK behind "tenure serve".
 type ProcessorOptions struct {
 	// UnfencedCheckpoints makes the last write win, regardless of the writer, as in other stores. Defaults to false.
 	UnfencedCheckpoints bool

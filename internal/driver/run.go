@@ -69,7 +69,7 @@ type Progress struct {
 	// Ledger is the version of the handler's ledger at the time of the checkpoint, if it has one.
 	Ledger string
 
-	// Retries describes the events after the position that have failed, see package attempts.
+	// Retries describes the events after the position that have failed, see record.Retry.
 	Retries string
 }
 

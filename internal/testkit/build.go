@@ -47,6 +47,6 @@ func RaiseParallelism() {
 		perCPU = 2
 	}
 	if err := flag.Set(name, strconv.Itoa(perCPU*runtime.GOMAXPROCS(0))); err != nil {
-		panic(fmt.Sprintf("testenv: set %s: %v", name, err))
+		panic(fmt.Sprintf("testkit: set %s: %v", name, err))
 	}
 }

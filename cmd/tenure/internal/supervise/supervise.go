@@ -48,7 +48,7 @@ type Options struct {
 	// descriptor 3 instead of through their exit status.
 	Interruptible bool
 
-	// Lock stays open until the last worker has exited, even if this process dies first. See package liveness.
+	// Lock stays open until the last worker has exited, even if this process dies first. See identity.Lock.
 	Lock *os.File
 
 	Output *Output

@@ -39,7 +39,7 @@ type Guard struct {
 // executable's name, and end with the path of the workers' program followed by that program's argv. env is the
 // environment of the guard process and of all workers.
 //
-// If lock is not nil, the guard process keeps it open until the last worker has exited. See package liveness.
+// If lock is not nil, the guard process keeps it open until the last worker has exited. See identity.Lock.
 func New(path string, args, env []string, lock *os.File) *Guard {
 	return &Guard{path: path, args: args, env: env, lock: lock, workers: make(map[int]*Process)}
 }

@@ -1,0 +1,269 @@
+package docs_test
+
+import (
+	"cmp"
+	"fmt"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// layer is a group of packages. They may import each other, and the layers below.
+type layer struct {
+	title    string
+	packages []string // folders; one that ends in a slash stands for all below it
+}
+
+// layers returns the product's layers from the top down.
+func layers() []layer {
+	return []layer{
+		{"The command", []string{"cmd/"}},
+		{"Event Hubs, Postgres, probes and tests", []string{
+			"balancer/eventhubs", "balancer/exactlyonce", "balancer/health", "balancer/balancertest",
+			"internal/hubclient", "internal/hubclient/amqpcompat",
+		}},
+		{"Events and jobs", []string{
+			"balancer/consumer", "balancer/consumer/internal/schedule", "balancer/job", "balancer/internal/admission",
+			"balancer/internal/cursor", "balancer/internal/order", "internal/counted", "internal/ledger",
+		}},
+		{"Members and the planner", []string{
+			"balancer", "balancer/internal/planner", "balancer/internal/runstate", "balancer/internal/failure",
+			"internal/driver", "internal/plan",
+		}},
+		{"Records in etcd, and the client", []string{
+			"etcdstore", "etcdstore/checkpointstore", "etcdstore/etcdenv", "internal/groups", "internal/session",
+			"internal/txn", "internal/record", "internal/seqset", "internal/connect",
+			"internal/authfail", "internal/reload",
+		}},
+		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},
+		{"Types and helpers", []string{
+			".", "internal/validate", "internal/trim", "internal/retry", "internal/defaults", "internal/timelimit",
+			"internal/loglimit", "internal/redact", "internal/metrics",
+		}},
+	}
+}
+
+func (l layer) has(name string) bool {
+	return slices.ContainsFunc(l.packages, func(listed string) bool {
+		return name == listed || (strings.HasSuffix(listed, "/") && strings.HasPrefix(name, listed))
+	})
+}
+
+func TestPackages_ImportOnlyDownwards(t *testing.T) {
+	t.Parallel()
+
+	imports := readImports(t)
+	depthOf := func(name string) int { return slices.IndexFunc(layers(), func(l layer) bool { return l.has(name) }) }
+
+	for name, imported := range imports {
+		require.NotEqual(t, -1, depthOf(name), "add package %s to a layer", name)
+		for _, other := range imported {
+			assert.LessOrEqual(t, depthOf(name), depthOf(other), "%s imports %s from a higher layer", name, other)
+		}
+	}
+
+	for _, l := range layers() {
+		for _, name := range l.packages {
+			if !strings.HasSuffix(name, "/") {
+				assert.Contains(t, imports, name, "the layer %q lists a package that does not exist", l.title)
+			}
+		}
+	}
+}
+
+func TestPackages_MatchThePicture(t *testing.T) {
+	t.Parallel()
+
+	const file = "pictures/packages.svg"
+	picture := draw(readImports(t))
+	if os.Getenv("TENURE_GOLDEN") == "write" {
+		require.NoError(t, os.WriteFile(file, []byte(picture), 0o600))
+	}
+
+	stored, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, picture, string(stored), "to redraw it, run: TENURE_GOLDEN=write go test ./docs")
+}
+
+// graph has the packages that each package imports. All are named by their folder.
+type graph map[string][]string
+
+// readImports returns the imports of the product's packages on all systems, without those of tests and other modules.
+func readImports(t *testing.T) graph {
+	t.Helper()
+
+	const module = "github.com/tenure-go/tenure"
+	root := os.DirFS("..")
+	imports := make(graph)
+
+	require.NoError(t, fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
+		top, _, _ := strings.Cut(name, "/")
+		isProduct := slices.Contains([]string{".", "balancer", "cmd", "etcdstore", "internal", "lease"}, top)
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && (!isProduct || name == "internal/testkit" || entry.Name() == "testdata"):
+			return fs.SkipDir
+		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
+			return nil
+		}
+
+		file, err := parser.ParseFile(token.NewFileSet(), "../"+name, nil, parser.ImportsOnly)
+		require.NoError(t, err)
+
+		found := imports[path.Dir(name)]
+		for _, spec := range file.Imports {
+			if folder, isOurs := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module); isOurs {
+				found = append(found, path.Clean("./"+folder))
+			}
+		}
+		slices.Sort(found)
+		imports[path.Dir(name)] = slices.Compact(found)
+		return nil
+	}))
+
+	return imports
+}
+
+// within returns the imports among the packages of one layer.
+func (g graph) within(l layer) graph {
+	inner := make(graph)
+	for name, imported := range g {
+		if l.has(name) {
+			inner[name] = slices.DeleteFunc(slices.Clone(imported), func(other string) bool { return !l.has(other) })
+		}
+	}
+	return inner
+}
+
+// reaches reports whether a package imports another one, directly or not.
+func (g graph) reaches(from, to string) bool {
+	return slices.ContainsFunc(g[from], func(next string) bool { return next == to || g.reaches(next, to) })
+}
+
+// importers returns the packages that import one, except those that also reach it through another package.
+func (g graph) importers(name string) []string {
+	var found []string
+	for _, from := range slices.Sorted(maps.Keys(g)) {
+		isImplied := slices.ContainsFunc(g[from], func(via string) bool { return g.reaches(via, name) })
+		if slices.Contains(g[from], name) && !isImplied {
+			found = append(found, from)
+		}
+	}
+	return found
+}
+
+// rows sorts the packages so that each is in the row below its lowest importer.
+func (g graph) rows() [][]string {
+	var rowOf func(name string) int
+	rowOf = func(name string) (row int) {
+		for _, from := range g.importers(name) {
+			row = max(row, rowOf(from)+1)
+		}
+		return row
+	}
+
+	var rows [][]string
+	for _, name := range slices.Sorted(maps.Keys(g)) {
+		for len(rows) <= rowOf(name) {
+			rows = append(rows, nil)
+		}
+		rows[rowOf(name)] = append(rows[rowOf(name)], name)
+	}
+	return rows
+}
+
+// Sizes in the picture, in pixels.
+const (
+	pictureWidth = 900
+	margin       = 12
+	boxHeight    = 24
+	rowHeight    = 46
+	letterWidth  = 8
+)
+
+type point struct{ x, y int }
+
+// draw returns the picture as SVG.
+func draw(imports graph) string {
+	var body strings.Builder
+	height := 0
+	for _, l := range layers() {
+		height = drawLayer(&body, l.title, imports.within(l), height) + margin/2
+	}
+
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" font-size="13">
+<style>
+text { font-family: ui-monospace, Menlo, Consolas, monospace; text-anchor: middle; fill: #1f2328 }
+line { stroke: #8c959f }
+.layer { fill: #f0f3f6 }
+.title { font: bold 14px system-ui, sans-serif; text-anchor: start }
+.internal rect { fill: #fff; stroke: #8c959f }
+.public rect { fill: #0b5cad }
+.public text { fill: #fff }
+</style>
+%[3]s</svg>
+`, pictureWidth, height, &body)
+}
+
+// drawLayer draws a layer from top downwards, and returns where it ends.
+func drawLayer(out *strings.Builder, title string, g graph, top int) (bottom int) {
+	rows := g.rows()
+	bottom = top + len(rows)*rowHeight + 2*margin
+	fmt.Fprintf(out, `<rect class="layer" y="%d" width="%d" height="%d" rx="8"/>`+"\n", top, pictureWidth, bottom-top)
+	fmt.Fprintf(out, `<text class="title" x="%d" y="%d">%s</text>`+"\n", margin, top+2*margin-2, title)
+
+	centers := make(map[string]point)
+	for i, row := range rows {
+		// Fewer lines cross if each package is near its importers.
+		pull := func(name string) (x int) {
+			importers := g.importers(name)
+			for _, from := range importers {
+				x += centers[from].x / len(importers)
+			}
+			return x
+		}
+		slices.SortStableFunc(row, func(a, b string) int { return cmp.Compare(pull(a), pull(b)) })
+
+		for j, name := range row {
+			centers[name] = point{pictureWidth * (2*j + 1) / (2 * len(row)), top + (i+1)*rowHeight}
+		}
+	}
+
+	names := slices.Concat(rows...)
+	for _, name := range names {
+		for _, importer := range g.importers(name) {
+			from, to := centers[importer], centers[name]
+			fmt.Fprintf(out, `<line x1="%d" y1="%d" x2="%d" y2="%d"/>`+"\n",
+				from.x, from.y+boxHeight/2, to.x, to.y-boxHeight/2)
+		}
+	}
+	for _, name := range names {
+		drawPackage(out, name, centers[name])
+	}
+	return bottom
+}
+
+func drawPackage(out *strings.Builder, name string, center point) {
+	class, label := "public", name
+	switch {
+	case name == ".":
+		label = "tenure"
+	case strings.Contains(name, "internal/"):
+		class, label = "internal", path.Base(name)
+	}
+
+	width := len(label)*letterWidth + margin
+	fmt.Fprintf(out, `<g class="%s"><rect x="%d" y="%d" width="%d" height="%d" rx="4"/>`,
+		class, center.x-width/2, center.y-boxHeight/2, width, boxHeight)
+	fmt.Fprintf(out, `<text x="%d" y="%d">%s</text></g>`+"\n", center.x, center.y+4, label)
+}
