@@ -105,7 +105,8 @@ func TestStarvation_Child(t *testing.T) {
 		return idleHandler(ctx, p)
 	}
 	group := tenure.Group{Namespace: "ns", Stream: "stream", Name: "busy"}
-	m, err := New(client, group, Fixed("0"), handler, &Options{OwnerID: "a", Logger: log, Driver: &driver.Config{Store: store}})
+	options := &Options{OwnerID: "a", Logger: log, Driver: &driver.Config{Store: store}}
+	m, err := New(client, group, Fixed("0"), handler, options)
 	require.NoError(t, err)
 
 	go func() {

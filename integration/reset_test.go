@@ -177,7 +177,8 @@ func TestAResetWhileAMemberRuns(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 40})
 	a := s.join("a", program{})
 	s.awaitAll()
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", record.FoldGroup(s.group()).String(),
+	group := record.FoldGroup(s.group()).String()
+	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", group,
 		"--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())

@@ -100,7 +100,6 @@ func TestAlive_AsksTheStream(t *testing.T) {
 	})
 }
 
-//nolint:tparallel // subtest makes the subtests parallel.
 func TestPartition_FailConsumerSkipsNoEvent(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{"plain": errBroken, "permanent": tenure.Permanent(errBroken)} {

@@ -22,11 +22,11 @@ import (
 //   - an error: the attempt has failed, see the package documentation. The retry continues from the latest position.
 //
 // A drain closes [Call.Draining] and does not cancel ctx, so do can finish its current piece of work. As for other
-// handlers, a call whose ctx was canceled is repeated, whatever it returns. If you stop a library by canceling a context
-// of your own at the drain, do not pass its error on: that would be a failed attempt.
+// handlers, a call whose ctx was canceled is repeated, whatever it returns. If you stop a library by canceling a
+// context of your own at the drain, do not pass its error on: that would be a failed attempt.
 //
-// The call counts as slow, and toward Options.StallLimit, only from its latest progress. If its process dies, that costs
-// one attempt even after progress, so with a MaxAttempts of 1 a part does not survive a crash.
+// The call counts as slow, and toward Options.StallLimit, only from its latest progress. If its process dies, that
+// costs one attempt even after progress, so with a MaxAttempts of 1 a part does not survive a crash.
 func Interruptible(do func(ctx context.Context, part Part, call *Call) (done bool, err error)) Handler {
 	return Handler{interruptible: do}
 }

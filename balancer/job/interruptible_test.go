@@ -88,16 +88,21 @@ func TestCall_CheckpointStoresAPositionThatWasOnlyMarked(t *testing.T) {
 func TestCall_RejectsAPositionThatCannotBeStored(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		invalid := []tenure.Position{{}, tenure.AtOffset("\xff"), tenure.AtOffset(strings.Repeat("x", 2<<20))}
+
+		var results []error
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			for _, at := range invalid {
-				assert.ErrorIs(t, call.Mark(at), tenure.ErrInvalidArgument)
-				assert.ErrorIs(t, call.Checkpoint(at), tenure.ErrInvalidArgument)
+				results = append(results, call.Mark(at), call.Checkpoint(at))
 			}
 			assert.Zero(t, call.Position())
 			return true, call.Checkpoint(tenure.At(1))
 		}), maxAttempts(1))
 
 		require.NoError(t, p.result())
+		require.Len(t, results, 2*len(invalid))
+		for _, err := range results {
+			require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+		}
 	})
 }
 
@@ -105,18 +110,20 @@ func TestCall_RejectsAPositionThatCannotBeStored(t *testing.T) {
 func TestCall_IsInvalidAfterItsFunctionHasReturned(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var failed *Call
+		var late error
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			if failed == nil {
 				failed = call
 				return false, errBroken
 			}
 
-			assert.ErrorIs(t, failed.Checkpoint(tenure.At(9)), errCallReturned)
+			late = failed.Checkpoint(tenure.At(9))
 			assert.Zero(t, call.Position())
 			return true, nil
 		}))
 
 		require.NoError(t, p.result())
+		require.ErrorIs(t, late, errCallReturned)
 	})
 }
 

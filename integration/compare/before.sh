@@ -7,8 +7,8 @@
 #
 # To add a measurement, write a test in paths_test.go that prints "FIGURES" followed by numbers for which lower is
 # better. Then add the names of the figures and of the test here. Each build runs this commit's tests with its own
-# packages, and with its own binary as TENURE_COMMAND. The tests must therefore compile in the baseline commit. Only
-# driver_test.go is the baseline's, so it can hold calls whose API has changed.
+# packages, and with its own binary as TENURE_COMMAND. Only driver_test.go is the baseline's, so it can hold calls
+# whose API has changed. If the tests still do not compile in the baseline, it runs its own, and the output says so.
 #
 # ONLY is a regular expression that selects measurements by title. Defaults to all.
 set -euo pipefail
@@ -24,7 +24,13 @@ build() { # name, repository directory
 	(cd "$2/integration/compare" && go test -c -o "$folder/$1.test" .)
 }
 build now ../..
-build before "$folder/before"
+note=
+if ! build before "$folder/before" 2>/dev/null; then
+	note="The API has changed, so each build ran its own version of the measurements."
+	git -C "$folder/before" clean --quiet --force
+	git -C "$folder/before" checkout --quiet .
+	build before "$folder/before"
+fi
 ln "$folder/now.test" "$folder/bare clients.test"
 
 cat <<END
@@ -32,7 +38,7 @@ cat <<END
 ## Compared with an earlier build
 
 "Before" is commit $(git rev-parse --short "$commit"), and "now" is $(git rev-parse --short HEAD). The builds ran alternately, and
-the numbers are medians. Lower is better, and a ratio above 1 favors this build.
+the numbers are medians. Lower is better, and a ratio above 1 favors this build. $note
 END
 
 run() { # build, test, title; adds a line to the results

@@ -139,7 +139,7 @@ func describeRun(t *testing.T, m mode) string {
 }
 
 // record has the size of a Tenure checkpoint record. The baselines write it.
-const record = `{"sequence_number":123456,"offset":123456789,"owner_id":"consumer-0",` +
+const checkpointValue = `{"sequence_number":123456,"offset":123456789,"owner_id":"consumer-0",` +
 	`"last_modified_time":"2026-01-01T00:00:00.000000000Z","write_id":"ABCDEFGHIJKLMNOPQRSTUVWXYZ-1a"}`
 
 func groupOf(name string) tenure.Group {

@@ -167,7 +167,7 @@ func TestCheckpointsOfOneCaller(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		done, err := etcd.Txn(ctx).If(fence, clientv3.Compare(clientv3.ModRevision(key), "=", last)).
-			Then(clientv3.OpPut(key, record)).Commit()
+			Then(clientv3.OpPut(key, checkpointValue)).Commit()
 		if err == nil {
 			last = done.Header.Revision
 		}

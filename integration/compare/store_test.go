@@ -84,7 +84,7 @@ func (w *environment) plainClaims(t *testing.T) measures {
 
 	create := func(key string) error {
 		resp, err := w.client.Txn(t.Context()).If(clientv3.Compare(clientv3.ModRevision(key), "=", 0)).
-			Then(clientv3.OpPut(key, record, clientv3.WithLease(term.ID()))).Commit()
+			Then(clientv3.OpPut(key, checkpointValue, clientv3.WithLease(term.ID()))).Commit()
 		if err == nil && !resp.Succeeded {
 			return fmt.Errorf("%s exists", key)
 		}
@@ -120,7 +120,7 @@ func keyOfCaller(caller int) string { return "/peer/checkpoints/" + strconv.Itoa
 
 func (w *environment) puts(callers int, turn time.Duration) candidate {
 	return writing(callers, turn, func(ctx context.Context, caller int, _ int64) error {
-		_, err := w.client.Put(ctx, keyOfCaller(caller), record)
+		_, err := w.client.Put(ctx, keyOfCaller(caller), checkpointValue)
 		return err
 	})
 }
@@ -199,7 +199,7 @@ func fillBatch(first packedPut, pending <-chan packedPut) []packedPut {
 func (w *environment) commitPuts(ctx context.Context, batch []packedPut) {
 	ops := make([]clientv3.Op, len(batch))
 	for i, put := range batch {
-		ops[i] = clientv3.OpPut(put.key, record)
+		ops[i] = clientv3.OpPut(put.key, checkpointValue)
 	}
 
 	_, err := w.client.Txn(ctx).Then(ops...).Commit()

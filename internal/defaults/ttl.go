@@ -21,12 +21,12 @@ func LeaseTTL(shortest time.Duration) time.Duration {
 	return max(MinLeaseTTL, TTLForElection(shortest))
 }
 
-// TTLForElection returns the TTL with which handlers keep running when etcd loses its leader. An election without a split
-// vote takes up to two election timeouts, which is at most shortest × 2 / 1.4.
+// TTLForElection returns the TTL with which handlers keep running when etcd loses its leader. An election without a
+// split vote takes up to two election timeouts, which is at most shortest × 2 / 1.4.
 func TTLForElection(shortest time.Duration) time.Duration { return shortest * (ttlPerOutage * 2 / 1.4) }
 
-// TTLForRestart returns the TTL with which handlers keep running while a single-node etcd restarts and other clients keep
-// their gRPC streams open. etcd waits 5 s plus two election timeouts for those, and then needs about 2 s to start.
+// TTLForRestart returns the TTL with which handlers keep running while a single-node etcd restarts and other clients
+// keep their gRPC streams open. etcd waits 5 s plus two election timeouts for those, and then needs about 2 s to start.
 func TTLForRestart(shortest time.Duration) time.Duration {
 	const wait, start = 5, 2 // seconds
 	return TTLForElection(shortest) + time.Duration(math.Ceil((wait+start)*ttlPerOutage))*time.Second

@@ -36,8 +36,8 @@ func (l *Lock) Release() {
 	}
 }
 
-// AcquireLock creates a lock. It fails on systems other than Linux, and in sandboxes without a tmpfs at /dev/shm or without
-// the boot ID. It then returns the zero Lock with the error, because a process can do without.
+// AcquireLock creates a lock. It fails on systems other than Linux, and in sandboxes without a tmpfs at /dev/shm or
+// without the boot ID. It then returns the zero Lock with the error, because a process can do without.
 func AcquireLock() (*Lock, error) {
 	lock, err := acquire()
 	if err != nil {

@@ -91,8 +91,8 @@ func nameOf(nonce string, boot []byte, file os.FileInfo) string {
 
 func path(name string) string { return folder + "/" + prefix + name }
 
-// find returns the file that [AcquireLock] created for this name and this user. It returns nil if the file is missing or is
-// a different one, which it never opens.
+// find returns the file that [AcquireLock] created for this name and this user. It returns nil if the file is missing
+// or is a different one, which it never opens.
 func find(name string) os.FileInfo {
 	if strings.ContainsRune(name, '/') {
 		return nil
@@ -140,7 +140,8 @@ func IsDead(name string) bool {
 	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
 }
 
-// ForgetLock deletes the file of a lock that no longer needs to be checked. It leaves any other file with that name alone.
+// ForgetLock deletes the file of a lock that no longer needs to be checked. It leaves any other file with that name
+// alone.
 func ForgetLock(name string) {
 	if find(name) != nil {
 		_ = os.Remove(path(name)) // Another process may have deleted it.

@@ -43,8 +43,8 @@ func foldASCII(s string) string {
 // BeforeFirst is [tenure.Earliest] with the offset that the SDKs' processors need.
 func BeforeFirst() tenure.Position { return tenure.Earliest().WithOffset("-1") }
 
-// CleanPosition removes the placeholders that Event Hubs clients store for an unknown offset or sequence number. The result may
-// be zero. Offset -1 becomes [BeforeFirst].
+// CleanPosition removes the placeholders that Event Hubs clients store for an unknown offset or sequence number. The
+// result may be zero. Offset -1 becomes [BeforeFirst].
 func CleanPosition(at tenure.Position) tenure.Position {
 	var clean tenure.Position
 	if at.HasSequenceNumber() && at.SequenceNumber() != math.MinInt64 {
@@ -60,8 +60,8 @@ func CleanPosition(at tenure.Position) tenure.Position {
 	return clean.WithGeneration(at.Generation())
 }
 
-// CleanCheckpoint applies [CleanPosition], and removes an empty offset, which .NET writes as a placeholder. Checkpoints in the
-// namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
+// CleanCheckpoint applies [CleanPosition], and removes an empty offset, which .NET writes as a placeholder. Checkpoints
+// in the namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
 	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
 		c.Position, c.EmptyOffset = CleanPosition(c.Position), false

@@ -19,8 +19,8 @@ import (
 type Retry struct {
 	SequenceNumber int64
 
-	// ID is the [HashEventID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even if
-	// its number changes.
+	// ID is the [HashEventID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even
+	// if its number changes.
 	ID uint64
 
 	// Attempts is the number of failed calls that count toward skipping the event.

@@ -2,7 +2,8 @@ package testkit
 
 import "runtime"
 
-// RetainedHeap returns the size in bytes of all reachable objects. A test that calls it must not run in parallel to others.
+// RetainedHeap returns the size in bytes of all reachable objects. A test that calls it must not run in parallel to
+// others.
 func RetainedHeap() int64 {
 	// The contents of a sync.Pool survive one collection.
 	runtime.GC()

@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ReadMetrics returns a collector's values, rounded to integers and keyed by name and labels, such as a_total{reason="b"}. The
-// value of a histogram is its sample count. ReadMetrics fails the test if promlint finds a problem.
+// ReadMetrics returns a collector's values, rounded to integers and keyed by name and labels, such as
+// a_total{reason="b"}. The value of a histogram is its sample count. ReadMetrics fails the test if promlint finds a
+// problem.
 func ReadMetrics(tb testing.TB, collector prometheus.Collector) map[string]int {
 	tb.Helper()
 	registry := prometheus.NewPedanticRegistry()

@@ -15,8 +15,8 @@ type Calls struct {
 	dropped int
 }
 
-// NewCalls returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number once all
-// blocked calls have returned.
+// NewCalls returns a Calls whose callers wait at most timeout. If calls were dropped, resumed receives their number
+// once all blocked calls have returned.
 func NewCalls(timeout time.Duration, resumed func(dropped int)) *Calls {
 	return &Calls{timeout: timeout, resumed: resumed}
 }

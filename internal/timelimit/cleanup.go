@@ -9,8 +9,8 @@ import (
 // CleanupGrace is how long a call continues after its context was canceled.
 const CleanupGrace = 2 * time.Second
 
-// ForCleanup returns the context for a call that releases or closes something. It is canceled [CleanupGrace] after ctx, or at
-// ctx's deadline if that comes first. A deadline that has already passed counts as a cancellation.
+// ForCleanup returns the context for a call that releases or closes something. It is canceled [CleanupGrace] after ctx,
+// or at ctx's deadline if that comes first. A deadline that has already passed counts as a cancellation.
 //
 // Programs typically make such a call after their context is canceled, and the call itself may cancel it.
 //
