@@ -16,23 +16,33 @@ import (
 // nothing, and this package never modifies or deletes it. Without the original file, and on systems other than Linux, a
 // process's state is unknown.
 
-// Lock shows that a process is alive. The zero Lock has no name and no file, so it shows nothing.
+// Lock shows that a process is alive. A nil or zero Lock has no name and no file, so it shows nothing.
 type Lock struct {
 	file *os.File
 	name string
 }
 
 // Name returns the name of the lock.
-func (l *Lock) Name() string { return l.name }
+func (l *Lock) Name() string {
+	if l == nil {
+		return ""
+	}
+	return l.name
+}
 
 // File returns the locked file. The process counts as alive as long as any child that inherited the file is.
-func (l *Lock) File() *os.File { return l.file }
+func (l *Lock) File() *os.File {
+	if l == nil {
+		return nil
+	}
+	return l.file
+}
 
 // Release deletes the file, after which the process's state is unknown.
 func (l *Lock) Release() {
-	if l.file != nil {
+	if file := l.File(); file != nil {
 		ForgetLock(l.name)
-		_ = l.file.Close() // Nothing was written.
+		_ = file.Close() // Nothing was written.
 	}
 }
 
