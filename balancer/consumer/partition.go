@@ -57,7 +57,7 @@ func (p *Partition) CountDuplicates(events int) {
 // leaves the group, as if its context were canceled, but [Consumer.Run] returns err. Only the first call counts.
 //
 // A handler that has not processed its events must still return an error. From now on, the errors of all handler calls
-// are treated as [tenure.Transient]: they use up no attempt, and no event is skipped.
+// are treated as [tenure.Transient]: they use up no attempt, and no further event is skipped.
 func (p *Partition) FailConsumer(err error) {
 	if err == nil {
 		err = errors.New("consumer: Partition.FailConsumer was called with a nil error")

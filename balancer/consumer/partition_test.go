@@ -2,7 +2,9 @@ package consumer_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -118,6 +120,66 @@ func TestPartition_FailConsumerSkipsNoEvent(t *testing.T) {
 
 			w.start(backlog(2), consumer.Batch(1, 0, w.record), options{})
 			w.awaitHandled(2)
+		})
+	}
+}
+
+func TestPartition_FailConsumerForgivesAStall(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		misconfigured := consumer.Each(func(ctx context.Context, e event) error {
+			e.Partition.FailConsumer(errBroken)
+			<-ctx.Done() // It waits for the shutdown that it has asked for.
+			return errBroken
+		})
+		o := options{SkipAfter: 2}
+		o.StallLimit = 10 * time.Second
+		for range 6 {
+			<-w.start(backlog(5), misconfigured, o).ended
+		}
+		require.Empty(t, w.skipped())
+	})
+}
+
+// The dead-letter queue does not exist. The first OnSkip ends the consumer, while the second event waits for its turn.
+func TestPartition_FailConsumerStopsAQueuedSkip(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		var calls atomic.Int64
+		h := consumer.Each(func(context.Context, event) error {
+			pass(time.Second)
+			return tenure.Permanent(errBroken)
+		}).OnSkip(func(_ context.Context, e event, _ error) error {
+			if calls.Add(1) > 1 {
+				return nil
+			}
+			pass(time.Second)
+			e.Partition.FailConsumer(errBroken)
+			return errBroken
+		})
+		<-w.start(backlog(2, keys(2)), h, options{Concurrency: 2}).ended
+		require.Empty(t, w.skipped())
+	})
+}
+
+// A delay that a call requests during the drain must reach the next owner, as it does after a canceled context.
+func TestPartition_FailConsumerKeepsARequestedDelay(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"cancel", "FailConsumer"} {
+		subtest(t, how, func(t *testing.T, w *world) {
+			begun := make(chan *consumer.Partition, 1)
+			p := w.start(backlog(1), consumer.Each(func(_ context.Context, e event) error {
+				begun <- e.Partition
+				pass(time.Second)
+				return tenure.RetryAfter(30*time.Minute, errBroken)
+			}), options{})
+			if partition := <-begun; how == "cancel" {
+				p.cancel()
+			} else {
+				partition.FailConsumer(errBroken)
+			}
+			<-p.ended
+
+			w.start(backlog(1), consumer.Batch(1, 0, w.record), options{})
+			require.Greater(t, w.awaitHandled(1), 29*time.Minute)
 		})
 	}
 }
