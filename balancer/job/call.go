@@ -114,10 +114,12 @@ func (r *partRun) succeeded(at tenure.Position) {
 	r.leftStart = true
 	r.hasProgressed = true
 	r.failures = 0
+
+	// Without the lock, two concurrent calls could leave one position in r.at, and the other with the member.
+	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
 	r.mu.Unlock()
 
 	r.report(driver.Trouble{})
-	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
 }
 
 // restartTimers makes watch time the current call from now.

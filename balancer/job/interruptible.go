@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"errors"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -117,8 +118,21 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 		return &tenure.ArgumentError{Field: "at", Value: "the zero position", Want: "a sequence number, an offset, or both"}
 	}
 
+	// The member adds these fields, and they count toward the size of the record.
+	if at.Generation() == "" {
+		start, _ := r.run.Start()
+		at = at.WithGeneration(start.Generation())
+	}
+	checkpoint := tenure.Checkpoint{
+		Group:       r.part.Group,
+		PartitionID: r.part.ID,
+		OwnerID:     r.run.Ownership().OwnerID,
+		Position:    at,
+		Finished:    true,
+		Arrivals:    new(int64(math.MaxInt64)),
+	}
+
 	problems := new(validate.Problems)
-	checkpoint := tenure.Checkpoint{Group: r.part.Group, PartitionID: r.part.ID, Position: at}
 	r.run.Records().Keys.CheckCheckpoint(problems.At("at"), checkpoint)
 	return problems.Err()
 }

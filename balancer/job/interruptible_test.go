@@ -3,7 +3,9 @@ package job
 import (
 	"context"
 	"errors"
+	"sort"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -166,5 +169,39 @@ func TestCall_MarksPreventAStall(t *testing.T) {
 
 		require.NoError(t, p.result())
 		require.Equal(t, once("0"), calls.all())
+	})
+}
+
+func TestCall_ConcurrentMarksAgreeWithTheMember(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			member, ok := call.run.run.(interface{ Last() driver.Progress })
+			for n := int64(0); ok && n < 80_000; n += 8 {
+				var marks sync.WaitGroup
+				for i := range int64(8) {
+					marks.Go(func() { assert.NoError(t, call.Mark(tenure.At(n+i))) })
+				}
+				marks.Wait()
+				ok = member.Last().Position == call.Position()
+			}
+			assert.True(t, ok, "the member would store another position than the call's")
+			return true, nil
+		}))
+
+		require.NoError(t, p.result())
+	})
+}
+
+// The member adds fields to the checkpoint. If those made it too large, the store's error would end the ownership.
+func TestCall_StoresTheLargestPositionThatItAccepts(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		ofLength := func(n int) tenure.Position { return tenure.AtOffset(strings.Repeat("x", n+1)) }
+		p := f.start(strings.Repeat("a", 60), Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
+			tooLong := sort.Search(1<<19, func(n int) bool { return call.run.checkPosition(ofLength(n)) != nil })
+			assert.NoError(t, call.Checkpoint(ofLength(tooLong-1)))
+			return true, nil
+		}))
+
+		require.NoError(t, p.result())
 	})
 }

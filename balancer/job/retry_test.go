@@ -309,3 +309,32 @@ func TestPartsThatEndTheirProcess(t *testing.T) {
 		require.Empty(t, left.Kvs)
 	})
 }
+
+// Two processes start together, but one's source is unavailable until the other has failed a part and ended the job.
+func TestRun_TransientSourceRevivesNoPart(t *testing.T) {
+	run(t, 1, func(t *testing.T, f *fleet) {
+		var calls tally
+		handler := Whole(func(_ context.Context, part Part) error {
+			calls.add(part.ID)
+			return tenure.Permanent(errBroken)
+		})
+
+		var isAvailable atomic.Bool
+		called := make(chan struct{})
+		noteCall := sync.OnceFunc(func() { close(called) })
+		late := f.startWith(f.connect(), "late", func(context.Context) ([]string, error) {
+			noteCall()
+			if !isAvailable.Load() {
+				return nil, tenure.Transient(errBroken)
+			}
+			return f.ids, nil
+		}, handler)
+
+		<-called
+		f.start("early", handler).failed()
+		isAvailable.Store(true)
+
+		late.failed()
+		require.Equal(t, once("0"), calls.all())
+	})
+}
