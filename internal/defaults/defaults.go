@@ -1,5 +1,5 @@
-// Package defaults has the values of options that a program leaves unset: first those of its [Deployment], and then
-// the built-in ones that several packages must agree on.
+// Package defaults provides the values of options that a program leaves unset: first its [Deployment] settings, and
+// then the built-in values that several packages must agree on.
 package defaults
 
 import "time"

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/authfail"
 )
 
 //nolint:gosec // These are not real credentials.
@@ -94,4 +95,15 @@ func TestOpen_CompletesTheEndpoint(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, address, client.Endpoint)
 	}
+}
+
+// The process's /healthz reads that log.
+func TestOpen_ReportsRefusalsToTheGivenLog(t *testing.T) {
+	t.Parallel()
+
+	var failures authfail.Log
+	client, err := Credentials{ConnectionString: whole}.Open(hubGroup("", "orders"), "", &failures)
+	require.NoError(t, err)
+	require.Same(t, &failures, client.AuthFailures)
+	require.NoError(t, client.Close(t.Context()))
 }

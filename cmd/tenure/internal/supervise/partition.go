@@ -10,8 +10,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/job"
 )
 
-// Partition is an owned partition, or an owned part of a job. Its methods are those of [balancer.Partition] and
-// [job.Call].
+// Partition is an owned partition, or an owned part of a job. It adapts [balancer.Partition] and [job.Call].
 type Partition interface {
 	ID() string
 	FencingToken() int64

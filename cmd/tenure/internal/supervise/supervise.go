@@ -25,7 +25,7 @@ type Options struct {
 	Path string
 	Args []string
 
-	// Group and OwnerID are those of the member. Workers get them in their environment.
+	// Group and OwnerID identify the member. Workers get them in their environment.
 	Group   tenure.Group
 	OwnerID string
 
