@@ -2,6 +2,7 @@ package lease
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -19,10 +20,11 @@ func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
 		term := currentTerm(t, k)
 		require.NoError(t, k.Err())
 		pause(t.Context(), time.Minute)
+		synctest.Wait() // A renewal may be due at this instant.
 		at := testkit.ReadMetrics(t, k.Metrics())
 		renewals := at["tenure_lease_renewal_duration_seconds"]
 		require.InDelta(t, 18, renewals, 2, "every third of 10 s")
-		require.InDelta(t, 8, at["tenure_lease_trust_remaining_seconds"], 2)
+		require.InDelta(t, term.Remaining().Seconds(), at["tenure_lease_trust_remaining_seconds"], 0.5)
 		require.Equal(t, 1, at["tenure_lease_grants_total"])
 		require.Zero(t, at["tenure_lease_renewal_failures_total"])
 
