@@ -25,7 +25,7 @@ build() { # name, repository directory
 }
 build now ../..
 note=
-if ! build before "$folder/before" 2>/dev/null; then
+if ! build before "$folder/before" >/dev/null 2>&1; then
 	note="The API has changed, so each build ran its own version of the measurements."
 	git -C "$folder/before" clean --quiet --force
 	git -C "$folder/before" checkout --quiet .
