@@ -8,13 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Each partition moves once, except that the first new pod's partitions move twice. The rollout also replaces the
 // planners.
 func TestARolloutMovesMostPartitionsOnce(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	for name, size := range map[string]struct {
 		pods    int
 		streams []int
@@ -44,7 +42,6 @@ func TestARolloutMovesMostPartitionsOnce(t *testing.T) {
 
 // The first pod of a rollout gets partitions, so it is not ready if its handlers fail.
 func TestABadReleaseStopsAtItsFirstPod(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {
 		f.startAll(3, 0, release{})
 		f.wait(established)
@@ -64,7 +61,6 @@ func (f *fleet) replaceOne(r release) {
 
 // Only after a replacement does a newcomer wait, and only if nothing else needs it.
 func TestWhichNewcomersWait(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	replace := func(f *fleet) { f.replaceOne(release{}) }
 	for name, test := range map[string]struct {
 		old, next balancer.Options
@@ -113,7 +109,6 @@ func TestWhichNewcomersWait(t *testing.T) {
 
 // Members with a grace period keep their partitions when they restart, even while others are being replaced.
 func TestAMemberWithAGraceDoesNotWait(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {
 		static := release{Options: balancer.Options{OwnerID: "static", Grace: time.Minute}}
 		f.startAll(3, 0, release{})

@@ -17,12 +17,10 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Summed over all streams, the pods' partition counts differ by at most one.
 func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
 	byLoad := balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}
 	for name, size := range map[string]struct {
@@ -60,7 +58,6 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 
 // A pod that joins gets only its share, and the moves have a distinct reason.
 func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(6, 1), func(t *testing.T, f *fleet) {
 		first := f.start(release{})
 		f.wait(settled)
@@ -77,7 +74,6 @@ func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
 
 // Another planner writes its tally all the time, so that no turn succeeds. Unowned partitions do not wait for one.
 func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 6), func(t *testing.T, f *fleet) {
 		f.startAll(3, time.Second, release{})
 		f.wait(settled)
@@ -102,7 +98,6 @@ func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
 
 // Tallies expire with their planners, so a stream that the pods no longer consume does not count.
 func TestTheTallyOfADeadGroupIsGone(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 1), func(t *testing.T, f *fleet) {
 		tallies := func() int64 {
 			found, err := f.client.Get(t.Context(), "/tenure/v1/*/*/billing/tally/", clientv3.WithPrefix())
