@@ -27,7 +27,7 @@ import (
 // TestAFleetWithAPassword starts members concurrently, on an etcd where authentication is as expensive as in
 // production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its partition.
 func TestAFleetWithAPassword(t *testing.T) {
-	testkit.SkipUnderRace(t)
+	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 1, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })
 	etcdtest.EnableAuth(t, etcd.Client(t), "secret")

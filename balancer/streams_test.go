@@ -23,7 +23,7 @@ import (
 
 // Fifty planners compete for their turns on a real etcd. integration/simulation has the other tests of several streams.
 func TestFiftyGroupsSettle(t *testing.T) {
-	testkit.SkipUnderRace(t)
+	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
 	const streams, pods = 50, 5
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
 	f := newFleet(t, etcd.Endpoints(), 1)

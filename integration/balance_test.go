@@ -19,7 +19,7 @@ import (
 // Three members handle 64 busy partitions. A fourth one joins, and one of the first three leaves. Every event is
 // handled exactly once, and the partitions of the member that left are handled again within 100 ms of its last drain.
 func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	const limit = 100 * time.Millisecond
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
 		c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 64)
@@ -86,7 +86,7 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 // Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
 // drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
 func TestAMemberLeavesAThousandPartitions(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	const (
 		partitions = 1024
 		maxWrites  = partitions / 16
@@ -164,7 +164,7 @@ func fenceBefore(reports []member.Report, partition string, before time.Duration
 // Handlers ignore their contexts, and a paused member resumes. The checks find the events that it begins without trust.
 // The guarantees that do not depend on handlers still hold.
 func TestIgnoredContextsAreFound(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24, func(config *member.Config) {
 		config.IgnoreContext = true
@@ -202,7 +202,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 // The leader of a three-node etcd is disconnected from its peers while partitions move to a new member. Clients can
 // still reach it. All guarantees hold, and all partitions are handled again.
 func TestTheLeaderIsIsolatedWhilePartitionsMove(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 3)
 	c := newProcessGroup(t, etcd.Endpoints(), 48)

@@ -81,7 +81,7 @@ func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
 
 // A second process with the owner id of a running one exits with an error. The first one continues.
 func TestAnOwnerIDInUseIsRefused(t *testing.T) {
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	const exitUsage = 2
 	stream, etcd := newFiles(t, twelveFiles()...), etcdtest.Start(t).Endpoints()
@@ -114,7 +114,7 @@ func newModerateHub(t *testing.T) hub {
 func eachStream(t *testing.T, test func(t *testing.T, newStream func(*testing.T) stream)) {
 	t.Helper()
 	t.Run("hub", func(t *testing.T) {
-		testkit.SkipUnlessIntegration(t)
+		testkit.SkipUnlessIntegration(t) // The simulated hub needs Node.
 		t.Parallel()
 		test(t, func(t *testing.T) stream { return newModerateHub(t) })
 	})

@@ -270,7 +270,7 @@ func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
 		}
 		require.Equal(t, 2, f.count("keepAlive"))
 		require.LessOrEqual(t, time.Until(granted), 9*time.Second*2/3, "with the first renewal")
-		require.Greater(t, time.Until(trustedUntil(term)), 9*time.Second-2*time.Millisecond, "and at once")
+		require.Greater(t, time.Until(trustedUntil(term)), 9*time.Second-2*time.Millisecond, "and immediately")
 		pause(t.Context(), time.Minute)
 		require.InDelta(t, 1+60*3/10, f.count("keepAlive"), 4)
 	})

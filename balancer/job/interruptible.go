@@ -53,8 +53,8 @@ func (r *partRun) stepInterruptible(ctx context.Context, part Part, _ tenure.Pos
 }
 
 // Draining returns a channel that is closed when the function should stop: because the part moves or the process shuts
-// down, and also when the function's context is canceled. After a drain has begun, the function has
-// Options.DrainTimeout to return.
+// down, or because the function's context is canceled. After a drain has begun, the function has Options.DrainTimeout
+// to return.
 func (c *Call) Draining() <-chan struct{} { return c.run.draining }
 
 // Position returns the position to continue after: the one last passed to Mark or Checkpoint, even by an earlier call

@@ -25,7 +25,7 @@ import (
 // Only "make defects" and "make ci" check this, so that a correct change in progress does not fail "go test ./...".
 func TestDefectsFitTheCode(t *testing.T) {
 	t.Parallel()
-	testkit.SkipUnlessIntegration(t)
+	testkit.SkipUnlessIntegration(t) // Otherwise each refactoring would fail the default tests.
 
 	for _, defect := range All() {
 		assert.NoError(t, build.CheckEdits(defect.Edits...), defect.Name)

@@ -22,7 +22,7 @@ func TestExampleWorkers(t *testing.T) {
 	} {
 		t.Run(file, func(t *testing.T) {
 			if interpreter != "sh" {
-				testkit.SkipUnlessIntegration(t)
+				testkit.SkipUnlessIntegration(t) // The worker needs another interpreter.
 			}
 			folder := t.TempDir()
 			t.Setenv("EVENTS", folder)

@@ -36,7 +36,7 @@ print('{"sequence_number":1}', file=reports)`},
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if program[0] != "sh" {
-				testkit.SkipUnlessIntegration(t)
+				testkit.SkipUnlessIntegration(t) // The worker needs another interpreter.
 			}
 			path, err := exec.LookPath(program[0])
 			require.NoError(t, err)
