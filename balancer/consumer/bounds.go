@@ -1,0 +1,89 @@
+package consumer
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tenure-go/tenure"
+)
+
+// Bounded is a [Stream] that can report what a partition holds. The consumer then decides where each reader starts:
+//
+//   - Without a checkpoint, at Earliest, or where a [Starter] says.
+//   - If the checkpoint is of another generation, the partition was recreated. It starts at Earliest, with a warning.
+//   - If the checkpoint is before Earliest, events have expired. It starts at Earliest, and reports how many.
+//   - If events after Latest were already read, the partition was truncated. It is paused, see [TruncatedError].
+//   - Otherwise after the checkpoint.
+//
+// So [Stream].Open gets a position from Earliest to Latest, with the current generation. The consumer adds that
+// generation to the positions that a reader returns without one. A reader that finds its position out of range, or its
+// partition recreated, only has to return an error.
+//
+// Unless the stream is a [Lagger], its lag is the difference between the sequence numbers of Latest and the checkpoint.
+type Bounded interface {
+	// Bounds is called before each Open, after each page that does not advance the position, and to measure the lag.
+	// It delays every handover, so it should take one round trip. Errors are handled as for [Reader.Read].
+	//
+	// The result must not be older than the call. A cache or a replica that lags looks like a truncation.
+	Bounds(ctx context.Context, partition string) (Bounds, error)
+}
+
+// Bounds is what a partition holds at one moment.
+type Bounds struct {
+	// Generation changes when the partition is deleted and created again, and at no other time: a topic's ID, or a
+	// table's creation time. It may be empty, but then a recreated partition is at best seen as a truncated one.
+	Generation string
+
+	// Earliest is the position before the first event that the partition still has, such as [tenure.Earliest] if it has
+	// dropped none. Latest is the position of the last event that it has ever had. They have the same sequence number if
+	// the partition is empty. Both need a sequence number, and may have an offset.
+	Earliest, Latest tenure.Position
+
+	// NeverTruncated states that the service never reuses a sequence number within a generation, as Event Hubs does not.
+	// A checkpoint after Latest then pauses nothing. If it has no generation, it must belong to an earlier one.
+	NeverTruncated bool
+}
+
+// TruncatedError means that a partition has lost its most recent events, and reuses their sequence numbers, as after a
+// restore from a backup. Reading on would miss the new events that have those numbers.
+//
+// The consumer detects this if the stream is [Bounded] and has not yet grown back to its former length. A stream that
+// can tell later, as Kafka can from leader epochs, returns this error from Open or Read. In both cases the consumer
+// pauses the partition until an operator has run "tenure checkpoint truncate" and "tenure partition resume".
+type TruncatedError struct {
+	// Last is the sequence number of the last event that has survived, or -1 if none has.
+	Last int64
+}
+
+func (e *TruncatedError) Error() string {
+	return fmt.Sprintf("the stream has lost the events after sequence number %d, and reuses their numbers", e.Last)
+}
+
+// OffsetResumer is a [Stream] that can resume at a position that has an offset and no sequence number. Other streams
+// never get such a position, and must not return one. If an operator stores one, their partition reports an error.
+type OffsetResumer interface {
+	// ResumesAtOffsets reports whether Open accepts positions from [tenure.AtOffset].
+	ResumesAtOffsets() bool
+}
+
+// Starter is a [Stream] that chooses where a partition without a checkpoint starts. The consumer resolves the choice if
+// the stream is [Bounded]. Otherwise Open gets the zero position, and resolves it.
+type Starter interface {
+	Start(partition string) Start
+}
+
+// Start is where a partition without a checkpoint starts.
+type Start int
+
+const (
+	// StartAtEarliest is the default: the first event that the partition still has.
+	StartAtEarliest Start = iota
+
+	// StartAtLatest skips the events that the partition already has. It is meant for a new group. A partition that is
+	// added later would lose the events that arrive before a member opens it, so the consumer gives it a checkpoint at
+	// [tenure.Earliest].
+	StartAtLatest
+
+	// StartInOpen leaves the choice to Open, which gets the zero position, for example to start at a time.
+	StartInOpen
+)
