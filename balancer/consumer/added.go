@@ -13,9 +13,10 @@ import (
 // startAdded makes partitions that were added to a running group start at their first event. It returns the subset of
 // ids that the member may list.
 func startAdded(
-	ctx context.Context, records *groups.Store, group tenure.Group, stream LatestStarter, ids []string,
+	ctx context.Context, records *groups.Store, group tenure.Group, stream traits, ids []string,
 ) ([]string, error) {
-	if !slices.ContainsFunc(ids, stream.StartsAtLatest) {
+	startsAtLatest := func(id string) bool { return stream.startOf(id) == StartAtLatest }
+	if !slices.ContainsFunc(ids, startsAtLatest) {
 		return ids, nil
 	}
 	known, err := records.ListPartitions(ctx, group)
@@ -27,7 +28,7 @@ func startAdded(
 		return found
 	}
 	added := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
-		return isKnown(id) || !stream.StartsAtLatest(id)
+		return isKnown(id) || !startsAtLatest(id)
 	})
 	switch err := checkpointAtEarliest(ctx, records, group, added); {
 	case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):

@@ -87,3 +87,46 @@ const (
 	// StartInOpen leaves the choice to Open, which gets the zero position, for example to start at a time.
 	StartInOpen
 )
+
+// boundsOf returns the validated bounds of a partition.
+func boundsOf(ctx context.Context, stream Bounded, partition string) (Bounds, error) {
+	b, err := stream.Bounds(ctx, partition)
+	if err != nil {
+		return Bounds{}, fmt.Errorf("get the bounds: %w", err)
+	}
+
+	areNumbered := b.Earliest.HasSequenceNumber() && b.Latest.HasSequenceNumber()
+	if !areNumbered || b.Earliest.SequenceNumber() < -1 || b.Earliest.SequenceNumber() > b.Latest.SequenceNumber() {
+		return Bounds{}, tenure.Permanent(fmt.Errorf("the bounds have Earliest at %v and Latest at %v: "+
+			"want sequence numbers of -1 or more, and Earliest not after Latest", b.Earliest, b.Latest))
+	}
+
+	b.Earliest = b.Earliest.WithGeneration(b.Generation)
+	b.Latest = b.Latest.WithGeneration(b.Generation)
+	return b, nil
+}
+
+// isRecreatedSince reports whether a position belongs to an earlier generation. A position without a generation, as
+// operators and other clients write it, belongs to the current one unless that is impossible (decision 31).
+func (b Bounds) isRecreatedSince(at tenure.Position) bool {
+	if at.Generation() == "" {
+		return b.NeverTruncated && at.SequenceNumber() > b.Latest.SequenceNumber()
+	}
+	return b.Generation != "" && at.Generation() != b.Generation
+}
+
+// lagFromBounds returns a function for Options.Lag. Expired events do not count.
+func lagFromBounds(stream Bounded) func(context.Context, string, tenure.Position) (int64, error) {
+	return func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+		b, err := boundsOf(ctx, stream, partition)
+		if err != nil {
+			return 0, err
+		}
+
+		from := b.Earliest.SequenceNumber()
+		if !b.isRecreatedSince(after) {
+			from = max(from, after.SequenceNumber())
+		}
+		return max(0, b.Latest.SequenceNumber()-from), nil
+	}
+}

@@ -35,7 +35,7 @@ type inbox struct {
 }
 
 func (b *inbox) stream() consumer.Stream[int64] {
-	return consumer.Poll(group, balancer.Fixed("0"), time.Second, b.fetch)
+	return consumer.PollCursor(group, balancer.Fixed("0"), time.Second, b.fetch)
 }
 
 func (b *inbox) fetch(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
@@ -277,7 +277,7 @@ func TestPoll_FailedFetchRepeatsNothing(t *testing.T) {
 			return source.fetch(ctx, partition, after)
 		}
 
-		w.start(consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch), w.each(func(n int64) error {
+		w.start(consumer.PollCursor(group, balancer.Fixed("0"), time.Second, fetch), w.each(func(n int64) error {
 			pass(700 * time.Millisecond)
 			source.remove(n)
 			return nil
@@ -309,7 +309,7 @@ func TestPoll_LongListIsComparedDespiteRateLimit(t *testing.T) {
 			}
 			return p, err
 		}
-		s := consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch)
+		s := consumer.PollCursor(group, balancer.Fixed("0"), time.Second, fetch)
 
 		p := w.start(s, w.each(failsAt(tenure.Transient(errBroken), 0)), options{Concurrency: 4})
 		w.awaitHandled(2999)
@@ -395,7 +395,7 @@ func TestPoll_RecreatedSourceIsNotCompared(t *testing.T) {
 				}
 				return source.fetch(ctx, partition, after)
 			}
-			return consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch)
+			return consumer.PollCursor(group, balancer.Fixed("0"), time.Second, fetch)
 		}
 
 		p := w.start(incarnation("first"), w.each(failsAt(tenure.Transient(errBroken), 3)), options{})
@@ -418,7 +418,7 @@ func TestPoll_PrefersSequenceNumbersToIDs(t *testing.T) {
 			return page{Events: []event{{ID: "a", Position: tenure.At(70)}}}, nil
 		}
 
-		p := w.start(consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch), w.each(nil), options{})
+		p := w.start(consumer.PollCursor(group, balancer.Fixed("0"), time.Second, fetch), w.each(nil), options{})
 		w.awaitHandled(1)
 		w.drain(p)
 		require.Equal(t, stored{SequenceNumber: 70}, w.checkpoint())
@@ -443,7 +443,7 @@ func TestPoll_SaysWhatIsWrongWithAPage(t *testing.T) {
 		"--to offset:CURSOR or --to": {after: tenure.At(4), page: page{Events: withID}},
 	} {
 		fetch := func(context.Context, string, tenure.Position) (page, error) { return test.page, nil }
-		s := consumer.Poll(group, balancer.Fixed("0"), time.Second, fetch)
+		s := consumer.PollCursor(group, balancer.Fixed("0"), time.Second, fetch)
 		r, err := s.Open(t.Context(), &consumer.Partition{ID: "0"}, test.after)
 		require.NoError(t, err)
 

@@ -167,6 +167,24 @@ func (p *process) counter(t *testing.T, name, label string) (sum float64) {
 	return sum
 }
 
+// gauge returns the sum of a gauge of the process.
+func (p *process) gauge(t *testing.T, name string) (sum float64) {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	require.NoError(t, registry.Register(p.Metrics()))
+	families, err := registry.Gather()
+	require.NoError(t, err)
+
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			if family.GetName() == name {
+				sum += metric.GetGauge().GetValue()
+			}
+		}
+	}
+	return sum
+}
+
 // record is a function for Batch.
 func (w *world) record(_ context.Context, events []event) error {
 	w.mu.Lock()

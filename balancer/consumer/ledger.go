@@ -20,12 +20,22 @@ import (
 // delivers them again. It does not redeliver events that were skipped, or that an operator's reset moved past. A reset
 // clears the summary.
 type Ledger[T any] interface {
-	// Resume is called first. It reads the record for the given stream generation (see [tenure.Position.Generation]).
-	// If the partition has no record for that generation, it must read the most recent record that it has: after a reset,
-	// the consumer may not know the generation. The events that follow may belong to yet another generation.
+	// Forget removes the sequence numbers above after from the partition's records of all generations, so that events
+	// with those numbers are applied again. It is called before Resume, if an operator has asked for it. It must do
+	// nothing if it has carried out the same request before: a former owner can repeat it at any time.
+	Forget(ctx context.Context, request string, after int64) error
+
+	// Resume is called before any event. It reads the record for the given stream generation (see
+	// [tenure.Position.Generation]). If the partition has no record for that generation, it must read the most recent
+	// record that it has: after a reset, the consumer may not know the generation. The events that follow may belong to
+	// yet another generation.
 	//
 	// A drain cancels ctx. After an error, the partition restarts with exponential backoff.
 	Resume(ctx context.Context, generation string) error
+
+	// Records returns the Generation and Applied of the partition's records of all generations. It is called after
+	// Resume if the checkpoint is new or was reset, to find out whether events could be applied twice.
+	Records(ctx context.Context) ([]Record, error)
 
 	// Apply is like the function of [Batch], but must omit the events that are already recorded. With
 	// [Options].Concurrency, it is called concurrently. To report the omitted events, call [Partition.CountDuplicates].

@@ -121,6 +121,15 @@ func (l *ledger) Resume(_ context.Context, generation string) error {
 	return nil
 }
 
+func (l *ledger) Forget(_ context.Context, _ string, after int64) error {
+	l.change(func() { maps.DeleteFunc(l.applied, func(n int64, _ bool) bool { return n > after }) })
+	return nil
+}
+
+func (l *ledger) Records(context.Context) ([]consumer.Record, error) {
+	return []consumer.Record{l.Record()}, nil
+}
+
 func (l *ledger) Apply(ctx context.Context, events []event) error {
 	l.applying.Add(1)
 	defer l.applying.Add(-1)

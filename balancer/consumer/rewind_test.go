@@ -227,7 +227,7 @@ func TestAlternatingRecordsRepeatNoEffects(t *testing.T) {
 
 // taggedCursors returns a stream whose events have a generation, and whose pages end at a cursor without one.
 func taggedCursors(events int64) consumer.Stream[int64] {
-	return consumer.Poll(group, balancer.Fixed("0"), time.Minute,
+	return consumer.PollCursor(group, balancer.Fixed("0"), time.Minute,
 		func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
 			n, _ := strconv.ParseInt(after.Offset(), 10, 64)
 			for ; n < events && len(p.Events) < 3; n++ {
@@ -306,7 +306,7 @@ func TestMovesInGapsLeaveNoHoles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		for _, end := range []int64{15, 17, 35, 55} {
-			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Second,
+			db.consume(consumer.PollCursor(group, balancer.Fixed("0"), time.Second,
 				func(_ context.Context, _ string, after tenure.Position) (page, error) {
 					next := min(after.SequenceNumber()+1, end)
 					if next%10 == 0 {
@@ -323,7 +323,7 @@ func TestMovesInGapsLeaveNoHoles(t *testing.T) {
 // The checkpoint is a cursor without a sequence number, and the rewind needs a list for the skipped event.
 func TestAStreamWithCursorsRewinds(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		cursors := consumer.Poll(group, balancer.Fixed("0"), time.Second,
+		cursors := consumer.PollCursor(group, balancer.Fixed("0"), time.Second,
 			func(_ context.Context, _ string, after tenure.Position) (page, error) {
 				n, _ := strconv.ParseInt(after.Offset(), 10, 64)
 				if n == 12 {

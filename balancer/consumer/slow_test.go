@@ -29,6 +29,10 @@ func (h hooks) Close() error                         { return h.call("Close") }
 func (h hooks) Resume(context.Context, string) error { return h.call("Resume") }
 func (hooks) Record() consumer.Record                { return consumer.Record{} }
 
+func (h hooks) Forget(context.Context, string, int64) error { return h.call("Forget") }
+
+func (h hooks) Records(context.Context) ([]consumer.Record, error) { return nil, h.call("Records") }
+
 func (h hooks) sink() handler {
 	return consumer.Into(func(context.Context, *consumer.Partition) (consumer.Sink[int64], error) {
 		return h, h.call("open")

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
 )
@@ -18,21 +18,60 @@ import (
 // recreated in that time.
 const hubAge = time.Second
 
-// begin determines where reading starts. If that differs from after, the first page reports it.
-func (r *reader) begin(ctx context.Context, after tenure.Position) error {
-	r.checked = slices.MaxFunc([]time.Time{time.Now().Add(-hubAge), r.client.Dialed(), *r.linkLost.Load()},
-		time.Time.Compare)
-	properties, err := r.client.HubProperties(ctx, r.checked)
+// Bounds implements [consumer.Bounded]. The generation is the hub's creation time.
+func (s *Stream) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+	generation, _, err := s.generationWith(ctx, partition)
+	if err != nil {
+		return consumer.Bounds{}, err
+	}
+
+	properties, err := s.client.PartitionProperties(ctx, partition, time.Now())
+	if err != nil {
+		return consumer.Bounds{}, fmt.Errorf("%s: %w", s.Group(), err)
+	}
+
+	return consumer.Bounds{
+		Generation:     generation,
+		Earliest:       beforeRetained(properties),
+		Latest:         tenure.At(properties.LastEnqueuedSequenceNumber).WithOffset(properties.LastEnqueuedOffset),
+		NeverTruncated: true,
+	}, nil
+}
+
+// generationWith returns the generation of the hub, which must have the partition. Reconnections up to the returned
+// time have not changed it.
+func (s *Stream) generationWith(ctx context.Context, partition string) (string, time.Time, error) {
+	since := slices.MaxFunc([]time.Time{time.Now().Add(-hubAge), s.client.Dialed(), *s.linkLost.Load()}, time.Time.Compare)
+	properties, err := s.client.HubProperties(ctx, since)
+	if err != nil {
+		return "", since, err
+	}
+
+	if !slices.Contains(properties.PartitionIDs, partition) {
+		return "", since, tenure.Permanent(fmt.Errorf("event hub %s has no partition %s: it has %d partitions",
+			properties.Name, partition, len(properties.PartitionIDs)))
+	}
+	return hubclient.GenerationOf(properties), since, nil
+}
+
+// begin translates a position for Event Hubs. If it contained placeholders, the first page reports it without them.
+func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
+	r.generation, r.checked, err = r.generationWith(ctx, r.partition.ID)
 	if err != nil {
 		return err
 	}
-	if !slices.Contains(properties.PartitionIDs, r.partition.ID) {
-		return tenure.Permanent(fmt.Errorf("event hub %s has no partition %s: it has %d partitions", properties.Name,
-			r.partition.ID, len(properties.PartitionIDs)))
+	if after.Generation() != "" && after.Generation() != r.generation {
+		return tenure.Permanent(errRecreated)
 	}
-	r.generation = hubclient.GenerationOf(properties)
-	at, err := r.resolve(ctx, withoutPlaceholders(after))
-	if err != nil || at.IsZero() {
+
+	if after.IsZero() {
+		r.start = startWithout(r.options.StartPositions, r.partition.ID)
+		r.partition.Logger().Info("starting without a checkpoint", zap.String("start", describe(r.start)))
+		return nil
+	}
+
+	at, err := r.withoutPlaceholders(ctx, after)
+	if err != nil {
 		return err
 	}
 	r.resumeAfter(at.WithGeneration(r.generation))
@@ -40,34 +79,22 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) error {
 	return nil
 }
 
-// resolve returns the position to read after, or zero if Event Hubs has to resolve r.start itself.
-func (r *reader) resolve(ctx context.Context, after tenure.Position) (tenure.Position, error) {
-	if after.IsZero() {
-		r.start = startWithout(r.options.StartPositions, r.partition.ID)
-		r.partition.Logger().Info("starting without a checkpoint", zap.String("start", describe(r.start)))
-		if !isLatest(r.start) && !isSet(r.start.Earliest) {
-			return after, nil
+// withoutPlaceholders removes the placeholders that Event Hubs clients store for an unknown offset or sequence number,
+// unless nothing would remain.
+func (r *reader) withoutPlaceholders(ctx context.Context, at tenure.Position) (tenure.Position, error) {
+	// Offset -1 is the position before the first event, whatever number a client has stored with it. That number is
+	// right if its event has expired, as in the positions from beforeRetained.
+	if at.SequenceNumber() >= 0 && at.Offset() == record.BeforeFirst().Offset() {
+		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, r.checked)
+		if err != nil || at.SequenceNumber() <= beforeRetained(properties).SequenceNumber() {
+			return at, err
 		}
 	}
-	var end azeventhubs.PartitionProperties
-	if after.IsZero() || after.Generation() == "" { // Operators and the SDKs' processors write no generation.
-		var err error
-		if end, err = r.client.GetPartitionProperties(ctx, r.partition.ID, nil); err != nil {
-			return after, fmt.Errorf("get the end of partition %s of %s: %w", r.partition.ID, r.Group(), err)
-		}
+
+	if clean := record.CleanPosition(at); !clean.IsZero() {
+		return clean, nil
 	}
-	switch {
-	case after.IsZero() && !isLatest(r.start):
-		return beforeRetained(end), nil
-	case after.IsZero():
-		return tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset), nil
-	case hubclient.IsOfEarlierHub(end, r.generation, after):
-		r.partition.Logger().Warn("event hub was recreated, starting at its first event",
-			zap.String("checkpoint_of", after.Generation()),
-			zap.String("created", r.generation), zap.Int64("checkpoint", after.SequenceNumber()))
-		return record.BeforeFirst(), nil
-	}
-	return after, nil
+	return at, nil
 }
 
 func (r *reader) resumeAfter(at tenure.Position) { r.last, r.start = at, startAfter(at) }

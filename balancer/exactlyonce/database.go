@@ -28,7 +28,7 @@ type Database[Tx any] struct {
 	driver          driverPool[Tx]
 	serializedUntil atomic.Pointer[time.Time] // see isSerialized
 
-	identity, stream, events, part string // schema-qualified table names
+	identity, stream, events, forget, part string // schema-qualified table names
 }
 
 // driverPool is a connection pool of any Postgres driver.
@@ -176,6 +176,7 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		{&db.identity, "tenure_identity", "id"},
 		{&db.stream, "tenure_stream", "id, handler, consumer_group, partition, generation, run"},
 		{&db.events, "tenure_events", "id, stream_id, run, version, events"},
+		{&db.forget, "tenure_forget", "request"},
 		{&db.part, "tenure_part", "id, handler, consumer_group, part, run, steps, position, done"},
 	} {
 		name, full := table.name, table.full
@@ -199,9 +200,9 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	return nil
 }
 
-// sql replaces :identity, :stream, :events and :part in text with the table names.
+// sql replaces :identity, :stream, :events, :forget and :part in text with the table names.
 func (db *Database[Tx]) sql(text string) string {
 	return strings.NewReplacer(
-		":identity", db.identity, ":stream", db.stream, ":events", db.events, ":part", db.part,
+		":identity", db.identity, ":stream", db.stream, ":events", db.events, ":forget", db.forget, ":part", db.part,
 	).Replace(text)
 }

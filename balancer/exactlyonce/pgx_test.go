@@ -196,7 +196,7 @@ func TestApply_ConnIsNeverOutsideTheTransaction(t *testing.T) {
 		l := w.pgxLedger(w.pgx(w.url()), "effects", copyText)
 		require.NoError(t, l.Apply(t.Context(), span(0, 0)))
 
-		w.exec(`drop table tenure_events, tenure_stream, tenure_part, tenure_identity`)
+		w.exec(`drop table tenure_events, tenure_stream, tenure_forget, tenure_part, tenure_identity`)
 		for range 3 {
 			require.True(t, isTransient(l.Apply(t.Context(), span(1, 1))))
 		}

@@ -3,7 +3,8 @@
 -- search_path. The service needs USAGE on that schema, and SELECT, INSERT, UPDATE and DELETE on the tables.
 do $tenure$ begin
 	if to_regclass('tenure_stream') is not null and to_regclass('tenure_events') is not null
-			and to_regclass('tenure_part') is not null and to_regclass('tenure_identity') is not null then
+			and to_regclass('tenure_part') is not null and to_regclass('tenure_identity') is not null
+			and to_regclass('tenure_forget') is not null then
 		if not exists (select from tenure_identity) then
 			insert into tenure_identity default values on conflict do nothing;
 		end if;
@@ -37,6 +38,10 @@ do $tenure$ begin
 		version bigint not null default 0, -- how often the run has written it
 		events int8multirange not null) with (fillfactor = 10);
 	create index if not exists tenure_events_stream on tenure_events (stream_id);
+
+	-- The requests to forget events that were carried out. Operators make them with "tenure checkpoint truncate"
+	-- and "tenure checkpoint reset --reapply".
+	create table if not exists tenure_forget (request text primary key);
 
 	-- A part of a job, for one handler.
 	create table if not exists tenure_part (

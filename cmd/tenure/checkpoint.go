@@ -11,8 +11,8 @@ position of the last event that was handled.`
 
 func (a *app) checkpointCommand() *cobra.Command {
 	return commands("checkpoint", "Show, set, export and import the checkpoints of a group", checkpointHelp,
-		a.checkpointListCommand(), a.checkpointResetCommand(), a.checkpointDeleteCommand(),
-		a.checkpointExportCommand(), a.checkpointImportCommand())
+		a.checkpointListCommand(), a.checkpointResetCommand(), a.checkpointTruncateCommand(),
+		a.checkpointDeleteCommand(), a.checkpointExportCommand(), a.checkpointImportCommand())
 }
 
 func (a *app) checkpointListCommand() *cobra.Command {

@@ -36,12 +36,14 @@ position in --to:
   sequence:N    continue after the event with this sequence number (for event hubs, needs --source)
   offset:TEXT   continue after the event with this offset
 
-If a source has only cursors, and consumer.Poll numbers its events, use earliest or offset:CURSOR.
+If a source has only cursors, and consumer.PollCursor numbers its events, use earliest or offset:CURSOR.
 docs/positions.md describes the positions of each kind of stream.
 
-Exactly-once handlers skip the events that they have already applied to Postgres. Do not reset
-checkpoints after restoring the database: it is unnecessary, and it prevents the handlers from
-detecting the restore. See docs/exactly-once.md.
+Exactly-once handlers skip the events that they have already applied to Postgres. With --reapply,
+they apply all events after the position, even for a second time. Without it, they pause a partition
+whose reset crosses a change of the stream's generation, because they cannot tell which of its events
+they have applied. Do not reset checkpoints after restoring the database: it is unnecessary, and it
+prevents the handlers from detecting the restore. See docs/exactly-once.md.
 
 ` + rewriteHelp
 
@@ -65,6 +67,8 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 	f.defineAll(command.Flags())
 	command.Flags().StringVar(&f.to, "to", "",
 		"`position` after which to continue: earliest, latest, a time (RFC 3339), sequence:N or offset:TEXT")
+	command.Flags().BoolVar(&f.reapply, "reapply", false,
+		"make exactly-once handlers apply all events after the position, even those that they have applied")
 	f.source.Define(command.Flags(), "", "the stream to read positions from")
 	return command
 }
@@ -201,6 +205,7 @@ type rewriteFlags struct {
 	all, force, dryRun, anyGroup bool
 
 	deletes bool // delete the checkpoints
+	reapply bool
 	to      string
 
 	unread sync.Map // the partitions whose events a dry run could not read
@@ -283,12 +288,15 @@ func (a *app) rewritePartitions(
 		if err := continueCounts(since, wanted); err != nil {
 			return err
 		}
+		if err := f.requestForgetting(since, wanted); err != nil {
+			return err
+		}
 		return s.rewrite(f, since, wanted)
 	})
 }
 
-// continueCounts adapts the new positions of partitions whose events consumer.Poll has numbered. If the count began
-// again at 0, another event would get the number of a skipped one, and then replace or delete its record.
+// continueCounts adapts the new positions of partitions whose events consumer.PollCursor has numbered. If the count
+// began again at 0, another event would get the number of a skipped one, and then replace or delete its record.
 func continueCounts(since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	for i, c := range wanted {
 		old := since.Checkpoints[c.PartitionID].Position

@@ -32,7 +32,7 @@ func openMailbox(t *testing.T, mails ...string) *mailbox {
 	t.Helper()
 	m := &mailbox{fleet: newFleet(t, 1), mails: mails}
 
-	stream := consumer.Poll(tenure.NewGroup("mail", "send"), balancer.Fixed("0"), 50*time.Millisecond, m.fetch)
+	stream := consumer.PollCursor(tenure.NewGroup("mail", "send"), balancer.Fixed("0"), 50*time.Millisecond, m.fetch)
 	c, err := consumer.New(etcdtest.NewClient(t, strings.Split(m.endpoints, ",")), stream, consumer.Each(m.send),
 		&consumer.Options{Options: balancer.Options{Logger: zap.NewNop()}, RetryDelay: 50 * time.Millisecond})
 	require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 // latestStart implements --start latest, which is meant for a new group. A partition that is added later would lose the
 // events that arrive before a client claims it, so it starts at its first event.
 //
-// Members use the same rule, see consumer.LatestStarter: a partition was added if the group has a list of partitions
+// Members use the same rule, see consumer.StartAtLatest: a partition was added if the group has a list of partitions
 // that lacks it. Checkpoints alone cannot tell, because clients may claim the partitions of a new group over minutes.
 type latestStart struct {
 	hubs    *hubClients

@@ -32,6 +32,10 @@ type Mark struct {
 	// are informational, taken from the owner's wall clock, and zero if it never happened.
 	Rewound, Missing time.Time
 
+	// Reset means that the checkpoint comes from a reset, and that no owner has checked yet whether it crosses a change of
+	// the stream's generation.
+	Reset bool
+
 	// Former holds the last marks of the destinations that this one has replaced, newest first, because a restore may
 	// bring one of them back. Only their Record, Generation and Applied are set.
 	Former []Mark
@@ -75,6 +79,9 @@ func (m Mark) Encode() string {
 	}
 	if !m.Missing.IsZero() {
 		add("missing", m.Missing.Unix())
+	}
+	if m.Reset {
+		add("reset", 1)
 	}
 	for _, former := range m.Former {
 		fields = append(fields, "|", former.Encode())
@@ -135,6 +142,7 @@ func decodeOne(text string) (m Mark, ok bool) {
 	for _, n := range tuples("missing", 1) {
 		m.Missing = time.Unix(n[0], 0)
 	}
+	m.Reset = fields["reset"] == "1"
 	return m, ok
 }
 

@@ -1,0 +1,242 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/internal/order"
+	"github.com/tenure-go/tenure/internal/loglimit"
+)
+
+// This file decides where a reader starts, for every stream.
+
+// traits is what a stream has declared through its optional interfaces.
+type traits struct {
+	bounded          Bounded // nil unless the stream is one
+	starter          Starter // likewise
+	resumesAtOffsets bool
+}
+
+func traitsOf(stream any) (t traits) {
+	t.bounded, _ = stream.(Bounded)
+	t.starter, _ = stream.(Starter)
+	if resumer, ok := stream.(OffsetResumer); ok {
+		t.resumesAtOffsets = resumer.ResumesAtOffsets()
+	}
+	return t
+}
+
+// startOf returns where a partition without a checkpoint starts.
+func (t traits) startOf(partition string) Start {
+	if t.starter == nil {
+		return StartAtEarliest
+	}
+	return t.starter.Start(partition)
+}
+
+// isOffsetOnly reports whether nothing but its offset can locate a position.
+func isOffsetOnly(at tenure.Position) bool { return !at.HasSequenceNumber() && at.Offset() != "" }
+
+// errRecreated ends an ownership. The next one starts in the new generation, with nothing buffered from the old one.
+var errRecreated = errors.New("the partition was deleted and recreated, and restarts at its first event")
+
+// locate moves f.after to where the next reader must start. It returns an error if reading cannot continue.
+func (f *filler[T]) locate(ctx context.Context) error {
+	// An adapter that resumes at SequenceNumber()+1 would take this position for the beginning, and replay everything.
+	if isOffsetOnly(f.after) && !f.traits.resumesAtOffsets {
+		return tenure.Permanent(fmt.Errorf("the checkpoint has only %v, but the stream needs a sequence number: "+
+			"tenure checkpoint reset '%s' '%s' --to sequence:N --force", f.after, f.group, f.partition.ID))
+	}
+	if f.traits.bounded == nil {
+		return nil
+	}
+
+	// Everything that is compared with the bounds must be older than they are, or an event that arrives in between would
+	// seem to lie beyond the end.
+	known, err := f.highestKnown()
+	if err != nil {
+		return tenure.Permanent(err)
+	}
+
+	bounds, err := boundsOf(ctx, f.traits.bounded, f.partition.ID)
+	if err != nil {
+		return err
+	}
+	f.bounds = bounds
+
+	after := f.after
+	switch {
+	case bounds.isRecreatedSince(after):
+		return f.startInNewGeneration()
+	case !bounds.NeverTruncated && known.in(bounds.Generation) > bounds.Latest.SequenceNumber():
+		return &TruncatedError{Last: bounds.Latest.SequenceNumber()}
+	case after.IsZero():
+		return f.startWithoutCheckpoint()
+	case f.traits.resumesAtOffsets && after.Offset() != "" && after.SequenceNumber() < 0:
+		return f.moveTo(after, 0) // Only the stream knows where that is.
+	case after.SequenceNumber() < bounds.Earliest.SequenceNumber():
+		return f.moveTo(bounds.Earliest, bounds.Earliest.SequenceNumber()-max(after.SequenceNumber(), -1))
+	}
+	return f.moveTo(after, 0)
+}
+
+// startWithoutCheckpoint resolves the stream's [Start].
+func (f *filler[T]) startWithoutCheckpoint() error {
+	at := f.bounds.Earliest
+	switch f.traits.startOf(f.partition.ID) {
+	case StartAtEarliest:
+	case StartAtLatest:
+		at = f.bounds.Latest
+	case StartInOpen:
+		return nil
+	}
+
+	f.log.Info("starting without a checkpoint", zap.Stringer("start", at))
+	return f.moveTo(at, 0)
+}
+
+// startInNewGeneration starts at the first event of a partition that was recreated.
+func (f *filler[T]) startInNewGeneration() error {
+	if f.started {
+		return tenure.Permanent(errRecreated)
+	}
+
+	first := f.bounds.Earliest
+	return f.startAt(first, recreated, first.SequenceNumber()+1)
+}
+
+// moveTo continues at a position of the current generation that is not before f.after.
+func (f *filler[T]) moveTo(at tenure.Position, expired int64) error {
+	at = f.inGeneration(at)
+	if f.started {
+		return f.put(Page[T]{End: at, Expired: expired})
+	}
+	return f.startAt(at, continued, expired)
+}
+
+// startAsReported handles the empty first page with which a reader reports where it has started.
+func (f *filler[T]) startAsReported(at tenure.Position, expired int64) error {
+	from := f.after
+	switch {
+	case order.Check(from, 0, nil, at) == nil:
+		return f.startAt(at, continued, expired)
+	case from.Generation() != "" && at.Generation() != "" && from.Generation() != at.Generation():
+		return f.startAt(at, recreated, expired)
+	case f.bounds.NeverTruncated:
+		return f.startAt(at, replayed, expired)
+	}
+	return &TruncatedError{Last: at.SequenceNumber()}
+}
+
+// startKind is how the start position of an ownership relates to its checkpoint.
+type startKind int
+
+const (
+	continued startKind = iota // at the checkpoint or after it
+	replayed                   // before it, with the same events
+	recreated                  // in another generation
+)
+
+// startAt adopts the start position of an ownership. expired is the number of events that are lost directly before it.
+// No event must have been read.
+func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) error {
+	// A reader that has not connected yet may repeat a position without a generation, and the events then have one.
+	if at.Generation() != "" || f.traits.bounded != nil {
+		if err := f.checkReset(at); err != nil {
+			return err
+		}
+	}
+
+	if kind == recreated {
+		loglimit.Off(f.log).Warn("partition was recreated, starting at its first event",
+			zap.String("checkpoint_of", f.after.Generation()), zap.String("generation", at.Generation()),
+			zap.Int64("checkpoint", f.after.SequenceNumber()))
+	}
+
+	// Earlier events of a key may be repeated now, so its later ones must not be omitted.
+	if kind != continued {
+		if err := f.setStart(at, true); err != nil {
+			return err
+		}
+	}
+
+	f.reportExpired(expired)
+	if at == f.after {
+		return nil
+	}
+	return f.setStart(at, false)
+}
+
+// setStart is the part of startAt that needs the scheduler. afresh discards the checkpoint's lists.
+func (f *filler[T]) setStart(at tenure.Position, afresh bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.closed {
+		return tenure.Permanent(errEnded)
+	}
+
+	if afresh {
+		f.schedule.Resume(at, nil, nil)
+	} else {
+		f.schedule.EndPage(at)
+	}
+	if afresh || !f.last.HasSequenceNumber() { // Otherwise the numbers in between are a gap.
+		f.last = at
+	}
+	f.after = at
+	f.readTo = at
+
+	// The position is stored before any call, or the next owner would resolve "latest" to a later event.
+	f.mustSave = true
+	signal(f.changed)
+	return nil
+}
+
+// inGeneration adds the generation of the latest bounds to a position that has none.
+func (f *filler[T]) inGeneration(at tenure.Position) tenure.Position {
+	if at.IsZero() {
+		return at
+	}
+	return at.WithGeneration(cmp.Or(at.Generation(), f.bounds.Generation))
+}
+
+// knownNumbers are the highest sequence numbers that are known to have existed, or -1.
+type knownNumbers struct {
+	read int64 // from the checkpoint and the buffer
+
+	// After a crash, a ledger is ahead of the checkpoint. It would omit new events with these numbers, even though the
+	// checkpoint lies within the stream.
+	recorded   int64
+	recordedIn string // the generation
+}
+
+// in returns the highest number that is known in a generation.
+func (k knownNumbers) in(generation string) int64 {
+	if generation != k.recordedIn {
+		return k.read
+	}
+	return max(k.read, k.recorded)
+}
+
+func (f *filler[T]) highestKnown() (knownNumbers, error) {
+	known := knownNumbers{read: -1, recorded: -1}
+
+	f.mu.Lock()
+	if !f.closed {
+		known.read = max(f.after.SequenceNumber(), f.last.SequenceNumber(), f.schedule.LastAhead())
+	}
+	f.mu.Unlock()
+
+	record, applied, err := f.marker.read() // Without a ledger, it is empty.
+	if len(applied) > 0 {
+		known.recorded = applied[len(applied)-1].To
+	}
+	known.recordedIn = record.Generation
+	return known, err
+}

@@ -1,0 +1,459 @@
+package consumer_test
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/groups"
+	marks "github.com/tenure-go/tenure/internal/ledger"
+	"github.com/tenure-go/tenure/internal/seqset"
+)
+
+// topic is a bounded stream with one partition, and no start logic. The value of an event is its sequence number.
+type topic struct {
+	consumer.Stream[int64]
+
+	start consumer.Start
+
+	mu             sync.Mutex
+	generation     string
+	first, last    int64
+	neverTruncated bool
+	fetches        []tenure.Position
+}
+
+func newTopic(generation string, first, last int64) *topic {
+	s := &topic{generation: generation, first: first, last: last}
+	s.Stream = consumer.Poll(group, balancer.Fixed("0"), time.Second, s.fetch)
+	return s
+}
+
+func (s *topic) set(generation string, first, last int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.generation = generation
+	s.first = first
+	s.last = last
+}
+
+func (s *topic) fetch(_ context.Context, _ string, after tenure.Position) (page, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.fetches = append(s.fetches, after)
+	return numbered(between(max(after.SequenceNumber()+1, s.first), s.last)...), nil
+}
+
+func (s *topic) fetched() []tenure.Position {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return slices.Clone(s.fetches)
+}
+
+func (s *topic) Start(string) consumer.Start { return s.start }
+
+func (s *topic) Bounds(context.Context, string) (consumer.Bounds, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return consumer.Bounds{
+		Generation: s.generation, Earliest: tenure.At(s.first - 1), Latest: tenure.At(s.last),
+		NeverTruncated: s.neverTruncated,
+	}, nil
+}
+
+func between(first, last int64) (numbers []int64) {
+	for n := first; n <= last; n++ {
+		numbers = append(numbers, n)
+	}
+	return numbers
+}
+
+func at(generation string, n int64) tenure.Position { return tenure.At(n).WithGeneration(generation) }
+
+// store replaces the checkpoint of partition 0, as an operator's commands do.
+func (w *world) store(c tenure.Checkpoint) {
+	w.t.Helper()
+	c.Group = group
+	c.PartitionID = "0"
+
+	records := w.operator()
+	options := &groups.RewriteOptions{TakeAway: true}
+	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{c}, options))
+}
+
+// awaitPause waits until partition 0 is paused and has no owner, and returns the reason.
+func (w *world) awaitPause() (reason string) {
+	w.t.Helper()
+	records := w.operator()
+
+	w.await("the partition is paused", func() bool {
+		seen := w.snapshot(records)
+		reason = seen.Controls.Paused["0"].Reason
+		return reason != "" && seen.Ownerships["0"].OwnerID == ""
+	})
+	return reason
+}
+
+func (w *world) resume() {
+	w.t.Helper()
+	require.NoError(w.t, w.operator().RemoveControl(w.ctx, group, groups.Pause, "0"))
+}
+
+func TestBounds_DecideTheStart(t *testing.T) {
+	t.Parallel()
+
+	// The partition has the events 10 to 19 of generation b.
+	for name, test := range map[string]struct {
+		checkpoint     tenure.Position
+		start          consumer.Start
+		neverTruncated bool
+
+		after     int64
+		expired   float64
+		recreated int
+	}{
+		"no checkpoint":               {after: 9},
+		"no checkpoint, latest":       {start: consumer.StartAtLatest, after: 19},
+		"within the bounds":           {checkpoint: at("b", 14), start: consumer.StartAtLatest, after: 14},
+		"just before the first event": {checkpoint: at("b", 9), after: 9},
+		"at the last event":           {checkpoint: at("b", 19), after: 19},
+		"without a generation":        {checkpoint: tenure.At(14), after: 14},
+		"expired":                     {checkpoint: at("b", 3), after: 9, expired: 6},
+		"recreated":                   {checkpoint: at("a", 14), after: 9, expired: 10, recreated: 1},
+		"recreated and shorter":       {checkpoint: at("a", 99), after: 9, expired: 10, recreated: 1},
+		"past the end of a hub": {
+			checkpoint: tenure.At(99), neverTruncated: true, after: 9, expired: 10, recreated: 1,
+		},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			if !test.checkpoint.IsZero() {
+				w.store(tenure.Checkpoint{Position: test.checkpoint})
+			}
+			s := newTopic("b", 10, 19)
+			s.start = test.start
+			s.neverTruncated = test.neverTruncated
+
+			p := w.start(s, w.each(nil), options{})
+			w.await("it fetches", func() bool { return len(s.fetched()) > 0 })
+			s.set("b", 10, 20)
+			w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 20 })
+
+			require.Equal(t, at("b", test.after), s.fetched()[0])
+			require.Equal(t, between(test.after+1, 20), w.handled())
+			require.Equal(t, "b", w.checkpoint().Stream)
+			require.InDelta(t, test.expired, p.counter(t, "tenure_events_missed_total", "expired"), 0)
+			require.Len(t, w.logged("partition was recreated"), test.recreated)
+			require.Empty(t, w.logged("failed"))
+		})
+	}
+}
+
+func TestBounds_LatestIsResolvedOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 9)
+		s.start = consumer.StartAtLatest
+
+		first := w.start(s, w.each(nil), options{})
+		w.await("the start is stored", func() bool { return w.checkpoint().SequenceNumber == 9 })
+		first.crash()
+
+		s.set("a", 0, 12)
+		w.start(s, w.each(nil), options{})
+		w.awaitHandled(3)
+		require.Equal(t, between(10, 12), w.handled())
+	})
+}
+
+func TestBounds_AreCheckedWhileIdle(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 9)
+		p := w.start(s, w.each(nil), options{})
+		w.awaitHandled(10)
+
+		s.set("a", 15, 14)
+		w.await("the expired events are passed", func() bool { return w.checkpoint().SequenceNumber == 14 })
+		require.InDelta(t, 5, p.counter(t, "tenure_events_missed_total", "expired"), 0)
+
+		s.set("b", 0, 2)
+		w.awaitHandled(13)
+		require.Equal(t, append(upTo(10), 0, 1, 2), w.handled())
+	})
+}
+
+func TestBounds_ThatAreInvalidFailThePartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(newTopic("a", 10, 3), w.each(nil), options{})
+		w.await("the run fails", func() bool { return len(w.logged("handler failed")) > 0 })
+		require.Contains(t, w.logged("handler failed")[0].ContextMap()["error"], "Earliest not after Latest")
+	})
+}
+
+func TestBounds_GiveTheLag(t *testing.T) {
+	t.Parallel()
+
+	for name, checkpoint := range map[string]tenure.Position{"expired": at("b", 3), "recreated": at("a", 99)} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			w.store(tenure.Checkpoint{Position: checkpoint})
+			p := w.start(newTopic("b", 10, 19), w.each(failsAt(errBroken, 13)), options{})
+			w.await("the lag is known", func() bool { return p.gauge(t, "tenure_partition_lag_events") == 7 })
+		})
+	}
+}
+
+func TestTruncation_PausesThePartition(t *testing.T) {
+	t.Parallel()
+
+	for name, prepare := range map[string]func(w *world, s *topic){
+		"while it runs": func(w *world, s *topic) {
+			w.start(s, w.each(nil), options{})
+			w.awaitHandled(100)
+			s.set("a", 0, 39)
+		},
+		"before the checkpoint": func(w *world, s *topic) {
+			w.store(tenure.Checkpoint{Position: at("a", 40)})
+			s.set("a", 0, 39)
+			w.start(s, w.each(nil), options{})
+		},
+		"before an event that is handled ahead": func(w *world, s *topic) {
+			w.store(tenure.Checkpoint{Position: at("a", 9), Ahead: seqset.Encode(9, 0, []seqset.Run{{From: 30, To: 40}})})
+			s.set("a", 0, 39)
+			w.start(s, w.each(nil), options{})
+		},
+		"before an event that only the ledger has": func(w *world, s *topic) {
+			db := newDatabase(w)
+			first := w.start(s, db.handler(), options{Options: balancer.Options{CheckpointInterval: time.Hour}})
+			db.awaitAll(100)
+			first.crash()
+			require.Less(w.t, w.checkpoint().SequenceNumber, int64(39))
+
+			s.set("a", 0, 39)
+			w.start(s, db.handler(), options{})
+		},
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			s := newTopic("a", 0, 99)
+			prepare(w, s)
+
+			reason := w.awaitPause()
+			require.Contains(t, reason, "sequence number 39")
+			require.Contains(t, reason, "tenure checkpoint truncate 'local/orders/billing' '0'")
+
+			handled := len(w.handled())
+			s.set("a", 0, 199)
+			pass(10 * time.Minute)
+			require.Len(t, w.handled(), handled, "the pause outlasts the log overtaking the checkpoint")
+			require.Empty(t, w.logged("handler failed"))
+		})
+	}
+}
+
+func TestTruncation_IsReportedByTheStream(t *testing.T) {
+	t.Parallel()
+
+	for name, s := range map[string]stream{
+		"in Open": {open: func(context.Context, string, tenure.Position) (reader, error) {
+			return nil, &consumer.TruncatedError{Last: 3}
+		}},
+		"in Read":                 failsAfter(50, func() error { return &consumer.TruncatedError{Last: 3} }),
+		"by a start that is back": pages(page{End: tenure.At(3)}, numbered(4)),
+	} {
+		subtest(t, name, func(t *testing.T, w *world) {
+			w.rewrite(9)
+			w.start(s, w.each(nil), options{})
+
+			require.Contains(t, w.awaitPause(), "sequence number 3")
+			require.GreaterOrEqual(t, w.checkpoint().SequenceNumber, int64(9))
+		})
+	}
+}
+
+func TestTruncation_PausesBeforeASlowCallReturns(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		release := make(chan struct{})
+		defer close(release)
+
+		s := newTopic("a", 0, 9)
+		w.start(s, w.each(func(int64) error {
+			s.set("a", 0, 3)
+			<-release
+			return nil
+		}), options{})
+		w.await("it is paused", func() bool { return w.Value(keyOf("control", "pause/0")) != nil })
+	})
+}
+
+func TestTruncation_PausesAgainAfterAMereResume(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 99)})
+		w.start(newTopic("a", 0, 39), w.each(nil), options{})
+		w.awaitPause()
+
+		w.resume()
+		w.await("it is paused again", func() bool { return len(w.logged("partition paused")) == 2 })
+	})
+}
+
+func TestTruncation_LedgerForgetsTheLaterNumbers(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 99)
+		w.start(s, newDatabase(w).handler(), options{})
+		w.awaitHandled(100)
+
+		s.set("a", 0, 39)
+		w.awaitPause()
+		s.set("a", 0, 119)
+
+		w.store(tenure.Checkpoint{Position: at("a", 39), Ledger: marks.NewForget(39).Encode()})
+		w.resume()
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 119 })
+		require.Equal(t, append(upTo(100), between(40, 119)...), w.handled())
+	})
+}
+
+func TestStart_InANewGenerationDropsTheListOfHandledEvents(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: at("a", 1), Ahead: seqset.Encode(1, 0, []seqset.Run{{From: 3, To: 3}})})
+		w.start(pages(page{End: at("b", -1)}, numbered(0, 1, 2, 3, 4)), w.each(nil), options{})
+
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 4 })
+		require.Equal(t, upTo(5), w.handled())
+		require.Len(t, w.logged("partition was recreated"), 1)
+	})
+}
+
+func TestStart_RefusesAnOffsetThatTheStreamHasNotDeclared(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: tenure.AtOffset("10")})
+		s := newTopic("a", 0, 19)
+		w.start(s, w.each(nil), options{})
+
+		w.await("the run fails", func() bool { return len(w.logged("handler failed")) > 0 })
+		require.Contains(t, w.logged("handler failed")[0].ContextMap()["error"], "--to sequence:N")
+		require.Empty(t, s.fetched())
+
+		w.store(tenure.Checkpoint{Position: tenure.At(10)})
+		w.awaitHandled(9)
+		require.Equal(t, between(11, 19), w.handled())
+	})
+}
+
+// broker is a stream with a new event in each of its six partitions every second, as one process sees it.
+type broker struct {
+	consumer.Stream[int64]
+
+	isDown atomic.Bool
+	isGone atomic.Bool // The topic does not exist.
+}
+
+func newBroker(began time.Time) *broker {
+	b := new(broker)
+	partitions := func(context.Context) ([]string, error) {
+		switch {
+		case b.isGone.Load():
+			return nil, tenure.Permanent(errBroken)
+		case b.isDown.Load():
+			return nil, errBroken
+		}
+		return []string{"0", "1", "2", "3", "4", "5"}, nil
+	}
+
+	b.Stream = consumer.Poll(group, partitions, time.Second,
+		func(_ context.Context, _ string, after tenure.Position) (page, error) {
+			if b.isDown.Load() {
+				return page{}, errBroken
+			}
+			return numbered(between(after.SequenceNumber()+1, int64(time.Since(began)/time.Second))...), nil
+		})
+	return b
+}
+
+func (w *world) owners(records *groups.Store) (owners []string) {
+	seen := w.snapshot(records)
+	for id := range 6 {
+		owners = append(owners, seen.Ownerships[strconv.Itoa(id)].OwnerID)
+	}
+	return owners
+}
+
+func TestOutage_AtTheStartMakesTheConsumerWait(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		b := newBroker(time.Now())
+		b.isDown.Store(true)
+
+		p := w.start(b, w.each(nil), options{})
+		pass(10 * time.Minute)
+		require.Error(t, p.Ready())
+
+		b.isDown.Store(false)
+		w.awaitHandled(1)
+	})
+}
+
+func TestOutage_ThatIsPermanentEndsRun(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		b := newBroker(time.Now())
+		b.isGone.Store(true)
+
+		p := w.start(b, w.each(nil), options{})
+		<-p.ended
+		require.ErrorIs(t, p.err, errBroken)
+	})
+}
+
+func TestOutage_ForAllMovesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		b := newBroker(time.Now())
+		for range 3 {
+			w.start(b, w.each(nil), options{})
+		}
+		pass(time.Minute)
+
+		records := w.operator()
+		before := w.owners(records)
+		require.Len(t, slices.Compact(slices.Sorted(slices.Values(before))), 3)
+
+		for _, isDown := range []bool{true, false} {
+			b.isDown.Store(isDown)
+			for range 60 {
+				pass(5 * time.Second)
+				require.Equal(t, before, w.owners(records))
+			}
+		}
+
+		for id := range 6 {
+			assert.Greater(t, w.checkpointOf(strconv.Itoa(id)).SequenceNumber, int64(600))
+		}
+	})
+}
+
+func TestOutage_ForOneMovesItsPartitions(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		cutOff := newBroker(time.Now())
+		w.start(cutOff, w.each(nil), options{})
+		w.start(newBroker(time.Now()), w.each(nil), options{})
+		pass(time.Minute)
+
+		records := w.operator()
+		require.Contains(t, w.owners(records), "p1")
+
+		cutOff.isDown.Store(true)
+		took := w.await("the other member owns all", func() bool {
+			return slices.Equal(w.owners(records), slices.Repeat([]string{"p2"}, 6))
+		})
+		require.Less(t, took, time.Minute)
+	})
+}

@@ -1,0 +1,91 @@
+package exactlyonce
+
+import (
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// isPartition is the condition that a row of :stream belongs to the partition in the first three arguments.
+const isPartition = `handler = $1 and consumer_group = $2 and partition = $3`
+
+// Forget implements [consumer.Ledger].
+func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after int64) error {
+	key := l.key
+	log := l.partition.Logger()
+
+	// If an earlier owner is paused just before this transaction, it sends it after we have applied new events with the
+	// same numbers. They must not be forgotten, so the request is recorded in the same transaction.
+	register := statement{l.db.sql(`with added as (
+			insert into :forget (request) values ($1) on conflict do nothing returning 1)
+		select exists (select from added)`), []any{request}}
+
+	// As in beginRun, the previous runs can add no rows after the first statement, and the second one waits for their
+	// transactions. They can then write none of their rows either.
+	run := rand.Int64()
+	endRuns := statement{l.db.sql(`with ended as (update :stream set run = $4 where ` + isPartition + ` returning 1)
+		select count(*) from ended, (select count(*) from :events where false) locked`),
+		[]any{key.handler, key.group, key.partition, run}}
+	cut := statement{l.db.sql(`with cut as (
+			update :events set run = $4, events = events * int8multirange(int8range(null, $5, '(]'))
+			where stream_id in (select id from :stream where ` + isPartition + `) returning 1)
+		select count(*) from cut`), []any{key.handler, key.group, key.partition, run, after}}
+
+	return l.db.retry(ctx, log, causeOf, func() error {
+		err := l.db.takeOver(ctx, log, l.db.lockOfPartition(key), func(conn connection[Tx]) error {
+			var isNew bool
+			if err := conn.row(ctx, register, &isNew); err != nil || !isNew {
+				return err
+			}
+
+			// A checkpoint is about to replace the request, so a crash of Postgres must not lose the COMMIT.
+			var rows int64
+			for _, next := range []statement{{sql: `select 1 where true` + durable}, endRuns, cut} {
+				if err := conn.row(ctx, next, &rows); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return recordFailed("remove events from the partition's record", err)
+		}
+		return nil
+	})
+}
+
+// Records implements [consumer.Ledger].
+func (l *eventLedger[Tx, T]) Records(ctx context.Context) ([]consumer.Record, error) {
+	key := l.key
+	query := statement{l.db.sql(`select cast(coalesce(json_object_agg(generation, cast(events as text)), '{}') as text)
+		from (select generation, range_agg(r) events from :stream s join :events e on e.stream_id = s.id, unnest(e.events) r
+			where ` + isPartition + ` group by generation) records`), []any{key.handler, key.group, key.partition}}
+
+	var text string
+	err := l.db.retry(ctx, l.partition.Logger(), causeOf, func() error {
+		if err := l.db.read(ctx, query, &text); err != nil {
+			return recordFailed("read the partition's records", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var byGeneration map[string]string
+	if err := json.Unmarshal([]byte(text), &byGeneration); err != nil {
+		return nil, recordFailed("decode the partition's records", err)
+	}
+
+	records := make([]consumer.Record, 0, len(byGeneration))
+	for generation, events := range byGeneration {
+		applied, err := parseMultirange(events)
+		if err != nil {
+			return nil, recordFailed("decode the partition's records", err)
+		}
+		records = append(records, consumer.Record{Generation: generation, Applied: rangesOf(applied)})
+	}
+	return records, nil
+}

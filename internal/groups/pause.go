@@ -1,0 +1,42 @@
+package groups
+
+import (
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// PauseOwned pauses a partition on behalf of its owner, until an operator resumes it. It does nothing if the ownership
+// has changed: an operator may have dealt with the cause since.
+//
+// Errors: the same as for [Store.MarkFailed].
+func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control Control) error {
+	paused := []FailedOwnership{{Ownership: owned, Control: control}}
+	ctx, leave, err := s.Enter(ctx, s.validateFailed(paused))
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	_, err = s.putIfOwned(ctx, paused, func(o tenure.Ownership, control Control) clientv3.Op {
+		return clientv3.OpPut(s.Keys.Control(o.Group, string(Pause), o.PartitionID), string(record.Encode(control)))
+	})
+	return err
+}
+
+// IsPaused reads whether a partition is paused.
+//
+// Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
+func (s *Store) IsPaused(ctx context.Context, group tenure.Group, partition string) (bool, error) {
+	ctx, leave, err := s.Enter(ctx, nil)
+	if err != nil {
+		return false, err
+	}
+	defer leave()
+
+	control, err := s.Txn.Record(ctx, s.Keys.Control(group, string(Pause), partition))
+	return control != nil, err
+}
