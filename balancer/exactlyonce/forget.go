@@ -22,12 +22,16 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 			insert into :forget (request) values ($1) on conflict do nothing returning 1)
 		select exists (select from added)`), []any{request}}
 
-	// As in beginRun, the previous runs can add no rows after the first statement, and the second one waits for their
+	// A checkpoint is about to replace the request, so a crash of Postgres must not lose the COMMIT. And as in beginRun,
+	// :events is locked before :stream.
+	prepare := statement{sql: l.db.sql(`select 1 from (select count(*) from :events where false) locked where true`) +
+		durable}
+
+	// The previous runs can add no rows after the first of these statements, and the second one waits for their
 	// transactions. They can then write none of their rows either.
 	run := rand.Int64()
 	endRuns := statement{l.db.sql(`with ended as (update :stream set run = $4 where ` + isPartition + ` returning 1)
-		select count(*) from ended, (select count(*) from :events where false) locked`),
-		[]any{key.handler, key.group, key.partition, run}}
+		select count(*) from ended`), []any{key.handler, key.group, key.partition, run}}
 	cut := statement{l.db.sql(`with cut as (
 			update :events set run = $4, events = events * int8multirange(int8range(null, $5, '(]'))
 			where stream_id in (select id from :stream where ` + isPartition + `) returning 1)
@@ -40,9 +44,8 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 				return err
 			}
 
-			// A checkpoint is about to replace the request, so a crash of Postgres must not lose the COMMIT.
 			var rows int64
-			for _, next := range []statement{{sql: `select 1 where true` + durable}, endRuns, cut} {
+			for _, next := range []statement{prepare, endRuns, cut} {
 				if err := conn.row(ctx, next, &rows); err != nil {
 					return err
 				}

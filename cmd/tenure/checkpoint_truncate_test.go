@@ -1,0 +1,79 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/ledger"
+	"github.com/tenure-go/tenure/internal/seqset"
+)
+
+// exported is a line of "tenure checkpoint export".
+type exported struct {
+	SequenceNumber int64 `json:"sequence_number"`
+	Offset, Stream string
+	Ahead, Ledger  string
+}
+
+func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	ahead := func(runs ...seqset.Run) string { return seqset.Encode(41, 0, runs) }
+	stored := fmt.Sprintf(`{"sequence_number":41,"offset":"e7","stream":"g","ahead":%q,"ledger":"record=shop"}`,
+		ahead(seqset.Run{From: 45, To: 60}))
+
+	// change runs commands on the stored checkpoint. It returns the result, and the last number that ledgers keep.
+	change := func(commands ...string) (c exported, keeps int64) {
+		t.Helper()
+		s.put("/tenure/v1/local/shop/orders/checkpoint/0", stored)
+		for _, command := range commands {
+			s.command(strings.Fields("checkpoint "+command)...).require(t, exitOK)
+		}
+
+		require.NoError(t, json.Unmarshal([]byte(s.command("checkpoint", "export", "shop/orders").stdout), &c))
+		request, isRequested := ledger.DecodeForget(c.Ledger)
+		require.True(t, isRequested, c.Ledger)
+		c.Ledger = ""
+		return c, request.After
+	}
+
+	c, keeps := change("truncate shop/orders 0 --after 19")
+	require.Equal(t, exported{SequenceNumber: 19, Stream: "g"}, c)
+	require.EqualValues(t, 19, keeps)
+
+	c, keeps = change("truncate shop/orders 0 --after 50")
+	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Stream: "g", Ahead: ahead(seqset.Run{From: 45, To: 50})}, c)
+	require.EqualValues(t, 50, keeps)
+
+	c, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to earliest")
+	require.EqualValues(t, -1, c.SequenceNumber)
+	require.EqualValues(t, 19, keeps, "a reset keeps a request that no owner has seen")
+
+	c, keeps = change("truncate shop/orders 0 --after 19", "truncate shop/orders 0 --after 30")
+	require.EqualValues(t, 19, c.SequenceNumber)
+	require.EqualValues(t, 30, keeps, "the operator can correct the number until an owner has seen it")
+
+	_, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to sequence:7 --reapply")
+	require.EqualValues(t, 7, keeps)
+}
+
+func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+
+	for args, words := range map[string]string{
+		"truncate orders/billing 3":                        "--after needs the sequence number",
+		"truncate orders/billing 3 --after -2":             "--after needs the sequence number",
+		"truncate orders/billing 3 --after 7":              "has no checkpoint with a sequence number",
+		"truncate orders/billing 33 --after 7":             `there is no partition "33"`,
+		"reset orders/billing 3 --to offset:abc --reapply": "--reapply needs a position with a sequence number",
+	} {
+		s.command(strings.Fields("checkpoint "+args)...).require(t, exitUsage, words)
+	}
+
+	s.command("checkpoint", "truncate", "orders/billing", "0", "--after", "7").require(t, exitFailure, "partition is owned")
+}
