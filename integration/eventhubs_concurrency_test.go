@@ -134,6 +134,9 @@ func TestOneKeyFailsForLong(t *testing.T) {
 	k.mend("0")
 	process, ended = k.start("a")
 	k.awaitEvents(events)
+
+	// The last events were handled by an earlier process. They leave the list once this one has read past them.
+	require.Eventually(t, func() bool { return k.checkpoint().Ahead == "" }, time.Minute, 50*time.Millisecond)
 	require.NoError(t, process.Signal(syscall.SIGTERM))
 	<-ended
 	k.requireInOrder(events)

@@ -22,11 +22,12 @@ func TestAfterACheckpoint(t *testing.T) {
 		"zero":                        {tenure.At(0), "after sequence number 0"},
 		"earliest":                    {tenure.Earliest(), "at the earliest event"},
 		"the offset before the first": {tenure.At(7).WithOffset("-1"), "at the earliest event"},
+		"before the retained events":  {tenure.At(3).WithOffset("-1"), "after sequence number 3"},
 		"a placeholder":               {tenure.At(7).WithOffset("None"), "after sequence number 7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			start := startAfter(withoutPlaceholders(test.at))
+			start := startAfter(withoutPlaceholders(test.at, 3))
 			require.Equal(t, test.want, describe(start))
 			require.False(t, isLatest(start))
 			require.False(t, start.Inclusive)

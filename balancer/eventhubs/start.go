@@ -70,31 +70,18 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 		return nil
 	}
 
-	at, err := r.withoutPlaceholders(ctx, after)
-	if err != nil {
-		return err
+	lastExpired := int64(-1)
+	if after.Offset() == record.BeforeFirst().Offset() {
+		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, r.checked) // Bounds has just cached them.
+		if err != nil {
+			return err
+		}
+		lastExpired = beforeRetained(properties).SequenceNumber()
 	}
-	r.resumeAfter(at.WithGeneration(r.generation))
+
+	r.resumeAfter(withoutPlaceholders(after, lastExpired).WithGeneration(r.generation))
 	r.announce = r.last != after
 	return nil
-}
-
-// withoutPlaceholders removes the placeholders that Event Hubs clients store for an unknown offset or sequence number,
-// unless nothing would remain.
-func (r *reader) withoutPlaceholders(ctx context.Context, at tenure.Position) (tenure.Position, error) {
-	// Offset -1 is the position before the first event, whatever number a client has stored with it. That number is
-	// right if its event has expired, as in the positions from beforeRetained.
-	if at.SequenceNumber() >= 0 && at.Offset() == record.BeforeFirst().Offset() {
-		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, r.checked)
-		if err != nil || at.SequenceNumber() <= beforeRetained(properties).SequenceNumber() {
-			return at, err
-		}
-	}
-
-	if clean := record.CleanPosition(at); !clean.IsZero() {
-		return clean, nil
-	}
-	return at, nil
 }
 
 func (r *reader) resumeAfter(at tenure.Position) { r.last, r.start = at, startAfter(at) }

@@ -39,7 +39,8 @@ func Check(after tenure.Position, events int, at func(i int) tenure.Position, en
 		return err
 	}
 	if end.HasSequenceNumber() && end.SequenceNumber() < last.SequenceNumber() {
-		return fmt.Errorf("a page ends at %v, which is before %v: only an empty first page can go back", end, last)
+		return fmt.Errorf("a page ends at %v, which is before %v: if the stream has lost events, return a "+
+			"TruncatedError", end, last)
 	}
 	return nil
 }
