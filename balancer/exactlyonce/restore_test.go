@@ -313,16 +313,13 @@ func TestResume_BackupPredatesGeneration(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	a := w.start("a")
-	a.generation = "first"
-	require.NoError(t, a.handle(0, 9))
+	etcd := w.startEtcd()
+	first := boundedStream{w.stream(map[string][]event{"0": span(0, 9)}), "first", 9}
+	w.consume(etcd, first, a.db.events("effects", 5, a.apply), consumer.Options{}, 10)
 	w.exec(`truncate effects`)
 	restore := w.dump()
 
-	recreated := span(0, 4)
-	for i := range recreated {
-		recreated[i].Position = recreated[i].Position.WithGeneration("second")
-	}
-	etcd, stream := w.startEtcd(), w.stream(map[string][]event{"0": recreated})
+	stream := boundedStream{w.stream(map[string][]event{"0": span(0, 4)}), "second", 4}
 	w.consume(etcd, stream, a.db.events("effects", 5, a.apply), consumer.Options{}, 5)
 
 	restore()

@@ -28,11 +28,12 @@ func TestDryRunsHaveNoEffect(t *testing.T) {
 	}))
 	defer container.Close()
 	arguments := map[string][]string{
-		"checkpoint reset":  {"orders/billing", "--all", "--force", "--to", "earliest"},
-		"checkpoint delete": {"orders/billing", "--all", "--force"},
-		"checkpoint import": {"orders/billing", file, "--force"},
-		"checkpoint export": {"orders/stopped", container.URL + "/account/checkpoints?sig=s"},
-		"group delete":      {"orders/stopped"},
+		"checkpoint reset":    {"orders/billing", "--all", "--force", "--to", "earliest"},
+		"checkpoint delete":   {"orders/billing", "--all", "--force"},
+		"checkpoint import":   {"orders/billing", file, "--force"},
+		"checkpoint export":   {"orders/stopped", container.URL + "/account/checkpoints?sig=s"},
+		"checkpoint truncate": {"orders/stopped", "0", "--after", "3"},
+		"group delete":        {"orders/stopped"},
 	}
 	state := func() (revision int64, leases int) {
 		all, err := s.client.Leases(t.Context())
