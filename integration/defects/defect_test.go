@@ -24,7 +24,7 @@ func edit(of, file, before, after string) build.Edit {
 
 // All returns all defects.
 func All() []Defect {
-	return slices.Concat(concurrency(), exactlyOnce(), jobs(), planning(), directories(), gateway(), []Defect{
+	return slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), directories(), gateway(), []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{
 			edit("lease", "renew.go", `r.term.confirm(a.renewed)`, `r.term.confirm(r.k.now())`),
 		}, Finder{"lease", "TestTrustNeverOutlivesTheLease"}},

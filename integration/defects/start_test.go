@@ -1,0 +1,29 @@
+package defects
+
+import "github.com/tenure-go/tenure/integration/internal/build"
+
+// starts returns the defects in how a consumer decides where a reader starts.
+func starts() []Defect {
+	const consumer, recorder = "balancer/consumer", "balancer/exactlyonce"
+	in := func(file, before, after string) []build.Edit {
+		return []build.Edit{edit(consumer, file, before, after)}
+	}
+
+	return []Defect{
+		{"Start: only the checkpoint is compared with the end of the stream, not the ledger", in("start.go",
+			`return max(k.read, k.recorded)`, `return k.read`,
+		), Finder{consumer, "TestTruncation_PausesThePartition"}},
+		{"Start: an idle poll does not check the bounds", in("read.go",
+			`if f.after == before && f.traits.bounded != nil {`, `if false {`,
+		), Finder{consumer, "TestBounds_AreCheckedWhileIdle"}},
+		{"Start: a stream gets an offset that it has not declared", in("start.go",
+			`if isOffsetOnly(f.after) && !f.traits.resumesAtOffsets {`, `if false {`,
+		), Finder{consumer, "TestStart_RefusesAnOffsetThatTheStreamHasNotDeclared"}},
+		{"Start: resuming a partition gets around the check of its reset", in("rewind.go",
+			`if !hasMark || stored.Reset {`, `if !hasMark {`,
+		), Finder{recorder, "TestReset_AcrossAGenerationPauses"}},
+		{"Start: a former owner repeats a request to forget", []build.Edit{
+			edit(recorder, "forget.go", `err != nil || !isNew {`, `err != nil {`),
+		}, Finder{recorder, "TestForget_RemovesLaterNumbersOnce"}},
+	}
+}
