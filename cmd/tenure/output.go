@@ -92,7 +92,7 @@ func (v *view) print(value any, write func(*inspect.Page)) error {
 func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 	page := inspect.Page{Width: widthOf(a.stdout)}
 	if f.output == outputJSON {
-		encoder := json.NewEncoder(&page)
+		encoder := json.NewEncoder(screen.QuotingIntegers(&page))
 		encoder.SetEscapeHTML(false)
 		if !f.watch { // --watch prints one object per line.
 			encoder.SetIndent("", "  ")

@@ -48,6 +48,7 @@ func (e *event) setBody(body []byte) {
 func newEncoder(lines *bytes.Buffer) *jsontext.Encoder {
 	// Some programs, such as Node's readline, treat U+2028 and U+2029 as line breaks.
 	return jsontext.NewEncoder(screen.Escaping(lines), json.Deterministic(true), jsontext.AllowInvalidUTF8(true),
+		json.WithMarshalers(screen.Integers()),
 		jsontext.EscapeForJS(true), jsontext.AllowDuplicateNames(true)) // Names can differ only in invalid bytes.
 }
 

@@ -33,7 +33,7 @@ func TestEventsAsLines(t *testing.T) {
 			e.Properties = map[string]any{"n": int64(9007199254740993), "s": "a\nb", "t": true, "nothing": nil}
 			e.Body = []byte("<b>\nüñ</b>")
 		}, `{"partition":"3","sequence_number":1,"offset":"o","enqueued_time":"2026-05-01T12:00:00.12Z","key":"customer-7",` +
-			`"properties":{"n":9007199254740993,"nothing":null,"s":"a\nb","t":true},"body":"<b>\nüñ</b>"}`},
+			`"properties":{"n":"9007199254740993","nothing":null,"s":"a\nb","t":true},"body":"<b>\nüñ</b>"}`},
 		"empty body": {func(e *azeventhubs.ReceivedEventData) { e.Body = nil }, bare + `"body":""}`},
 		"binary body": {func(e *azeventhubs.ReceivedEventData) {
 			e.Body = []byte{0xff, 0x00}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
 // lineEncoder encodes a file's lines as events. Its output matches [event.encode], which a test verifies. Reflection
@@ -24,7 +25,7 @@ func newLineEncoder(partition string) lineEncoder {
 }
 
 func (e lineEncoder) append(to []byte, line *filestream.Line) []byte {
-	to = strconv.AppendInt(append(to, e.begin...), line.Number, 10)
+	to = record.AppendInteger(append(to, e.begin...), line.Number)
 	to = strconv.AppendInt(append(to, `,"offset":"`...), line.Offset, 10)
 	if utf8.Valid(line.Text) {
 		to = appendString(append(to, `","body":`...), line.Text)

@@ -23,6 +23,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -193,7 +194,8 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	shown := p.content(groups, group, etcd, now.at)
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
-	_ = errors.Join(json.NewEncoder(compressed).Encode(shown), compressed.Close()) // Plain values always encode.
+	encoder := json.NewEncoder(screen.QuotingIntegers(compressed))
+	_ = errors.Join(encoder.Encode(shown), compressed.Close()) // Plain values always encode.
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
 	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)

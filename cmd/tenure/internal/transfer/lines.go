@@ -41,7 +41,7 @@ func WriteLines(w io.Writer, s *groups.Snapshot) error {
 		if err := json.MarshalEncode(encoder, line{
 			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime,
 			c.Position.Generation(), c.Finished, c.Ahead, c.Ledger,
-		}); err != nil {
+		}, json.WithMarshalers(screen.Integers())); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
 	}
@@ -93,8 +93,17 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 
 // parse parses a line.
 func parse(text []byte) (tenure.Checkpoint, error) {
+	// Tools in languages with 64-bit integers may write large numbers without quotes.
+	eitherForm := json.UnmarshalFunc(func(value []byte, n *int64) error {
+		var ok bool
+		if *n, ok = record.ParseInteger(string(bytes.Trim(value, `"`))); !ok {
+			return errors.New("not a decimal 64-bit integer")
+		}
+		return nil
+	})
+
 	var l line
-	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true)); err != nil {
+	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm)); err != nil {
 		return tenure.Checkpoint{}, fmt.Errorf("not a checkpoint: %w", err)
 	}
 	group, err := tenure.ParseGroup(l.Group)
