@@ -30,7 +30,7 @@ const resetHelp = `Set the checkpoints of partitions, to replay events or to ski
 position in --to:
 
   earliest      handle all events again
-  latest        skip all events up to now (needs --source)
+  latest        skip all events up to now (needs --source eventhubs or files:DIR)
   TIME          continue with the first event enqueued at this time or later, such as
                 2026-05-01T12:00:00Z (needs --source eventhubs)
   sequence:N    continue after the event with this sequence number (for event hubs, needs --source)
@@ -141,7 +141,8 @@ func (f *rewriteFlags) checkpointsFor(
 		return wanted, nil
 	}
 	if stream == nil {
-		return nil, problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream", "")
+		return nil, problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
+			"The command can read only event hubs and files. For other streams, use --to sequence:N or earliest.")
 	}
 	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
 		found, err := stream.PositionBefore(ctx, id, before)
@@ -259,6 +260,7 @@ func (a *app) rewritePartitions(
 			ids = inspect.PartitionNames(snapshot)
 		case f.all:
 			ids = streamPartitions(snapshot)
+			s.noteOmitted(snapshot, ids)
 		default:
 			if err := control.Check(snapshot, "partition", ids...); err != nil {
 				return err

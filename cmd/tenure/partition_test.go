@@ -21,6 +21,8 @@ func TestPartitionsAreRemoved(t *testing.T) {
 	// If it still has a checkpoint, it is shown as removed and not as unowned.
 	s.put("/tenure/v1/local/orders/billing/checkpoint/4", `{"sequence_number":7}`)
 	require.Regexp(t, `(?m)^4 .* removed$`, s.command("partition", "list", "orders/billing").stdout)
+	require.Contains(t, s.command("checkpoint", "reset", "orders/billing", "--all", "--to=earliest", "--dry-run").stderr,
+		"--all omits the partitions that the stream no longer lists: 4.")
 	require.Regexp(t, `(?m)^local/orders/billing +7 `, s.command("group", "list").stdout)
 	var about []string
 	for _, finding := range findings(t, s.command("doctor", "-o", "json"))["local/orders/billing"] {

@@ -14,7 +14,7 @@ import (
 
 const peekHelp = `Print events from an event hub or from files without consuming them, one JSON object per line, in
 the format of "tenure consume". The command needs no etcd, joins no group, writes no checkpoint, and
-disconnects no reader.
+disconnects no reader. It cannot read other streams, such as Kafka's: use their own tools.
 
 It prints the partitions one after another, each up to its current end, and exits. With --follow, it
 reads all partitions concurrently and waits for new events until you press Ctrl-C.

@@ -3,12 +3,16 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/seqset"
@@ -95,4 +99,16 @@ func closeStream(stream consume.Stream) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveLimit)
 	defer cancel()
 	_ = stream.Close(ctx) // It was only read.
+}
+
+// noteOmitted names the group's partitions that --all does not select, because the stream no longer lists them.
+func (s *session) noteOmitted(snapshot *groups.Snapshot, selected []string) {
+	omitted := lists.Filter(inspect.PartitionNames(snapshot), func(id string) bool {
+		return !slices.Contains(selected, id)
+	})
+
+	if len(omitted) > 0 {
+		s.notef("--all omits the partitions that the stream no longer lists: %s. To change them, name them.",
+			strings.Join(omitted, ", "))
+	}
 }

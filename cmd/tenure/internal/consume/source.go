@@ -92,7 +92,8 @@ func (f *Flags) Open(r Request) (Stream, error) {
 	case f.IsHub():
 		return OpenHub(f.connectionStringFile, r)
 	case !isFolder:
-		return nil, problem.Misuse(fmt.Sprintf("--source must be eventhubs or files:DIR, not %q", f.source), "")
+		return nil, problem.Misuse(fmt.Sprintf("--source must be eventhubs or files:DIR, not %q", f.source),
+			"The command cannot read other streams. Use their own tools.")
 	case f.connectionStringFile != "":
 		return nil, problem.Misuse("--connection-string-file is only for --source eventhubs", "")
 	}

@@ -92,7 +92,7 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 		case namespace == "":
 			return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
 				"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
-				"name the group as NAMESPACE/HUB/GROUP.")
+				"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
 		case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
 			return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
 				"Write it in full, such as NAME.servicebus.windows.net.")
