@@ -29,7 +29,8 @@ func (a *app) partitionCommand() *cobra.Command {
 const partitionListHelp = `List a group's partitions with their owners, checkpoints, pins and pauses.
 "-o wide" adds the reasons.
 
-With --source, the command also shows the lag: the number of events after the checkpoint.
+LAG is the number of events after the checkpoint. Owners measure it every 30 s if their stream
+reports a lag. With --source, the command asks the stream itself, even for unowned partitions.
 
 With --watch, it prints a line instead whenever an owner or a control changes, or a partition fails,
 recovers or ends. It does not poll etcd.`
@@ -65,6 +66,8 @@ func (v *view) partitions(source *consume.Flags) error {
 				zap.Int("partitions", len(group.Partitions)-len(lags)), zap.Error(err))
 		}
 		group = group.Measure(lags, nil)
+	} else {
+		group = group.Measure(v.snapshot.Lags(), nil)
 	}
 	return v.print(group.Partitions, func(page *inspect.Page) {
 		page.Table(group.PartitionTable(group.Partitions, v.output == outputWide, v.now))

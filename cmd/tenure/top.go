@@ -31,8 +31,9 @@ Keys:
 Failing partitions are listed first and stay on screen while you scroll. Owner names are shown
 without their common prefix. "tenure member list" shows them in full.
 
-Rates are computed from the sequence numbers checkpointed in the last ten seconds. With --source,
-the command also shows each partition's lag, updated every ten seconds.`
+Rates are computed from the sequence numbers checkpointed in the last ten seconds. A Go
+consumer has rates only if its stream is consumer.Dense. Owners measure the lag every 30 s if their
+stream reports one. With --source, the command asks the stream itself, every ten seconds.`
 
 func (a *app) topCommand() *cobra.Command {
 	var source consume.Flags

@@ -45,6 +45,9 @@ type Config struct {
 	// from the checkpoint before it starts the handler.
 	HandlesAhead bool
 
+	// Sparse is published in the member's record, see [groups.Member].Sparse.
+	Sparse bool
+
 	// ReportsTrouble means that the handler retries its own work. The member then applies no stall limit, and the
 	// handler counts as working only while it reports no failures.
 	ReportsTrouble bool

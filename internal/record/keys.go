@@ -21,16 +21,17 @@ type Kind string
 // The kinds sort in this order. The planner reads the range from control to member. Mirrors without checkpoints start
 // at control.
 const (
-	KindAssignment Kind = "assignment"
-	KindCheckpoint Kind = "checkpoint"
-	KindCondition  Kind = "condition"
-	KindControl    Kind = "control"
-	KindGrace      Kind = "grace"
-	KindMember     Kind = "member"
-	KindOwnership  Kind = "ownership"
-	KindPlanner    Kind = "planner"
-	KindProcessor  Kind = "processor"
-	KindTurnover   Kind = "turnover"
+	KindAssignment  Kind = "assignment"
+	KindCheckpoint  Kind = "checkpoint"
+	KindCondition   Kind = "condition"
+	KindConsumption Kind = "consumption"
+	KindControl     Kind = "control"
+	KindGrace       Kind = "grace"
+	KindMember      Kind = "member"
+	KindOwnership   Kind = "ownership"
+	KindPlanner     Kind = "planner"
+	KindProcessor   Kind = "processor"
+	KindTurnover    Kind = "turnover"
 )
 
 // ControlFinished is the kind of control that marks finished partitions.
@@ -170,8 +171,8 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 				break
 			}
 		}
-	case KindAssignment, KindCheckpoint, KindCondition, KindGrace, KindMember, KindOwnership, KindPlanner,
-		KindProcessor, KindTurnover:
+	case KindAssignment, KindCheckpoint, KindCondition, KindConsumption, KindGrace, KindMember, KindOwnership,
+		KindPlanner, KindProcessor, KindTurnover:
 		name, err = UnescapeSegment(segments[4])
 	default:
 		err = &tenure.RecordError{Field: "key segment", Value: segments[3], Err: ErrUnknownKind}

@@ -59,8 +59,12 @@ func (h *History) Latest() *View { return h.latest() }
 // Snapshot returns the latest snapshot.
 func (h *History) Snapshot() *groups.Snapshot { return h.last }
 
-// Live returns the state of the group at the given time. lags may be nil.
+// Live returns the state of the group at the given time. If lags is nil, it uses those that the owners publish.
 func (h *History) Live(lags map[string]*int64, at time.Time) Live {
+	if lags == nil {
+		lags = h.last.Lags()
+	}
+
 	v := h.latest().Measure(lags, h.rates.all(at))
 	if h.next != nil && at.Sub(h.nextSince) >= settleTime {
 		h.before, h.next = h.next, nil

@@ -40,6 +40,10 @@ type rate struct {
 func (r *rates) add(s *groups.Snapshot, now time.Time) {
 	before := *r
 	*r = make(rates, len(s.Checkpoints))
+	if s.IsSparse() {
+		return
+	}
+
 	for id, c := range s.Checkpoints {
 		if !c.Position.HasSequenceNumber() {
 			continue

@@ -78,3 +78,16 @@ func TestRatesOfWhatChanges(t *testing.T) {
 	require.Negative(t, sumRates([]float64{UnknownRate, UnknownRate}))
 	require.InDelta(t, 3, sumRates([]float64{UnknownRate, 1, 2}), 1e-9)
 }
+
+func TestRates_NoneForSparseNumbers(t *testing.T) {
+	var r rates
+	now := time.Now()
+	for i := range int64(4) {
+		s := checkpointAt(i << 30)
+		s.Members = map[string]groups.Member{"a": {Sparse: true}}
+		now = now.Add(5 * time.Second)
+		r.add(s, now)
+	}
+
+	require.Empty(t, r.all(now))
+}

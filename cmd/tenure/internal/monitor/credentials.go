@@ -36,6 +36,9 @@ func (s Secrets) Any() bool { return s.Folder != "" || s.Hub.ConnectionString !=
 
 var errNoConnectionString = errors.New("there is no connection string")
 
+// errNotAzure means that a namespace without a connection string is outside Azure's domains.
+var errNotAzure = errors.New("not an Event Hubs namespace")
+
 // Open implements [Credentials].
 //
 //nolint:ireturn // The interface requires it.
@@ -56,8 +59,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
 			group.Stream, group.Namespace)
 	case !azure.MatchString(strings.ToLower(group.Namespace)):
-		return nil, fmt.Errorf("%s is not an Event Hubs namespace, and must not receive an Azure identity token",
-			group.Namespace)
+		return nil, fmt.Errorf("%s is %w, and must not receive an Azure identity token", group.Namespace, errNotAzure)
 	}
 	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
 	if err != nil {

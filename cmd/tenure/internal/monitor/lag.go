@@ -88,3 +88,31 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 	}
 	return needed, nil
 }
+
+// publishedDemand is like [demandOf] for the lags that owners publish. It fails if a partition that counts has none.
+func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
+	s := v.Snapshot
+	lags := s.Lags()
+	isSparse := s.IsSparse()
+
+	var needed float64
+	for _, p := range v.Partitions {
+		_, paused := s.Controls.Paused[p.ID]
+		if paused || p.Condition.HasEnded() {
+			continue
+		}
+		if lags[p.ID] == nil {
+			return 0, fmt.Errorf("no owner has published the lag of partition %s", p.ID)
+		}
+
+		lag := *lags[p.ID]
+		if c := s.Checkpoints[p.ID]; !isSparse {
+			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
+			lag = max(lag-blocked, 0)
+		}
+		needed += min(float64(lag)/float64(lagPerReplica), 1)
+	}
+
+	// If the last replica stopped, the lag would become unknown, and KEDA's fallback would start it again.
+	return max(needed, 1), nil
+}

@@ -67,7 +67,11 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 					prometheus.Labels{"group": sum.Group, "member": m.OwnerID})
 			}
 		}
-		for id, lag := range m.Hubs.lagsOf(s.Group) {
+		lags := m.Hubs.lagsOf(s.Group)
+		if lags == nil {
+			lags = s.Lags()
+		}
+		for id, lag := range lags {
 			events := float64(*lag)
 			if _, paused := s.Controls.Paused[id]; paused {
 				events = 0 // No member can reduce it, so it must not raise alerts.

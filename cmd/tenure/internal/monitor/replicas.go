@@ -30,10 +30,6 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 	if s.group, err = p.Read(query.Get("group")); err != nil {
 		return s, fmt.Errorf("group: %w", err)
 	}
-	if !IsHub(s.group) {
-		return s, fmt.Errorf("group is %q, which is not the group of an event hub: write NAMESPACE/HUB/GROUP with the full "+
-			"namespace", query.Get("group"))
-	}
 	number := func(name, unit string) (n int64) {
 		text := query.Get(name)
 		if n, err = strconv.ParseInt(text, 10, 64); err != nil || n < 1 {
@@ -44,6 +40,10 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 	s.lag = number("lagPerReplica", "events")
 	if err == nil && query.Has("loadPerReplica") {
 		s.load = number("loadPerReplica", "events per minute")
+	}
+	if err == nil && s.load > 0 && !IsHub(s.group) {
+		err = fmt.Errorf("loadPerReplica is only for event hubs, and %q is not the group of one: write "+
+			"NAMESPACE/HUB/GROUP with the full namespace", query.Get("group"))
 	}
 	return s, err
 }
@@ -75,8 +75,19 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 var errHubFailed = errors.New("the event hub cannot be queried, see the monitor's log")
 
 func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error) {
+	if !IsHub(s.group) {
+		return p.neededByOwners(s)
+	}
+
 	ends, err := p.Hubs.Ends(ctx, s.group)
+	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, errNotAzure)
 	switch {
+	case lacksCredentials && s.load == 0: // The namespace may also name a Kafka cluster.
+		needed, unknown := p.neededByOwners(s)
+		if unknown != nil {
+			return 0, fmt.Errorf("%w, and %w", unknown, err)
+		}
+		return needed, nil
 	case errors.Is(err, errNoConnectionString):
 		return 0, err
 	case err != nil:
@@ -105,4 +116,18 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 		return 0, errors.New("the rate of arriving events is known 30 s after the first request")
 	}
 	return max(found.lag, found.load), nil
+}
+
+// neededByOwners returns the number of replicas for the lags that the group's owners have published.
+func (p *Page) neededByOwners(s scaling) (float64, error) {
+	if err := p.Pulse.Err(); err != nil {
+		return 0, err
+	}
+
+	v := p.Groups.Of(s.group)
+	if v == nil || len(v.Snapshot.Members) == 0 {
+		return 0, errors.New("the group has no members that could measure its lag")
+	}
+
+	return publishedDemand(v, s.lag)
 }

@@ -338,11 +338,12 @@ func TestWrongParametersAreNamed(t *testing.T) {
 	defer hubs.Close()
 	page := Page{Hubs: hubs, Read: tenure.ParseGroup}
 	for query, words := range map[string]string{
-		scalingQuery + "&loadPerReplica=0":      `loadPerReplica must be a number of events per minute above 0, not "0"`,
-		scalingQuery + "&loadperreplica=7":      `"loadperreplica" is unknown`,
-		"group=" + hubGroup.String():            `lagPerReplica must be a number of events above 0, not ""`,
-		"group=orders&lagPerReplica=50":         "group: ",
-		"group=orders/billing&lagPerReplica=50": `"orders/billing", which is not the group of an event hub`,
+		scalingQuery + "&loadPerReplica=0": `loadPerReplica must be a number of events per minute above 0, not "0"`,
+		scalingQuery + "&loadperreplica=7": `"loadperreplica" is unknown`,
+		"group=" + hubGroup.String():       `lagPerReplica must be a number of events above 0, not ""`,
+		"group=orders&lagPerReplica=50":    "group: ",
+
+		"group=orders/billing&lagPerReplica=50&loadPerReplica=1": `loadPerReplica is only for event hubs`,
 	} {
 		response := httptest.NewRecorder()
 		page.replicas(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/replicas?"+query, nil))

@@ -1,0 +1,96 @@
+package groups
+
+import (
+	"context"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/validate"
+)
+
+// Consumption is what a member has measured about its partitions. It is attached to the member's lease.
+type Consumption struct {
+	Lags map[string]Lag `json:"lags"` // by partition
+}
+
+// Lag is the number of events after a partition's checkpoint.
+type Lag struct {
+	Events int64 `json:"events"`
+
+	// OwnedSince is [tenure.Ownership].Since, and identifies the ownership in which the lag was measured. The etag would
+	// not do, because it changes with each restart of a failing handler.
+	OwnedSince time.Time `json:"owned_since"`
+}
+
+func decodeConsumption(value []byte) (Consumption, error) {
+	return record.DecodeWith[Consumption]("lags", value)
+}
+
+// Lags returns the lags that the current owners have published, by partition. The snapshot must include checkpoints.
+func (s *Snapshot) Lags() map[string]*int64 {
+	lags := make(map[string]*int64)
+	for id, o := range s.Ownerships {
+		// A member keeps a partition in its record for up to 30 s after it has released it, and may even own it again by
+		// then. That figure belongs to the earlier ownership.
+		lag, found := s.Consumptions[o.OwnerID].Lags[id]
+		if found && lag.OwnedSince.Equal(o.Since) && lag.Events >= 0 {
+			lags[id] = &lag.Events
+		}
+	}
+
+	return lags
+}
+
+// IsSparse reports whether a member has stated that the group's sequence numbers do not count events.
+func (s *Snapshot) IsSparse() bool {
+	for _, m := range s.Members {
+		if m.Sparse {
+			return true
+		}
+	}
+
+	return false
+}
+
+// SetLags publishes the lags of a member's partitions, unless etcd already has them. It does nothing if the member's
+// record is not on the store's lease.
+//
+// Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
+// error; [tenure.ErrPermissionDenied]. The call can be repeated.
+func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string, lags map[string]Lag) error {
+	problems := validate.Group(group)
+	problems.Name("ownerID", ownerID)
+	ctx, leave, err := s.Enter(ctx, problems.Err())
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	term, err := s.Term(ctx)
+	if err != nil {
+		return err
+	}
+
+	// We compare with etcd and not with our last write, because the record may have expired with an earlier lease.
+	key := s.Keys.Key(group, record.KindConsumption, ownerID)
+	found, err := s.Txn.Record(ctx, key)
+	if err != nil {
+		return err
+	}
+
+	value := string(record.Encode(Consumption{Lags: lags}))
+	isStored := string(found.GetValue()) == value && clientv3.LeaseID(found.GetLease()) == term.ID()
+	if isStored || (found.GetModRevision() == 0 && len(lags) == 0) {
+		return nil
+	}
+
+	// The second compare keeps a delayed request from replacing newer figures.
+	_, err = s.Txn.Commit(ctx, []clientv3.Cmp{
+		onLease(s.Keys.Key(group, record.KindMember, ownerID), term.ID()),
+		clientv3.Compare(clientv3.ModRevision(key), "=", found.GetModRevision()),
+	}, []clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(term.ID()))}, nil)
+	return err
+}
