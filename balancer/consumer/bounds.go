@@ -15,14 +15,19 @@ import (
 //   - If events after Latest were already read, the partition was truncated. It is paused, see [TruncatedError].
 //   - Otherwise after the checkpoint.
 //
-// So [Stream].Open gets a position from Earliest to Latest, with the current generation. The consumer adds that
-// generation to the positions that a reader returns without one. A reader that finds its position out of range, or its
+// So [Stream].Open gets a position from Earliest to Latest, with the current generation. Only the offsets of an
+// [OffsetResumer] are passed on even if they may have expired. A reader that finds its position out of range, or its
 // partition recreated, only has to return an error.
+//
+// A reader may return positions without a generation. The consumer then calls Bounds after each page, to find out which
+// generation the page is from. A reader that knows this from the same response as the events can save that call by
+// setting the generation itself. It must not merely copy the one that it was opened with.
 //
 // Unless the stream is a [Lagger], its lag is the difference between the sequence numbers of Latest and the checkpoint.
 type Bounded interface {
-	// Bounds is called before each Open, after each page that does not advance the position, and to measure the lag.
-	// It delays every handover, so it should take one round trip. Errors are handled as for [Reader.Read].
+	// Bounds is called before each Open, after each page that does not advance the position, every 30 s while a reader is
+	// open, and to measure the lag. It delays every handover, so it should take one round trip. Errors are handled as for
+	// [Reader.Read].
 	//
 	// The result must not be older than the call. A cache or a replica that lags looks like a truncation.
 	Bounds(ctx context.Context, partition string) (Bounds, error)
@@ -32,11 +37,14 @@ type Bounded interface {
 type Bounds struct {
 	// Generation changes when the partition is deleted and created again, and at no other time: a topic's ID, or a
 	// table's creation time. It may be empty, but then a recreated partition is at best seen as a truncated one.
+	//
+	// Never change its format. That counts as a recreation, and even exactlyonce applies all events again.
 	Generation string
 
 	// Earliest is the position before the first event that the partition still has, such as [tenure.Earliest] if it has
-	// dropped none. Latest is the position of the last event that it has ever had. They have the same sequence number if
-	// the partition is empty. Both need a sequence number, and may have an offset.
+	// dropped none. Latest is the last position that it has ever used, even for a record that the stream does not
+	// deliver: no page may end after it. They have the same sequence number if the partition is empty. Both need a
+	// sequence number, and may have an offset.
 	Earliest, Latest tenure.Position
 
 	// NeverTruncated states that the service never reuses a sequence number within a generation, as Event Hubs does not.

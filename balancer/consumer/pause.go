@@ -16,9 +16,6 @@ import (
 // pauseCheckInterval is how often an owner that has paused its partition checks whether an operator has resumed it.
 const pauseCheckInterval = 5 * time.Second
 
-// errResetAcrossGenerations is the result of [filler.checkReset].
-var errResetAcrossGenerations = errors.New("the checkpoint was reset to events that another generation's record has")
-
 // pauseReason returns the reason for pausing the partition after an error, or "" if the error needs no operator. The
 // reason is public, so it does not quote the error.
 func (o *ownership[T]) pauseReason(err error) string {
@@ -28,18 +25,27 @@ func (o *ownership[T]) pauseReason(err error) string {
 			truncated.Last, o.group, o.partition.ID)
 	}
 
-	if errors.Is(err, errResetAcrossGenerations) {
-		return fmt.Sprintf("the checkpoint was reset across a change of the stream's generation, so events may be applied "+
-			"twice. Reset it to a later event, or accept that with: tenure checkpoint reset '%s' '%s' --to POSITION "+
-			"--reapply, and then resume", o.group, o.partition.ID)
+	overlap, ok := errors.AsType[*overlapError](err)
+	if !ok {
+		return ""
 	}
 
-	return ""
+	reset := fmt.Sprintf("tenure checkpoint reset '%s' '%s'", o.group, o.partition.ID)
+	if overlap.isRecreated {
+		return "the checkpoint was reset in an earlier generation of the stream. If the stream was recreated, and all its " +
+			"events are new, run: " + reset + " --to earliest --reapply, and then resume"
+	}
+	return fmt.Sprintf("events up to sequence number %d were applied under another generation of the stream. If they are "+
+		"the same events, run: %s --to sequence:%[1]d. To apply them again, reset with --reapply. Then resume",
+		overlap.last, reset)
 }
 
 // pause pauses the partition. Failing would not do: a truncated stream soon grows past the checkpoint again, and the
 // next attempt would find nothing wrong.
 func (o *ownership[T]) pause(reason string, cause error) {
+	o.pausing <- struct{}{}
+	defer func() { <-o.pausing }()
+
 	// A drain does not cancel the request, because the next owner might not see what this one has seen. It fails only if
 	// the ownership is lost, or if etcd refuses it. Then cause fails the partition like any other error.
 	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), groups.Control{Reason: reason}); err != nil {
@@ -47,12 +53,22 @@ func (o *ownership[T]) pause(reason string, cause error) {
 		return
 	}
 
-	o.paused.Store(&cause)
+	o.pausedFor = cause
 	loglimit.Off(o.log).Error("partition paused, it needs an operator", zap.String("reason", reason), zap.Error(cause))
 }
 
-// awaitDrain waits until the planner takes a paused partition away, so that the pause does not count as a failure.
-func (o *ownership[T]) awaitDrain(cause error) error {
+// awaitPause returns the result of a run whose delivery has ended with err. If the partition is paused, it first waits
+// until the planner takes the partition away, so that the pause does not count as a failure.
+func (o *ownership[T]) awaitPause(err error) error {
+	// If a drain released the partition while the pause is on its way, etcd would reject the pause.
+	o.pausing <- struct{}{}
+	cause := o.pausedFor
+	<-o.pausing
+
+	if cause == nil {
+		return err
+	}
+
 	// If an operator resumes the partition before the planner has seen the pause, there will be no drain.
 	for retry.Sleep(o.stopping, pauseCheckInterval) == nil {
 		if o.isResumed(o.stopping) {

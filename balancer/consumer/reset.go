@@ -10,9 +10,10 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// This file is what an operator's reset means for a ledger.
+// This file is what resets and changes of the generation mean for a ledger.
 
 // forgetIfRequested carries out "tenure checkpoint truncate" and "tenure checkpoint reset --reapply". The request stays
 // in the checkpoint until resume replaces it with a mark, which happens before the first event is applied.
@@ -33,55 +34,91 @@ func (d *delivery[T]) forgetIfRequested() error {
 	return nil
 }
 
-// expectResetCheck prepares [filler.checkReset] for a checkpoint that was reset or deleted. The marks say that the check
-// is due until it has passed, so neither a restart nor "tenure partition resume" gets around it.
-func (d *delivery[T]) expectResetCheck() error {
-	return d.guard("list the ledger's records", func() error {
-		records, err := d.ledger.Records(d.stopping)
-		d.records = slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return len(r.Applied) == 0 })
-		d.marker.isReset.Store(len(d.records) > 0)
-		return err
-	})
-}
+// prepareOverlapCheck loads the records that [filler.checkOverlap] needs, if any. isReset means that the checkpoint was
+// reset or deleted. The marks say so until the check has passed, so "tenure partition resume" does not get around it.
+func (d *delivery[T]) prepareOverlapCheck(isReset bool) error {
+	// Without a reset, only a record that has no generation matters, in case the stream has one now.
+	record, _, err := d.marker.read()
+	records := []Record{record}
 
-// checkReset is called with the position before the first event that will be read. After a reset, it returns an error
-// if events may follow that the ledger has applied under another generation.
-//
-// A ledger has a record for each generation, because generations share no events. But they do if the stream has only
-// begun to state a generation, or has changed how it names them. Reading on is safe then. Going back is not: the new
-// record lacks the older events. Only the operator knows whether they are the same events.
-func (f *filler[T]) checkReset(from tenure.Position) error {
-	if len(f.records) == 0 {
+	switch {
+	case err != nil:
+	case isReset:
+		err = d.guard("list the ledger's records", func() (err error) {
+			records, err = d.ledger.Records(d.stopping)
+			return err
+		})
+	case record.Generation != "" || d.start.Generation() != "":
 		return nil
 	}
 
-	// From the first event of the generation's own record on, the events have been read in this generation. That says
-	// nothing if the operator chose the position in another one.
+	d.records = slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return len(r.Applied) == 0 })
+	d.marker.isReset.Store(isReset && len(d.records) > 0)
+	return err
+}
+
+// overlapError is the result of [filler.checkOverlap].
+type overlapError struct {
+	recordedIn, generation string
+
+	last        int64 // the last event that may be applied twice
+	isRecreated bool  // the checkpoint is not of the stream's generation
+}
+
+func (e *overlapError) Error() string {
+	return fmt.Sprintf("events up to %d are recorded in generation %q, but the stream's generation is %q",
+		e.last, e.recordedIn, e.generation)
+}
+
+// checkOverlap is called with the position before the first event that will be read. It returns an error if events may
+// follow that the ledger has applied under another generation.
+//
+// A ledger has a record for each generation, because generations share no events. But they do if the stream has only
+// begun to state a generation. The new record lacks the older events, so they would be applied again after a reset, or
+// if a crash has left the checkpoint behind the old record. Only the operator knows whether they are the same events.
+func (f *filler[T]) checkOverlap(from tenure.Position) error {
+	if len(f.records) == 0 {
+		return nil
+	}
 	generation := from.Generation()
-	isAsChosen := f.start.Generation() == "" || f.start.Generation() == generation
-	first := from.SequenceNumber() + 1
-	last := int64(math.MaxInt64)
+	isRecreated := f.start.Generation() != "" && f.start.Generation() != generation
+
+	// Events are safe if they will not be delivered, or if they come after the first event of the generation's own
+	// record: those have been read in this generation. Neither holds if the operator had another generation in mind.
+	safe := []seqset.Run{{From: -1, To: from.SequenceNumber()}}
+	if !isRecreated && f.start.HasSequenceNumber() {
+		handled, _, _ := seqset.Decode(f.start.Ahead, new(f.start.SequenceNumber())) // The record was validated.
+		safe = append(safe, seqset.Subtract(handled, safe)...)
+	}
+	own := slices.IndexFunc(f.records, func(r Record) bool { return r.Generation == generation })
+
 	for _, record := range f.records {
-		if record.Generation == generation && isAsChosen {
-			last = record.Applied[0].From - 1
+		suspect := seqset.Subtract(runsOf(record.Applied), safe)
+		if own >= 0 && !isRecreated {
+			suspect = seqset.Subtract(suspect, []seqset.Run{{From: f.records[own].Applied[0].From, To: math.MaxInt64 - 1}})
+		}
+
+		if record.Generation != generation && len(suspect) > 0 {
+			return &overlapError{record.Generation, generation, suspect[len(suspect)-1].To, isRecreated}
 		}
 	}
-
-	overlaps := func(r Range) bool { return max(r.From, first) <= min(r.To, last) }
-	for _, record := range f.records {
-		if record.Generation != generation && slices.ContainsFunc(record.Applied, overlaps) {
-			return fmt.Errorf("%w: it is %q, and the stream's is %q", errResetAcrossGenerations, record.Generation, generation)
-		}
-	}
-
 	f.records = nil
-	f.marker.isReset.Store(false)
 
 	// Otherwise an idle partition would be checked again, perhaps long after the reset and in a later generation.
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	if f.marker.isReset.Swap(false) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
 
-	f.mustSave = true
-	signal(f.changed)
+		f.mustSave = true
+		signal(f.changed)
+	}
 	return nil
+}
+
+func runsOf(ranges []Range) []seqset.Run {
+	runs := make([]seqset.Run, len(ranges))
+	for i, r := range ranges {
+		runs[i] = seqset.Run(r)
+	}
+	return runs
 }

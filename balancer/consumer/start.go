@@ -5,15 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/internal/order"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// This file decides where a reader starts, for every stream.
+// This file decides where a reader starts, and whether it may go on, for every stream.
 
 // traits is what a stream has declared through its optional interfaces.
 type traits struct {
@@ -56,33 +58,110 @@ func (f *filler[T]) locate(ctx context.Context) error {
 		return nil
 	}
 
-	// Everything that is compared with the bounds must be older than they are, or an event that arrives in between would
-	// seem to lie beyond the end.
-	known, err := f.highestKnown()
-	if err != nil {
-		return tenure.Permanent(err)
-	}
-
-	bounds, err := boundsOf(ctx, f.traits.bounded, f.partition.ID)
-	if err != nil {
+	bounds, err := f.checkBounds(ctx)
+	if err != nil && !errors.Is(err, errRecreated) {
 		return err
 	}
 	f.bounds = bounds
 
 	after := f.after
 	switch {
-	case bounds.isRecreatedSince(after):
-		return f.startInNewGeneration()
-	case !bounds.NeverTruncated && known.in(bounds.Generation) > bounds.Latest.SequenceNumber():
-		return &TruncatedError{Last: bounds.Latest.SequenceNumber()}
+	case err != nil && f.started:
+		return err
+	case err != nil:
+		return f.startAt(bounds.Earliest, recreated, bounds.Earliest.SequenceNumber()+1)
 	case after.IsZero():
 		return f.startWithoutCheckpoint()
-	case f.traits.resumesAtOffsets && after.Offset() != "" && after.SequenceNumber() < 0:
-		return f.moveTo(after, 0) // Only the stream knows where that is.
+	case f.traits.resumesAtOffsets && after.Offset() != "":
+		// The offset decides, and only the stream knows where that is. Another client may have stored a wrong number.
+		return f.moveTo(after, 0)
 	case after.SequenceNumber() < bounds.Earliest.SequenceNumber():
 		return f.moveTo(bounds.Earliest, bounds.Earliest.SequenceNumber()-max(after.SequenceNumber(), -1))
 	}
 	return f.moveTo(after, 0)
+}
+
+// checkBounds returns the partition's bounds. It also returns an error if the partition was recreated or truncated
+// since f.after. Any goroutine may call it.
+func (f *filler[T]) checkBounds(ctx context.Context) (Bounds, error) {
+	// Everything that is compared with the bounds must be older than they are, or an event that arrives in between would
+	// seem to lie beyond the end.
+	f.mu.Lock()
+	after := f.after
+	highest := max(after.SequenceNumber(), f.last.SequenceNumber())
+	if !f.closed {
+		highest = max(highest, f.schedule.LastAhead())
+	}
+	f.mu.Unlock()
+
+	record, applied, err := f.marker.read() // Without a ledger, it is empty.
+	if err != nil {
+		return Bounds{}, tenure.Permanent(err)
+	}
+
+	bounds, err := boundsOf(ctx, f.traits.bounded, f.partition.ID)
+	if err != nil {
+		return Bounds{}, err
+	}
+
+	// After a crash, a ledger is ahead of the checkpoint. It would omit new events with those numbers, even though the
+	// checkpoint lies within the stream.
+	if len(applied) > 0 && record.Generation == cmp.Or(bounds.Generation, after.Generation()) {
+		highest = max(highest, applied[len(applied)-1].To)
+	}
+
+	switch {
+	case bounds.isRecreatedSince(after):
+		return bounds, tenure.Permanent(errRecreated)
+	case !bounds.NeverTruncated && highest > bounds.Latest.SequenceNumber():
+		return bounds, &TruncatedError{Last: bounds.Latest.SequenceNumber()}
+	}
+	return bounds, nil
+}
+
+// checkPage compares the bounds with the position that a page was read after, before the page is used. To a reader that
+// asks for the events after a number, a truncated or recreated partition looks idle, and later like any other.
+func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
+	if f.traits.bounded == nil {
+		return nil
+	}
+
+	// If the partition was recreated and has grown past our position since the last read, these events are the new
+	// generation's. Labeled with the old one, they would be applied again when the partition restarts.
+	end := page.end()
+	mayBeMislabeled := !end.IsZero() && end.Generation() == "" && f.bounds.Generation != ""
+	isIdle := end.IsZero() || f.inGeneration(end) == f.after
+
+	switch {
+	case isIdle && len(page.Events) == 0:
+		before := f.after
+		if err := f.locate(ctx); err != nil || f.after == before {
+			return err
+		}
+		return errReopen
+	case mayBeMislabeled:
+		_, err := f.checkBounds(ctx)
+		return err
+	}
+	return nil
+}
+
+// boundsInterval is how often the bounds are checked even if no page arrives.
+const boundsInterval = 30 * time.Second
+
+// watchBounds stops a reader that is blocked, or that waits for a slow handler, if its partition is recreated or
+// truncated. The reader reports all other trouble itself.
+func (f *filler[T]) watchBounds(ctx context.Context, stop context.CancelCauseFunc) {
+	for retry.Sleep(ctx, boundsInterval) == nil {
+		err := protect(func() error {
+			_, err := f.checkBounds(ctx)
+			return err
+		})
+
+		if _, isTruncated := errors.AsType[*TruncatedError](err); isTruncated || errors.Is(err, errRecreated) {
+			stop(err)
+		}
+	}
 }
 
 // startWithoutCheckpoint resolves the stream's [Start].
@@ -98,16 +177,6 @@ func (f *filler[T]) startWithoutCheckpoint() error {
 
 	f.log.Info("starting without a checkpoint", zap.Stringer("start", at))
 	return f.moveTo(at, 0)
-}
-
-// startInNewGeneration starts at the first event of a partition that was recreated.
-func (f *filler[T]) startInNewGeneration() error {
-	if f.started {
-		return tenure.Permanent(errRecreated)
-	}
-
-	first := f.bounds.Earliest
-	return f.startAt(first, recreated, first.SequenceNumber()+1)
 }
 
 // moveTo continues at a position of the current generation that is not before f.after.
@@ -147,7 +216,7 @@ const (
 func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) error {
 	// A reader that has not connected yet may repeat a position without a generation, and the events then have one.
 	if at.Generation() != "" || f.traits.bounded != nil {
-		if err := f.checkReset(at); err != nil {
+		if err := f.checkOverlap(at); err != nil {
 			return err
 		}
 	}
@@ -204,39 +273,4 @@ func (f *filler[T]) inGeneration(at tenure.Position) tenure.Position {
 		return at
 	}
 	return at.WithGeneration(cmp.Or(at.Generation(), f.bounds.Generation))
-}
-
-// knownNumbers are the highest sequence numbers that are known to have existed, or -1.
-type knownNumbers struct {
-	read int64 // from the checkpoint and the buffer
-
-	// After a crash, a ledger is ahead of the checkpoint. It would omit new events with these numbers, even though the
-	// checkpoint lies within the stream.
-	recorded   int64
-	recordedIn string // the generation
-}
-
-// in returns the highest number that is known in a generation.
-func (k knownNumbers) in(generation string) int64 {
-	if generation != k.recordedIn {
-		return k.read
-	}
-	return max(k.read, k.recorded)
-}
-
-func (f *filler[T]) highestKnown() (knownNumbers, error) {
-	known := knownNumbers{read: -1, recorded: -1}
-
-	f.mu.Lock()
-	if !f.closed {
-		known.read = max(f.after.SequenceNumber(), f.last.SequenceNumber(), f.schedule.LastAhead())
-	}
-	f.mu.Unlock()
-
-	record, applied, err := f.marker.read() // Without a ledger, it is empty.
-	if len(applied) > 0 {
-		known.recorded = applied[len(applied)-1].To
-	}
-	known.recordedIn = record.Generation
-	return known, err
 }

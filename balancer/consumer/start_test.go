@@ -2,8 +2,10 @@ package consumer_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
@@ -194,6 +198,76 @@ func TestBounds_AreCheckedWhileIdle(t *testing.T) {
 	})
 }
 
+func TestBounds_AreCheckedBeforeAPageGetsItsGeneration(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 9)
+		w.start(s, w.each(nil), options{})
+		w.awaitHandled(10)
+		pass(1500 * time.Millisecond)
+
+		s.set("b", 0, 19) // The next poll finds events after 9.
+		pass(time.Minute)
+		require.Equal(t, append(upTo(10), upTo(20)...), w.handled())
+	})
+}
+
+// blocking is a topic whose readers return no empty pages.
+type blocking struct{ *topic }
+
+func (s blocking) Open(_ context.Context, _ *consumer.Partition, at tenure.Position) (consumer.Reader[int64], error) {
+	return reader(func(ctx context.Context, _ int) (page, error) {
+		for ; ctx.Err() == nil; pass(100 * time.Millisecond) {
+			if p, _ := s.fetch(ctx, "0", at); len(p.Events) > 0 {
+				at = p.Events[len(p.Events)-1].Position
+				return p, nil
+			}
+		}
+		return page{}, ctx.Err()
+	}), nil
+}
+
+func TestBounds_AreCheckedWhileAReaderBlocks(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 99)
+		w.start(blocking{s}, w.each(nil), options{})
+		w.awaitHandled(100)
+
+		s.set("b", 0, 39)
+		require.Less(t, w.awaitHandled(140), time.Minute)
+
+		s.set("b", 0, 9)
+		require.Contains(t, w.awaitPause(), "sequence number 9")
+	})
+}
+
+func TestBounds_AreCheckedWhileTheBufferIsFull(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, 99)
+		w.start(s, w.each(takes(20*time.Second)), options{ReadAhead: 10})
+		w.awaitHandled(10)
+
+		s.set("a", 0, 4)
+		w.awaitPause()
+		require.Less(t, len(w.handled()), 15)
+	})
+}
+
+// offsetTopic is a topic that claims to resume at offsets.
+type offsetTopic struct{ *topic }
+
+func (offsetTopic) ResumesAtOffsets() bool { return true }
+
+func TestBounds_DoNotOverruleAnOffset(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: tenure.At(0).WithOffset("1500")})
+		s := newTopic("a", 10, 19)
+		w.start(offsetTopic{s}, w.each(nil), options{})
+
+		w.awaitHandled(1)
+		require.Equal(t, at("a", 0).WithOffset("1500"), s.fetched()[0])
+	})
+}
+
 func TestBounds_ThatAreInvalidFailThePartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(newTopic("a", 10, 3), w.each(nil), options{})
@@ -268,7 +342,7 @@ func TestTruncation_IsReportedByTheStream(t *testing.T) {
 		"in Open": {open: func(context.Context, string, tenure.Position) (reader, error) {
 			return nil, &consumer.TruncatedError{Last: 3}
 		}},
-		"in Read":                 failsAfter(50, func() error { return &consumer.TruncatedError{Last: 3} }),
+		"in Read":                 failsAfter(20, func() error { return &consumer.TruncatedError{Last: 3} }),
 		"by a start that is back": pages(page{End: tenure.At(3)}, numbered(4)),
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
@@ -282,7 +356,7 @@ func TestTruncation_IsReportedByTheStream(t *testing.T) {
 }
 
 func TestTruncation_PausesBeforeASlowCallReturns(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(_ *testing.T, w *world) {
 		release := make(chan struct{})
 		defer close(release)
 
@@ -296,8 +370,35 @@ func TestTruncation_PausesBeforeASlowCallReturns(t *testing.T) {
 	})
 }
 
-func TestTruncation_PausesAgainAfterAMereResume(t *testing.T) {
+func TestTruncation_PausesBeforeADrainReleasesThePartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
+		var isSent atomic.Bool
+		delayPause := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
+			invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+		) error {
+			if strings.Contains(fmt.Sprint(request), "control/pause/0") {
+				isSent.Store(true)
+				pass(300 * time.Millisecond)
+			}
+			return invoke(ctx, method, request, response, conn, options...)
+		}
+		w.dial = append(w.dial, func(c *clientv3.Config) {
+			c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(delayPause))
+		})
+
+		s := newTopic("a", 0, 99)
+		p := w.start(s, w.each(nil), options{})
+		w.awaitHandled(100)
+
+		s.set("a", 0, 39)
+		w.await("the pause is on its way", isSent.Load)
+		require.NoError(t, p.stop())
+		w.awaitPause()
+	})
+}
+
+func TestTruncation_PausesAgainAfterAMereResume(t *testing.T) {
+	simulate(t, func(_ *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: at("a", 99)})
 		w.start(newTopic("a", 0, 39), w.each(nil), options{})
 		w.awaitPause()

@@ -177,6 +177,20 @@ func TestReset_AcrossAGenerationPauses(t *testing.T) {
 	}
 }
 
+func TestGeneration_GainedAfterACrashPauses(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t)
+	require.Empty(t, h.consumeUpTo(true, "", 9))
+	require.NoError(t, h.start("crashed").handle(10, 19)) // No checkpoint covers these.
+
+	require.Contains(t, h.consumeUpTo(true, "g", 39), "--to sequence:19")
+	h.requireEffects(20)
+
+	h.reset(tenure.At(19), "")
+	require.Empty(t, h.consumeUpTo(true, "g", 39))
+	h.requireEffects(40)
+}
+
 func TestReset_AfterARecreation(t *testing.T) {
 	t.Parallel()
 	h := newHistory(t)
@@ -188,6 +202,10 @@ func TestReset_AfterARecreation(t *testing.T) {
 	require.Equal(t, 60, h.effects())
 
 	h.reset(tenure.Earliest(), "")
-	require.Contains(t, h.consumeUpTo(true, "a", 49), "--reapply", "the position was chosen in b")
+	require.Contains(t, h.consumeUpTo(true, "a", 49), "--to earliest --reapply", "the position was chosen in b")
 	require.Equal(t, 60, h.effects())
+
+	h.reset(tenure.Earliest(), ledger.NewForget(-1).Encode())
+	require.Empty(t, h.consumeUpTo(true, "a", 49))
+	require.Equal(t, 110, h.effects())
 }

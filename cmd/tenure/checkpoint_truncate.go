@@ -74,7 +74,10 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 		lost := []seqset.Run{{From: last + 1, To: math.MaxInt64 - 1}}
 		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))
 	}
-	next.Ledger = ledger.NewForget(last).Encode()
+
+	request := ledger.NewForget(last)
+	request.Truncated = true
+	next.Ledger = request.Encode()
 
 	if err := s.rewrite(f, since, []tenure.Checkpoint{next}); err != nil {
 		return err
@@ -90,8 +93,10 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 func (f *rewriteFlags) requestForgetting(since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	for i, c := range wanted {
 		// If a truncation is followed by a reset before any owner has seen it, its numbers still belong to new events.
+		// An earlier --reapply is replaced, so that the operator can take it back.
 		pending := since.Checkpoints[c.PartitionID].Ledger
-		request, isPending := ledger.DecodeForget(pending)
+		request, _ := ledger.DecodeForget(pending)
+		isPending := request.Truncated
 		if isPending && !f.deletes {
 			wanted[i].Ledger = pending
 		}

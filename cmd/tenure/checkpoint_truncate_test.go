@@ -46,7 +46,8 @@ func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
 	require.EqualValues(t, 19, keeps)
 
 	c, keeps = change("truncate shop/orders 0 --after 50")
-	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Stream: "g", Ahead: ahead(seqset.Run{From: 45, To: 50})}, c)
+	survivors := ahead(seqset.Run{From: 45, To: 50})
+	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Stream: "g", Ahead: survivors}, c)
 	require.EqualValues(t, 50, keeps)
 
 	c, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to earliest")
@@ -59,6 +60,10 @@ func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
 
 	_, keeps = change("truncate shop/orders 0 --after 19", "reset shop/orders 0 --to sequence:7 --reapply")
 	require.EqualValues(t, 7, keeps)
+
+	change("reset shop/orders 0 --to earliest --reapply")
+	s.command("checkpoint", "reset", "shop/orders", "0", "--to", "sequence:20").require(t, exitOK)
+	require.NotContains(t, s.command("checkpoint", "export", "shop/orders").stdout, "forget", "--reapply is taken back")
 }
 
 func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {

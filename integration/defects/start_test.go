@@ -11,16 +11,16 @@ func starts() []Defect {
 
 	return []Defect{
 		{"Start: only the checkpoint is compared with the end of the stream, not the ledger", in("start.go",
-			`return max(k.read, k.recorded)`, `return k.read`,
+			`highest = max(highest, applied[len(applied)-1].To)`, ``,
 		), Finder{consumer, "TestTruncation_PausesThePartition"}},
-		{"Start: an idle poll does not check the bounds", in("read.go",
-			`if f.after == before && f.traits.bounded != nil {`, `if false {`,
+		{"Start: an idle poll does not check the bounds", in("start.go",
+			`case isIdle && len(page.Events) == 0:`, `case isIdle && false:`,
 		), Finder{consumer, "TestBounds_AreCheckedWhileIdle"}},
 		{"Start: a stream gets an offset that it has not declared", in("start.go",
 			`if isOffsetOnly(f.after) && !f.traits.resumesAtOffsets {`, `if false {`,
 		), Finder{consumer, "TestStart_RefusesAnOffsetThatTheStreamHasNotDeclared"}},
 		{"Start: resuming a partition gets around the check of its reset", in("rewind.go",
-			`if !hasMark || stored.Reset {`, `if !hasMark {`,
+			`(!hasMark || stored.Reset)`, `(!hasMark)`,
 		), Finder{recorder, "TestReset_AcrossAGenerationPauses"}},
 		{"Start: a former owner repeats a request to forget", []build.Edit{
 			edit(recorder, "forget.go", `err != nil || !isNew {`, `err != nil {`),

@@ -9,10 +9,10 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// PauseOwned pauses a partition on behalf of its owner, until an operator resumes it. It does nothing if the ownership
-// has changed: an operator may have dealt with the cause since.
+// PauseOwned pauses a partition on behalf of its owner, until an operator resumes it.
 //
-// Errors: the same as for [Store.MarkFailed].
+// Errors: [tenure.ErrOwnershipLost] if the ownership has changed, because an operator may have dealt with the cause
+// since; those of [Store.MarkFailed].
 func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control Control) error {
 	paused := []FailedOwnership{{Ownership: owned, Control: control}}
 	ctx, leave, err := s.Enter(ctx, s.validateFailed(paused))
@@ -21,9 +21,12 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 	}
 	defer leave()
 
-	_, err = s.putIfOwned(ctx, paused, func(o tenure.Ownership, control Control) clientv3.Op {
+	paused, err = s.putIfOwned(ctx, paused, func(o tenure.Ownership, control Control) clientv3.Op {
 		return clientv3.OpPut(s.Keys.Control(o.Group, string(Pause), o.PartitionID), string(record.Encode(control)))
 	})
+	if err == nil && len(paused) == 0 {
+		return tenure.ErrOwnershipLost
+	}
 	return err
 }
 
