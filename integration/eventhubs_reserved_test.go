@@ -206,7 +206,7 @@ func testStreamContract(t *testing.T, s *hubTest, hub *reservedHub) {
 		want = append(want, n)
 	}
 	require.NoError(t, balancertest.CheckStream(t.Context(), s.openStream(s.reserved, eventhubs.Options{}), "1", want,
-		func(event hubEvent) int64 { return event.SequenceNumber }))
+		func(event hubEvent) int64 { return event.SequenceNumber }, nil))
 }
 
 func testPeekAndReset(t *testing.T, s *hubTest, hub *reservedHub) {
