@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// outbox is the table as a stream. It must read from the primary, because a standby that lags looks like a restore.
+type outbox struct {
+	consumer.Stream[string]
+
+	pool *pgxpool.Pool
+}
+
+func newOutbox(pool *pgxpool.Pool) *outbox {
+	o := &outbox{pool: pool}
+	o.Stream = consumer.Poll(tenure.NewGroup("outbox", "deliveries"), o.partitions, 250*time.Millisecond, o.fetch)
+	return o
+}
+
+func (o *outbox) partitions(ctx context.Context) ([]string, error) {
+	rows, _ := o.pool.Query(ctx, `select partition from outbox_counters`) // CollectRows returns the error.
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+// fetch returns the next rows of a partition.
+func (o *outbox) fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[string], error) {
+	// If the tables are recreated and refilled between two calls, the rows after this number are not the next ones. The
+	// page is then empty, which makes the consumer check the bounds.
+	rows, _ := o.pool.Query(ctx, `
+		select number, customer::text, body from outbox join outbox_counters using (partition)
+		where partition = $1 and generation = $2 and number > $3
+		order by number limit 500`, partition, after.Generation(), after.SequenceNumber())
+
+	events, err := pgx.CollectRows(rows, scanEvent)
+	if err != nil || len(events) == 0 {
+		return consumer.Page[string]{}, err
+	}
+
+	// The numbers have no gaps, so any that are missing were deleted before they were read.
+	expired := events[0].Position.SequenceNumber() - after.SequenceNumber() - 1
+	return consumer.Page[string]{Events: events, Expired: expired}, nil
+}
+
+func scanEvent(row pgx.CollectableRow) (consumer.Event[string], error) {
+	var number int64
+	var customer, body string
+	err := row.Scan(&number, &customer, &body)
+	return consumer.Event[string]{Position: tenure.At(number), Key: customer, Value: body, Size: len(body)}, err
+}
+
+// Bounds implements [consumer.Bounded]. From it, the consumer learns the lag, and whether rows were deleted or the
+// tables were recreated or restored.
+func (o *outbox) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+	var generation string
+	var beforeFirst, last int64
+	err := o.pool.QueryRow(ctx, `
+		select generation, coalesce((select min(number) - 1 from outbox where partition = $1), last), last
+		from outbox_counters where partition = $1`, partition).Scan(&generation, &beforeFirst, &last)
+
+	return consumer.Bounds{Generation: generation, Earliest: tenure.At(beforeFirst), Latest: tenure.At(last)}, err
+}
+
+// HasDenseNumbers implements [consumer.Dense], so busy partitions are spread among the processes.
+func (*outbox) HasDenseNumbers() bool { return true }
