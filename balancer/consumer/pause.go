@@ -48,7 +48,8 @@ func (o *ownership[T]) pause(reason string, cause error) {
 
 	// A drain does not cancel the request, because the next owner might not see what this one has seen. It fails only if
 	// the ownership is lost, or if etcd refuses it. Then cause fails the partition like any other error.
-	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), groups.Control{Reason: reason}); err != nil {
+	control := groups.Control{Reason: reason, Failed: true}
+	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), control); err != nil {
 		loglimit.Off(o.log).Error("pausing the partition failed", zap.String("reason", reason), zap.Error(err))
 		return
 	}

@@ -82,3 +82,20 @@ func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {
 
 	s.command("checkpoint", "truncate", "orders/billing", "0", "--after", "7").require(t, exitFailure, "partition is owned")
 }
+
+func TestPause_ByAnOwnerIsAProblem(t *testing.T) {
+	t.Parallel()
+	s := see(t)
+	s.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":41}`)
+	s.put("/tenure/v1/local/shop/orders/control/pause/0", `{"reason":"the stream has gone back","failed":true}`)
+
+	require.Contains(t, s.command("partition", "list", "shop/orders").stdout, "FAILING, paused")
+	require.Contains(t, s.command("group", "show", "shop/orders", "-o", "json").stdout, `"failing": 1`)
+
+	shown := s.command("partition", "show", "shop/orders", "0").stdout
+	require.Contains(t, shown, "the stream has gone back")
+	require.NotContains(t, shown, "No event is lost")
+
+	r := s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "19")
+	require.Contains(t, r.stdout, "Next: tenure partition resume")
+}

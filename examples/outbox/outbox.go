@@ -31,12 +31,9 @@ func (o *outbox) partitions(ctx context.Context) ([]string, error) {
 
 // fetch returns the next rows of a partition.
 func (o *outbox) fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[string], error) {
-	// If the tables are recreated and refilled between two calls, the rows after this number are not the next ones. The
-	// page is then empty, which makes the consumer check the bounds.
 	rows, _ := o.pool.Query(ctx, `
-		select number, customer::text, body from outbox join outbox_counters using (partition)
-		where partition = $1 and generation = $2 and number > $3
-		order by number limit 500`, partition, after.Generation(), after.SequenceNumber())
+		select number, customer::text, body from outbox where partition = $1 and number > $2
+		order by number limit 500`, partition, after.SequenceNumber())
 
 	events, err := pgx.CollectRows(rows, scanEvent)
 	if err != nil || len(events) == 0 {

@@ -33,7 +33,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		gauge(to, "group_partitions_unowned", "Partitions without an owner that are neither paused nor finished.",
 			float64(sum.Unowned), of)
 		gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
-		gauge(to, "group_partitions_paused", "Partitions of the group that an operator has paused.", float64(sum.Paused), of)
+		gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
 		if sum.Finished+sum.Waiting > 0 {
 			gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished-sum.Failed), of)
 			gauge(to, "group_parts_failed", "Parts of the job that have failed permanently.", float64(sum.Failed), of)
