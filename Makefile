@@ -14,7 +14,7 @@ BUDGET ?= 60s
 
 # Separate modules, which keep their dependencies away from users of the libraries.
 NESTED := integration/compare integration/servers/etcd35 integration/servers/etcd36 integration/servers/kine \
-	integration/deploy integration/typecheck
+	integration/deploy integration/typecheck examples/kafka
 
 # $(call packages,REGEXP) lists the packages of this module with a test file that matches.
 packages = $(filter-out $(NESTED:%=./%/),$(addprefix ./,$(sort $(dir \
@@ -87,6 +87,10 @@ test-sdks: ## Test the Blob gateway and our stores with the SDKs for Java, Go, P
 	go test -tags sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
 	go test -tags integration,sdks -vet=off -count 1 -timeout 20m -parallel 4 ./integration/clients
 
+.PHONY: test-kafka
+test-kafka: ## Test examples/kafka on Apache Kafka, which Maven installs in bin/kafka (2 min); needs Java 17, Maven and Postgres
+	cd examples/kafka && go test -tags kafka -vet=off -count 1 -timeout 20m -parallel 4 ./...
+
 .PHONY: check
 check: lint vulnerabilities build-others ## Run the static checks
 
@@ -104,7 +108,7 @@ lint test-servers: export GOGC := 300
 lint: tools ## Check the format, and run golangci-lint, which includes go vet; other modules get only go vet
 	@files=$$(git ls-files '*.go') && unformatted=$$(gofmt -l $$files) || exit 1; \
 		if [ -n "$$unformatted" ]; then echo "gofmt is needed on:"; echo "$$unformatted"; exit 1; fi
-	@set -e; for module in $(NESTED); do echo "go vet in $$module"; (cd $$module && go vet -tags integration,sdks ./...); done
+	@set -e; for module in $(NESTED); do echo "go vet in $$module"; (cd $$module && go vet -tags integration,sdks,kafka ./...); done
 	$(GOLANGCI_LINT) run ./...
 
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
@@ -166,7 +170,7 @@ fuzz: ## Run each fuzz target for FUZZTIME (10s)
 ONLY ?=
 
 .PHONY: bench
-bench: ## Compare Tenure with its alternatives, and write docs/benchmarks.md (35 min on an otherwise idle machine)
+bench: ## Compare Tenure with its alternatives, and write docs/benchmarks.md (50 min on an otherwise idle machine); needs Postgres, Java 17 and Maven
 	cd integration/compare && TENURE_BENCH=full TENURE_BENCH_OUT=$(CURDIR)/docs \
 		go test -v -count 1 -timeout 2h -run '^TestBenchmarks$$/^($(ONLY))' .
 

@@ -3,7 +3,7 @@ updates:
   # After an update of the root module, the others may need "go mod tidy".
   # The modules in integration/servers pin old servers on purpose.
   - package-ecosystem: gomod
-    directories: [/, /integration/compare, /integration/deploy, /integration/typecheck]
+    directories: [/, /examples/kafka, /integration/compare, /integration/deploy, /integration/typecheck]
     schedule:
       interval: weekly
     groups:

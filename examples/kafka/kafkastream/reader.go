@@ -1,0 +1,89 @@
+package kafkastream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+type page = consumer.Page[*kgo.Record]
+
+// Open starts reading a partition after a position, which the consumer has checked against [Stream.Bounds].
+func (s *Stream) Open(
+	_ context.Context, p *consumer.Partition, after tenure.Position,
+) (consumer.Reader[*kgo.Record], error) {
+	number, err := parsePartition(p.ID)
+	if err != nil {
+		return nil, err
+	}
+
+	// With the leader epoch of the last record, the client asks the broker whether that record is still in the log.
+	next := kgo.NewOffset().At(after.SequenceNumber() + 1)
+	if epoch, err := strconv.ParseInt(after.Offset(), 10, 32); err == nil {
+		next = next.WithEpoch(int32(epoch))
+	}
+
+	client, err := kgo.NewClient(append(slices.Clone(s.options),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: {number: next}}),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // The consumer decides what follows an offset that is out of range.
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.KeepControlRecords(),
+	)...)
+	if err != nil {
+		return nil, err
+	}
+	return &reader{client: client, generation: after.Generation()}, nil
+}
+
+type reader struct {
+	client     *kgo.Client
+	generation string
+}
+
+func (r *reader) Read(ctx context.Context, limit int) (page, error) {
+	fetches := r.client.PollRecords(ctx, limit)
+	if lost, ok := errors.AsType[*kgo.ErrDataLoss](fetches.Err()); ok {
+		return page{}, &consumer.TruncatedError{Last: lost.ResetTo - 1}
+	}
+	if err := fetches.Err(); err != nil {
+		return page{}, err
+	}
+
+	// The client looks the topic up by name, so it would not notice if it was recreated just after Bounds.
+	for _, fetch := range fetches {
+		if generation(fetch.Topics[0].TopicID) != r.generation {
+			return page{}, kerr.InconsistentTopicID
+		}
+	}
+
+	var p page
+	for record := range fetches.RecordsAll() {
+		p.End = tenure.At(record.Offset).WithOffset(fmt.Sprint(record.LeaderEpoch))
+
+		// The marker that ends a transaction is not an event. The page still ends after it, or the lag would stay at 1.
+		if record.Attrs.IsControl() {
+			continue
+		}
+
+		p.Events = append(p.Events, Event{
+			Value:    record,
+			Position: p.End,
+			Key:      string(record.Key),
+			Size:     len(record.Key) + len(record.Value),
+		})
+	}
+	return p, nil
+}
+
+func (r *reader) Close() error {
+	r.client.Close()
+	return nil
+}

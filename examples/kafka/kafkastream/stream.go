@@ -1,0 +1,134 @@
+// Package kafkastream reads a Kafka topic as a [consumer.Stream]. It is an example to copy, not a supported package.
+//
+// A position's sequence number is Kafka's offset, its offset is the record's leader epoch, and its generation is the
+// topic's ID. The stream is [consumer.Bounded], so the consumer decides where each reader starts.
+//
+// Leader epochs reveal a truncated log even after it has grown back. They cannot if they are reused too: if a whole
+// cluster is restored, and the partition has changed its leader since the backup, truncate the checkpoints by hand.
+package kafkastream
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// Event is a record of the topic.
+type Event = consumer.Event[*kgo.Record]
+
+// Stream is a topic, as one consumer group reads it.
+type Stream struct {
+	topic   string
+	group   string
+	options []kgo.Opt
+	client  *kgo.Client // for metadata and offsets. Each reader has its own client.
+}
+
+// New returns the stream of a topic. options say how to reach the brokers.
+func New(topic, group string, options ...kgo.Opt) (*Stream, error) {
+	client, err := kgo.NewClient(options...)
+	if err != nil {
+		return nil, err
+	}
+	return &Stream{topic: topic, group: group, options: options, client: client}, nil
+}
+
+// Close closes the stream's connections.
+func (s *Stream) Close() { s.client.Close() }
+
+// Group names the checkpoints after the topic and the group.
+func (s *Stream) Group() tenure.Group { return tenure.NewGroup(s.topic, s.group) }
+
+// Partitions lists the topic's partitions.
+func (s *Stream) Partitions(ctx context.Context) ([]string, error) {
+	topic, err := s.describe(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var ids []string
+	for _, p := range topic.Partitions {
+		ids = append(ids, fmt.Sprint(p.Partition))
+	}
+	return ids, nil
+}
+
+// Bounds reports what a partition holds, up to its first open transaction.
+func (s *Stream) Bounds(ctx context.Context, partition string) (consumer.Bounds, error) {
+	// The ID comes first. If the topic were recreated between the requests, the other order would start the new topic
+	// at an offset of the old one.
+	topic, err := s.describe(ctx)
+	if err != nil {
+		return consumer.Bounds{}, err
+	}
+
+	const earliest, latest = -2, -1 // Kafka's special timestamps
+	start, err := s.listOffset(ctx, partition, earliest)
+	if err != nil {
+		return consumer.Bounds{}, err
+	}
+	end, err := s.listOffset(ctx, partition, latest)
+	if err != nil {
+		return consumer.Bounds{}, err
+	}
+
+	// Kafka names the next record to read, and Tenure the last one that was read.
+	return consumer.Bounds{
+		Generation: generation(topic.TopicID),
+		Earliest:   tenure.At(start - 1),
+		Latest:     tenure.At(end - 1),
+	}, nil
+}
+
+// describe asks a broker about the topic. Package kadm would answer from a cache, with the ID of a deleted topic.
+func (s *Stream) describe(ctx context.Context) (kmsg.MetadataResponseTopic, error) {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &s.topic}}
+
+	response, err := request.RequestWith(ctx, s.client)
+	if err != nil {
+		return kmsg.MetadataResponseTopic{}, err
+	}
+	topic := response.Topics[0]
+	return topic, kerr.ErrorForCode(topic.ErrorCode)
+}
+
+// listOffset asks a partition's leader for the offset at a timestamp.
+func (s *Stream) listOffset(ctx context.Context, partition string, timestamp int64) (int64, error) {
+	number, err := parsePartition(partition)
+	if err != nil {
+		return 0, err
+	}
+
+	wanted := kmsg.NewListOffsetsRequestTopicPartition()
+	wanted.Partition = number
+	wanted.Timestamp = timestamp
+
+	request := kmsg.NewPtrListOffsetsRequest()
+	request.IsolationLevel = 1 // read committed
+	request.Topics = []kmsg.ListOffsetsRequestTopic{
+		{Topic: s.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{wanted}},
+	}
+
+	response, err := request.RequestWith(ctx, s.client)
+	if err != nil {
+		return 0, err
+	}
+	found := response.Topics[0].Partitions[0]
+	return found.Offset, kerr.ErrorForCode(found.ErrorCode)
+}
+
+func parsePartition(id string) (int32, error) {
+	number, err := strconv.ParseInt(id, 10, 32)
+	return int32(number), err
+}
+
+func generation(topicID [16]byte) string { return hex.EncodeToString(topicID[:]) }

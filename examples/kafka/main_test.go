@@ -1,0 +1,299 @@
+//go:build kafka && unix
+
+package main
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/tenure-go/tenure/balancer/balancertest"
+	"github.com/tenure-go/tenure/examples/kafka/kafkastream"
+	"github.com/tenure-go/tenure/internal/testkit/kafkatest"
+)
+
+// These plays do not disturb the broker, so they share one.
+func TestExample(t *testing.T) {
+	t.Parallel()
+	broker := kafkatest.Start(t, "log.cleaner.backoff.ms=500")
+
+	for name, run := range map[string]func(*testing.T, *kafkatest.Broker){
+		"CheckStream":           playCheckStream,
+		"JoinAndDeploy":         playJoinAndDeploy,
+		"Kill":                  playKill,
+		"AddedPartitions":       playAddedPartitions,
+		"Compaction":            playCompaction,
+		"AbortedTransactions":   playAbortedTransactions,
+		"RecreatedWhileRunning": playRecreatedWhileRunning,
+		"RecreatedWhileStopped": playRecreatedWhileStopped,
+		"ResetToOffset":         playResetToOffset,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			run(t, broker)
+		})
+	}
+}
+
+// The partition has lost its first records, has an aborted transaction, and ends with a transaction's marker.
+func playCheckStream(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	p.produce(10)
+	client := p.client(kgo.TransactionalID(p.topic))
+	p.transact(client, 10, kgo.TryAbort)
+	p.transact(client, 10, kgo.TryCommit)
+
+	var firstKept kadm.Offsets
+	firstKept.AddOffset(p.topic, 0, 5, -1)
+	deleted, err := p.admin().DeleteRecords(t.Context(), firstKept)
+	require.NoError(t, err)
+	require.NoError(t, deleted.Error())
+
+	stream, err := kafkastream.New(p.topic, "check", kgo.SeedBrokers(broker.Addr()))
+	require.NoError(t, err)
+	defer stream.Close()
+
+	want := []string{"6", "7", "8", "9", "10", "21", "22", "23", "24", "25", "26", "27", "28", "29", "30"}
+	value := func(r *kgo.Record) string { return string(r.Value) }
+	require.NoError(t, balancertest.CheckStream(t.Context(), stream, "0", want, value))
+}
+
+func playJoinAndDeploy(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 4)
+	settle := func(owners ...string) {
+		p.awaitOwners(owners...)
+		p.awaitProgress()
+	}
+
+	p.whileProducing(func() {
+		a := p.start("a")
+		settle("a")
+
+		b := p.start("b")
+		settle("a", "b")
+
+		p.start("new-a")
+		p.stop(a)
+		settle("new-a", "b")
+
+		p.start("new-b")
+		p.stop(b)
+		settle("new-a", "new-b")
+	})
+	p.requireExactlyOnce()
+}
+
+func playKill(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 4)
+
+	p.whileProducing(func() {
+		a := p.start("a")
+		p.start("b")
+		p.awaitOwners("a", "b")
+		p.awaitProgress()
+
+		a.Kill()
+		p.awaitOwners("b")
+	})
+	p.requireExactlyOnce()
+}
+
+func playAddedPartitions(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 2)
+	p.produce(40)
+	p.start("a")
+	p.requireExactlyOnce()
+
+	p.partitions = 4
+	added, err := p.admin().UpdatePartitions(t.Context(), p.partitions, p.topic)
+	require.NoError(t, err)
+	require.NoError(t, added.Error())
+
+	p.produce(40)
+	p.requireExactlyOnce()
+}
+
+// While the fleet is stopped, compaction removes the records on both sides of the checkpoint.
+func playCompaction(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1, "cleanup.policy=compact", "segment.ms=100", "min.cleanable.dirty.ratio=0")
+	a := p.start("a")
+	p.produce(keysPerPartition)
+	p.requireExactlyOnce()
+	p.stop(a)
+
+	// Only the last record of each key survives.
+	client := p.client()
+	p.send(client, p.records(200))
+	p.produce(keysPerPartition)
+
+	// Kafka compacts a segment only after a record has started the next one.
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		filler := p.records(1)
+		filler[0].Key = fmt.Appendf(nil, "filler %s", filler[0].Value)
+		p.send(client, filler)
+		p.expect(filler)
+
+		reader := p.client(kgo.ConsumeTopics(p.topic))
+		defer reader.Close()
+		first := reader.PollRecords(t.Context(), 1).Records()
+		require.Len(c, first, 1)
+		require.EqualValues(c, keysPerPartition+200, first[0].Offset)
+	}, patience, 4*poll)
+
+	p.start("a")
+	p.requireExactlyOnce()
+}
+
+func playAbortedTransactions(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 2)
+	p.start("a")
+	p.awaitOwners("a")
+
+	client := p.client(kgo.TransactionalID(p.topic))
+	for range 3 {
+		p.transact(client, 20, kgo.TryCommit)
+		p.transact(client, 20, kgo.TryAbort)
+	}
+
+	// The checkpoints pass the last aborted records and their marker, so no lag remains.
+	p.awaitPartitions(func(c *assert.CollectT, all []partition) {
+		for _, partition := range all {
+			assert.EqualValues(c, 6*(20+1)-1, partition.Checkpoint.SequenceNumber)
+		}
+	})
+	p.requireExactlyOnce()
+}
+
+// The new topic is longer than the old one, so only its ID tells them apart.
+func playRecreatedWhileRunning(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 2)
+	p.produce(40)
+	p.start("a")
+	p.requireExactlyOnce()
+
+	p.recreateTopic()
+	p.produce(100)
+	p.requireExactlyOnce()
+}
+
+func playRecreatedWhileStopped(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 2)
+	p.produce(40)
+	a := p.start("a")
+	p.requireExactlyOnce()
+	p.stop(a)
+
+	p.recreateTopic()
+	p.produce(100)
+	p.start("a")
+	p.requireExactlyOnce()
+}
+
+// An operator who knows Kafka types "offset:10", but Kafka's offsets are this stream's sequence numbers.
+func playResetToOffset(t *testing.T, broker *kafkatest.Broker) {
+	p := newPlay(t, broker, 1)
+	p.produce(40)
+	p.start("a")
+	p.requireExactlyOnce()
+
+	p.operate("checkpoint reset", "0", "--force", "--to", "offset:10")
+	p.awaitPartitions(func(c *assert.CollectT, all []partition) {
+		assert.Contains(c, all[0].Condition.Error, "sequence")
+	})
+
+	p.operate("checkpoint reset", "0", "--force", "--to", "sequence:10")
+	p.produce(40)
+	p.requireExactlyOnce()
+}
+
+func TestExample_WaitsForBroker(t *testing.T) {
+	t.Parallel()
+	broker := kafkatest.Start(t)
+	p := newPlay(t, broker, 6)
+	p.produce(40)
+	p.start("a")
+	b := p.start("b")
+	p.awaitOwners("a", "b")
+	p.requireExactlyOnce()
+	before := p.awaitOwners("a", "b")
+
+	// This process cannot list the partitions. It waits, and the others keep their claims.
+	broker.Stop(t)
+	c := p.start("c")
+	p.awaitLog("c")
+	p.requireSameClaims(before)
+
+	// It is frozen during the restart, because its join would rightly move partitions.
+	require.NoError(t, c.Signal(syscall.SIGSTOP))
+	broker.Restart(t)
+	p.produce(40)
+	p.requireExactlyOnce()
+	p.requireSameClaims(before)
+
+	require.NoError(t, c.Signal(syscall.SIGCONT))
+	p.awaitOwners("a", "b", "c")
+	p.stop(b)
+	p.produce(40)
+	p.requireExactlyOnce()
+}
+
+// The broker goes back to a snapshot with 40 records in each partition, after 100 were applied.
+func TestExample_PausesAfterRestore(t *testing.T) {
+	t.Parallel()
+	const survivors, lost = 40, 60
+
+	for name, test := range map[string]struct {
+		isStopped bool
+		added     int // after the restore
+	}{
+		"Running":          {added: 20},
+		"StoppedShorter":   {isStopped: true, added: 20},
+		"StoppedOvertaken": {isStopped: true, added: 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			broker := kafkatest.Start(t)
+			p := newPlay(t, broker, 2)
+			p.produce(survivors)
+			snapshot := broker.Snapshot(t)
+
+			p.produce(lost)
+			a := p.start("a")
+			p.requireExactlyOnce()
+			before := p.applied(t)
+			if test.isStopped {
+				p.stop(a)
+			}
+
+			broker.Restore(t, snapshot)
+			broker.Restart(t)
+			p.produce(test.added)
+			if test.isStopped {
+				p.start("a")
+			}
+
+			paused := p.awaitPartitions(func(c *assert.CollectT, all []partition) {
+				for _, partition := range all {
+					require.Equal(c, "paused", partition.Condition.State)
+					require.Contains(c, fmt.Sprint(partition.Controls), "tenure checkpoint truncate")
+				}
+			})
+			t.Log(paused)
+
+			// The pause outlasts the log's growth beyond the checkpoint.
+			p.produce(100)
+			require.Equal(t, before, p.applied(t))
+
+			for _, partition := range paused {
+				p.operate("checkpoint truncate", partition.ID, "--after", fmt.Sprint(survivors-1))
+				p.operate("partition resume", partition.ID)
+			}
+			p.requireExactlyOnce()
+		})
+	}
+}
