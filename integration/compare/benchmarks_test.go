@@ -30,6 +30,13 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "the Processor has stopped:", runBlobProcessor(group))
 		os.Exit(1)
 	}
+	if spec := os.Getenv(kafkaMemberEnv); spec != "" {
+		if err := runKafkaMember(spec); err != nil {
+			fmt.Fprintln(os.Stderr, "the member stopped:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	os.Exit(etcdtest.Run(m,
 		// azeventhubs/v2 v2.0.2 does not stop its token renewals.
 		goleak.IgnoreTopFunction("github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2/internal."+
@@ -51,6 +58,7 @@ var cases = []benchmarkCase{
 	{"workers", benchWorkers},
 	{"crashes", benchCrashes},
 	{"gateway", benchGateway},
+	{"kafka", benchKafka},
 	{"reading", benchReading},
 	{"concurrency", benchConcurrency},
 	{"exactly-once", benchExactlyOnce},

@@ -75,7 +75,24 @@ func (r results) render() (string, error) {
 		return f.cells(unit), nil
 	}
 
-	layout, err := template.New(pageTemplate).Funcs(template.FuncMap{"cells": cells}).ParseFiles(pageTemplate)
+	// across returns the cells of a count with several baselines: Tenure's, and then one for each baseline.
+	across := func(caseName, name string, baselines ...string) (string, error) {
+		row := make([]string, 1+len(baselines))
+		for i, baseline := range baselines {
+			all, err := cells(caseName, name+", "+baseline, "")
+			if err != nil {
+				return "", err
+			}
+
+			split := strings.Split(all, " | ")
+			row[0] = split[0]
+			row[1+i] = split[1]
+		}
+		return strings.Join(row, " | "), nil
+	}
+
+	functions := template.FuncMap{"cells": cells, "across": across}
+	layout, err := template.New(pageTemplate).Funcs(functions).ParseFiles(pageTemplate)
 	if err != nil {
 		return "", err
 	}
