@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"crypto/rand"
 	"database/sql"
 	"encoding/json"
 	"fmt"
@@ -42,13 +43,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-
-	status := etcdtest.Run(m)
-	if err := pgtest.CloseShared(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		status = 1
-	}
-	os.Exit(status)
+	etcdtest.Main(m)
 }
 
 // buildTenure returns the path of the tenure command.
@@ -78,16 +73,16 @@ type play struct {
 // newPlay creates a topic. Each setting is a pair such as "cleanup.policy=compact".
 func newPlay(t *testing.T, broker *kafkatest.Broker, partitions int, settings ...string) *play {
 	t.Helper()
-	postgres := pgtest.Shared(t)
-	database, err := postgres.NewDatabase()
+	postgres, err := pgtest.New()
 	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, postgres.Close()) })
 
 	p := &play{
 		t:          t,
 		broker:     broker,
-		topic:      "orders-" + database,
+		topic:      "orders-" + rand.Text()[:8],
 		partitions: partitions,
-		db:         pgtest.Open(t, postgres.URL(database)),
+		db:         pgtest.Open(t, postgres.URL("postgres")),
 		want:       make(map[string][]string),
 	}
 	p.env = append(os.Environ(),
@@ -95,7 +90,7 @@ func newPlay(t *testing.T, broker *kafkatest.Broker, partitions int, settings ..
 		"TENURE_PREFIX=/"+p.topic,
 		"KAFKA_BROKERS="+broker.Addr(),
 		"KAFKA_TOPIC="+p.topic,
-		"DATABASE_URL="+postgres.URL(database))
+		"DATABASE_URL="+postgres.URL("postgres"))
 
 	_, err = p.db.Exec(orders)
 	require.NoError(t, err)

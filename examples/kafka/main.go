@@ -6,7 +6,7 @@
 //	go run -C examples/kafka .
 //
 // Tenure takes the place of Kafka's consumer group, so no offsets are committed to the brokers. To see the owners and
-// the lag:
+// the checkpoints:
 //
 //	tenure partition list orders/billing
 //

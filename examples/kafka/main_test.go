@@ -3,6 +3,8 @@
 package main
 
 import (
+	"context"
+	"crypto/rand"
 	"fmt"
 	"syscall"
 	"testing"
@@ -48,6 +50,13 @@ func playCheckStream(t *testing.T, broker *kafkatest.Broker) {
 	p.transact(client, 10, kgo.TryAbort)
 	p.transact(client, 10, kgo.TryCommit)
 
+	// Kafka writes the marker after it has confirmed the commit.
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		ends, err := p.admin().ListCommittedOffsets(t.Context(), p.topic)
+		require.NoError(c, err)
+		require.EqualValues(c, 10+2*(10+1), ends[p.topic][0].Offset)
+	}, patience, poll)
+
 	var firstKept kadm.Offsets
 	firstKept.AddOffset(p.topic, 0, 5, -1)
 	deleted, err := p.admin().DeleteRecords(t.Context(), firstKept)
@@ -60,7 +69,19 @@ func playCheckStream(t *testing.T, broker *kafkatest.Broker) {
 
 	want := []string{"6", "7", "8", "9", "10", "21", "22", "23", "24", "25", "26", "27", "28", "29", "30"}
 	value := func(r *kgo.Record) string { return string(r.Value) }
-	require.NoError(t, balancertest.CheckStream(t.Context(), stream, "0", want, value))
+	begin := func(ctx context.Context) (string, func() error, error) {
+		writer := p.client(kgo.TransactionalID(rand.Text()))
+		if err := writer.BeginTransaction(); err != nil {
+			return "", nil, err
+		}
+
+		record := &kgo.Record{Value: []byte(rand.Text())}
+		commit := func() error { return writer.EndTransaction(ctx, kgo.TryCommit) }
+		return value(record), commit, writer.ProduceSync(ctx, record).FirstErr()
+	}
+
+	options := &balancertest.StreamOptions[string]{Begin: begin}
+	require.NoError(t, balancertest.CheckStream(t.Context(), stream, "0", want, value, options))
 }
 
 func playJoinAndDeploy(t *testing.T, broker *kafkatest.Broker) {
@@ -249,11 +270,13 @@ func TestExample_PausesAfterRestore(t *testing.T) {
 
 	for name, test := range map[string]struct {
 		isStopped bool
+		restarts  int // between the snapshot and the lost records. Each raises the leader epoch.
 		added     int // after the restore
 	}{
 		"Running":          {added: 20},
 		"StoppedShorter":   {isStopped: true, added: 20},
 		"StoppedOvertaken": {isStopped: true, added: 100},
+		"UnknownEpoch":     {isStopped: true, added: 100, restarts: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -262,6 +285,10 @@ func TestExample_PausesAfterRestore(t *testing.T) {
 			p.produce(survivors)
 			snapshot := broker.Snapshot(t)
 
+			for range test.restarts {
+				broker.Stop(t)
+				broker.Restart(t)
+			}
 			p.produce(lost)
 			a := p.start("a")
 			p.requireExactlyOnce()
@@ -283,7 +310,6 @@ func TestExample_PausesAfterRestore(t *testing.T) {
 					require.Contains(c, fmt.Sprint(partition.Controls), "tenure checkpoint truncate")
 				}
 			})
-			t.Log(paused)
 
 			// The pause outlasts the log's growth beyond the checkpoint.
 			p.produce(100)

@@ -26,10 +26,7 @@ func (s *Stream) Open(
 	}
 
 	// With the leader epoch of the last record, the client asks the broker whether that record is still in the log.
-	next := kgo.NewOffset().At(after.SequenceNumber() + 1)
-	if epoch, err := strconv.ParseInt(after.Offset(), 10, 32); err == nil {
-		next = next.WithEpoch(int32(epoch))
-	}
+	next := kgo.NewOffset().At(after.SequenceNumber() + 1).WithEpoch(epochOf(after))
 
 	client, err := kgo.NewClient(append(slices.Clone(s.options),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: {number: next}}),
@@ -40,12 +37,21 @@ func (s *Stream) Open(
 	if err != nil {
 		return nil, err
 	}
-	return &reader{client: client, generation: after.Generation()}, nil
+	return &reader{client: client, after: after}, nil
+}
+
+// epochOf returns the leader epoch of a position, or -1 if it has none, as after a reset.
+func epochOf(at tenure.Position) int32 {
+	epoch, err := strconv.ParseInt(at.Offset(), 10, 32)
+	if err != nil {
+		return -1
+	}
+	return int32(epoch)
 }
 
 type reader struct {
-	client     *kgo.Client
-	generation string
+	client *kgo.Client
+	after  tenure.Position // where it was opened
 }
 
 func (r *reader) Read(ctx context.Context, limit int) (page, error) {
@@ -59,13 +65,19 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 
 	// The client looks the topic up by name, so it would not notice if it was recreated just after Bounds.
 	for _, fetch := range fetches {
-		if generation(fetch.Topics[0].TopicID) != r.generation {
+		if generation(fetch.Topics[0].TopicID) != r.after.Generation() {
 			return page{}, kerr.InconsistentTopicID
 		}
 	}
 
 	var p page
 	for record := range fetches.RecordsAll() {
+		// A broker that was restored from an old backup does not know our epoch, and the client then reads on. But
+		// epochs never decrease within a log.
+		if record.LeaderEpoch < epochOf(r.after) {
+			return page{}, &consumer.TruncatedError{Last: r.after.SequenceNumber() - 1}
+		}
+
 		p.End = tenure.At(record.Offset).WithOffset(fmt.Sprint(record.LeaderEpoch))
 
 		// The marker that ends a transaction is not an event. The page still ends after it, or the lag would stay at 1.

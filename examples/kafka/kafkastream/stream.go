@@ -3,8 +3,9 @@
 // A position's sequence number is Kafka's offset, its offset is the record's leader epoch, and its generation is the
 // topic's ID. The stream is [consumer.Bounded], so the consumer decides where each reader starts.
 //
-// Leader epochs reveal a truncated log even after it has grown back. They cannot if they are reused too: if a whole
-// cluster is restored, and the partition has changed its leader since the backup, truncate the checkpoints by hand.
+// Leader epochs reveal a truncated log even after it has grown back. But a restore of the whole cluster can reuse the
+// epochs too, if a broker was restarted since the backup. After such a restore, keep the producers stopped until
+// the consumers have started, and have seen that the log is shorter.
 package kafkastream
 
 import (
