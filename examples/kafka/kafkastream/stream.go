@@ -33,7 +33,7 @@ type Stream struct {
 	client  *kgo.Client // for metadata and offsets. Each reader has its own client.
 }
 
-// New returns the stream of a topic. options say how to reach the brokers.
+// New returns the stream of a topic. options configure the connections to the brokers.
 func New(topic, group string, options ...kgo.Opt) (*Stream, error) {
 	client, err := kgo.NewClient(options...)
 	if err != nil {
