@@ -40,7 +40,7 @@ func benchKafka(t *testing.T, m mode) figures {
 	}
 	fleets.settle(t)
 
-	for range m.rounds() {
+	for range m.longRounds() {
 		fleets.measure("rest", func() { fleets.awaitRecords(t, 25) })
 		fleets.measure("join", func() {
 			fleets.add(t)
