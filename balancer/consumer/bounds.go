@@ -59,12 +59,13 @@ type Bounds struct {
 // can tell later, as Kafka can from leader epochs, returns this error from Open or Read. In both cases the consumer
 // pauses the partition until an operator has run "tenure checkpoint truncate" and "tenure partition resume".
 type TruncatedError struct {
-	// Last is the sequence number of the last event that has survived, or -1 if none has.
+	// Last is the highest sequence number that may have survived, or -1 if none has. It is shown to the operator as an
+	// upper bound.
 	Last int64
 }
 
 func (e *TruncatedError) Error() string {
-	return fmt.Sprintf("the stream has lost the events after sequence number %d, and reuses their numbers", e.Last)
+	return fmt.Sprintf("the stream has gone back to sequence number %d or earlier", e.Last)
 }
 
 // OffsetResumer is a [Stream] that can resume at a position that has an offset and no sequence number. Other streams
