@@ -117,7 +117,8 @@ func (h *history) consumeUpTo(isBounded bool, generation string, last int64) (re
 	}
 
 	p := h.start("a")
-	options := consumer.Options{Options: balancer.Options{Logger: zap.NewNop(), CheckpointInterval: 100 * time.Millisecond}}
+	options := consumer.Options{Options: balancer.Options{Logger: zap.NewNop()}}
+	options.CheckpointInterval = 100 * time.Millisecond
 	_, stop := h.run(h.etcd, stream, p.db.events("effects", 100, p.apply), options)
 	defer stop()
 

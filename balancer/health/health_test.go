@@ -103,7 +103,7 @@ func TestAProcessIsReadyIfAllItsMembersAre(t *testing.T) {
 		return consumer.Page[int]{Events: []consumer.Event[int]{{ID: "first"}}, End: tenure.AtOffset("end")}, nil
 	}
 	orders, err := consumer.New(p.etcd,
-		consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
+		consumer.PollCursor(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
 		consumer.Each(func(context.Context, consumer.Event[int]) error {
 			select {
 			case <-repaired:

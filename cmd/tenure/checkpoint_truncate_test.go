@@ -80,7 +80,8 @@ func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {
 		s.command(strings.Fields("checkpoint "+args)...).require(t, exitUsage, words)
 	}
 
-	s.command("checkpoint", "truncate", "orders/billing", "0", "--after", "7").require(t, exitFailure, "partition is owned")
+	s.command("checkpoint", "truncate", "orders/billing", "0", "--after", "7").
+		require(t, exitFailure, "partition is owned")
 }
 
 func TestPause_ByAnOwnerIsAProblem(t *testing.T) {

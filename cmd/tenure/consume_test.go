@@ -53,7 +53,8 @@ func TestFlagsThatDoNotGoTogether(t *testing.T) {
 		},
 		"a folder alone": {
 			[]string{"--source", dir, "--group", "orders/billing"},
-			`--source must be eventhubs or files:DIR, not "` + dir + `"`,
+			`--source must be eventhubs or files:DIR, not "` + dir + `"` +
+				"\n  The command cannot read other streams. Use their own tools.",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -76,7 +76,7 @@ var runners = map[string]func(*clientv3.Client, tenure.Group, func(), balancer.O
 			next := after.Offset() + "+"
 			return consumer.Page[int]{Events: []consumer.Event[int]{{ID: next}}, End: tenure.AtOffset(next)}, nil
 		}
-		return consumer.New(etcd, consumer.Poll(g, balancer.Fixed("0"), time.Minute, fetch),
+		return consumer.New(etcd, consumer.PollCursor(g, balancer.Fixed("0"), time.Minute, fetch),
 			consumer.Each(func(context.Context, consumer.Event[int]) error {
 				handle()
 				return nil
