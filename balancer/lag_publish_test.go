@@ -12,6 +12,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/retry"
 )
 
 // withLag makes Lag return the current value of lag. While that is negative, Lag hangs.
@@ -82,5 +83,19 @@ func TestPublishLags_FigureEndsWithItsOwnership(t *testing.T) {
 			moved.Ownerships[id] = o
 		}
 		require.Len(t, moved.Lags(), 1)
+	})
+}
+
+func TestPublishLags_CoversAllPartitionsIfLagIsSlow(t *testing.T) {
+	simulate(t, 40, func(t *testing.T, f *fleet) {
+		// Eight calls at a time take 35 s for all partitions.
+		f.start("a", idleHandler, func(o *Options) {
+			o.Lag = func(ctx context.Context, _ string, _ tenure.Position) (int64, error) {
+				return 5, retry.Sleep(ctx, 7*time.Second)
+			}
+		})
+
+		<-time.After(5 * time.Minute)
+		require.Len(t, f.mirror.Snapshot().Lags(), 40)
 	})
 }
