@@ -140,7 +140,12 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 		}
 		return errReopen
 	case mayBeMislabeled:
-		_, err := f.checkBounds(ctx)
+		// After StartInOpen there is no position yet whose generation checkBounds could compare. The page may be from
+		// either generation, so we read the new one from its start. If Open chose again, it might skip these events.
+		bounds, err := f.checkBounds(ctx)
+		if err == nil && f.after.IsZero() && bounds.Generation != f.bounds.Generation {
+			return cmp.Or(f.moveTo(bounds.Earliest, 0), errReopen)
+		}
 		return err
 	}
 	return nil

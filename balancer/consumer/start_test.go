@@ -240,6 +240,20 @@ func TestBounds_AreCheckedWhileAReaderBlocks(t *testing.T) {
 	})
 }
 
+func TestBounds_LabelTheFirstPageAfterAStartInOpen(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		s := newTopic("a", 0, -1)
+		s.start = consumer.StartInOpen
+		w.start(blocking{s}, w.each(nil), options{})
+		w.await("it fetches", func() bool { return len(s.fetched()) > 0 })
+
+		s.set("b", 0, 9)
+		pass(2 * time.Minute)
+		require.Equal(t, upTo(10), w.handled())
+		require.Equal(t, "b", w.checkpoint().Stream)
+	})
+}
+
 func TestBounds_AreCheckedWhileTheBufferIsFull(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 99)
