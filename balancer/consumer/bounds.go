@@ -132,6 +132,11 @@ func lagFromBounds(stream Bounded) func(context.Context, string, tenure.Position
 			return 0, err
 		}
 
+		// Otherwise all retained events would count, even if the offset is that of the last one.
+		if isOffsetOnly(after) && !b.isRecreatedSince(after) {
+			return 0, fmt.Errorf("the checkpoint has only %v, but the lag needs a sequence number or a Lagger", after)
+		}
+
 		from := b.Earliest.SequenceNumber()
 		if !b.isRecreatedSince(after) {
 			from = max(from, after.SequenceNumber())

@@ -282,6 +282,28 @@ func TestBounds_DoNotOverruleAnOffset(t *testing.T) {
 	})
 }
 
+// idleOffsetTopic is an offsetTopic whose readers are at the end.
+type idleOffsetTopic struct{ offsetTopic }
+
+func (idleOffsetTopic) Open(context.Context, *consumer.Partition, tenure.Position) (consumer.Reader[int64], error) {
+	return reader(func(ctx context.Context, _ int) (page, error) {
+		<-ctx.Done()
+		return page{}, ctx.Err()
+	}), nil
+}
+
+func TestBounds_GiveNoLagForAnOffset(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.store(tenure.Checkpoint{Position: tenure.AtOffset("1500")})
+		w.start(idleOffsetTopic{offsetTopic{newTopic("a", 0, 999)}}, w.each(nil), options{})
+
+		pass(time.Minute)
+		seen := w.snapshot(w.operator())
+		require.NotEmpty(t, seen.Ownerships["0"].OwnerID)
+		require.Empty(t, seen.Consumptions["p1"].Lags)
+	})
+}
+
 func TestBounds_ThatAreInvalidFailThePartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(newTopic("a", 10, 3), w.each(nil), options{})
