@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// UnknownLag is the lag of a group whose stream was not queried.
+// UnknownLag is the lag of a group unless the lag of each partition that counts is known.
 const UnknownLag int64 = -1
 
 // View holds everything that the commands and the monitor's page show about a group at one revision. It is immutable
@@ -55,6 +55,13 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 	for i := range measured.Partitions {
 		p := &measured.Partitions[i]
 		p.Lag = lags[p.ID]
+
+		// A sum without this partition could be 0 while all of the backlog waits here for an owner.
+		_, paused := v.Snapshot.Controls.Paused[p.ID]
+		if p.Lag == nil && !paused && !p.Condition.HasEnded() {
+			measured.Lag = UnknownLag
+		}
+
 		if p.Condition.State == Quiet && p.Lag != nil && *p.Lag == 0 {
 			p.Condition = Condition{}
 		}
