@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -40,12 +41,10 @@ type rate struct {
 func (r *rates) add(s *groups.Snapshot, now time.Time) {
 	before := *r
 	*r = make(rates, len(s.Checkpoints))
-	if s.IsSparse() {
-		return
-	}
+	isSparse := s.IsSparse()
 
 	for id, c := range s.Checkpoints {
-		if !c.Position.HasSequenceNumber() {
+		if !c.Position.HasSequenceNumber() || (isSparse && !counted.Is(c.Position)) {
 			continue
 		}
 		_, byMember := s.Members[c.OwnerID]

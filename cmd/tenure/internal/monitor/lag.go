@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
@@ -106,7 +107,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 		}
 
 		lag := *lags[p.ID]
-		if c := s.Checkpoints[p.ID]; !isSparse {
+		if c := s.Checkpoints[p.ID]; !isSparse || counted.Is(c.Position) {
 			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)
 		}
