@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,8 +22,8 @@ const pauseCheckInterval = 5 * time.Second
 func (o *ownership[T]) pauseReason(err error) string {
 	if truncated, ok := errors.AsType[*TruncatedError](err); ok {
 		return fmt.Sprintf("the stream has gone back to sequence number %d or earlier, and reuses the later numbers. "+
-			"With N as the last event that has survived, run: tenure checkpoint truncate '%s' '%s' --after N, and then resume",
-			truncated.Last, o.group, o.partition.ID)
+			"With N as the last event that has survived, run: tenure checkpoint truncate '%s' '%s' --after N. "+
+			"If a reset has put the checkpoint past the end, reset it again instead", truncated.Last, o.group, o.partition.ID)
 	}
 
 	overlap, ok := errors.AsType[*overlapError](err)
@@ -33,10 +34,10 @@ func (o *ownership[T]) pauseReason(err error) string {
 	reset := fmt.Sprintf("tenure checkpoint reset '%s' '%s'", o.group, o.partition.ID)
 	if overlap.isRecreated {
 		return "the checkpoint was reset in an earlier generation of the stream. If the stream was recreated, and all its " +
-			"events are new, run: " + reset + " --to earliest --reapply, and then resume"
+			"events are new, run: " + reset + " --to earliest --reapply"
 	}
 	return fmt.Sprintf("events up to sequence number %d were applied under another generation of the stream. If they are "+
-		"the same events, run: %s --to sequence:%[1]d. To apply them again, reset with --reapply. Then resume",
+		"the same events, run: %s --to sequence:%[1]d. To apply them again, reset with --reapply",
 		overlap.last, reset)
 }
 
@@ -46,9 +47,13 @@ func (o *ownership[T]) pause(reason string, cause error) {
 	o.pausing <- struct{}{}
 	defer func() { <-o.pausing }()
 
+	control := groups.Control{Reason: reason, Failed: true}
+	if truncated, ok := errors.AsType[*TruncatedError](cause); ok {
+		control.Survived = strconv.FormatInt(truncated.Last, 10)
+	}
+
 	// A drain does not cancel the request, because the next owner might not see what this one has seen. It fails only if
 	// the ownership is lost, or if etcd refuses it. Then cause fails the partition like any other error.
-	control := groups.Control{Reason: reason, Failed: true}
 	if err := o.run.Records().PauseOwned(o.owned, o.run.Ownership(), control); err != nil {
 		loglimit.Off(o.log).Error("pausing the partition failed", zap.String("reason", reason), zap.Error(err))
 		return

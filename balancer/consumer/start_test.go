@@ -362,6 +362,8 @@ func TestTruncation_PausesThePartition(t *testing.T) {
 			require.Contains(t, reason, "sequence number 39")
 			require.Contains(t, reason, "tenure checkpoint truncate 'local/orders/billing' '0'")
 
+			require.Equal(t, "39", w.snapshot(w.operator()).Controls.Paused["0"].Survived)
+
 			handled := len(w.handled())
 			s.set("a", 0, 199)
 			pass(10 * time.Minute)

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -63,6 +64,12 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 	if !old.Position.HasSequenceNumber() || counted.Is(old.Position) {
 		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number of its stream", partition),
 			"To set one: tenure checkpoint reset "+group+" "+inspect.Quoted(partition)+" --to POSITION --reapply")
+	}
+
+	limit, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
+	if err == nil && last > limit {
+		return problem.Misuse(fmt.Sprintf("--after is %d, but the stream had gone back to %d or earlier", last, limit),
+			"The later events are new, and would be missed. Look up the last event in the backup.")
 	}
 
 	// The group may have been behind when the events were lost. It must still handle those that have survived.

@@ -88,7 +88,8 @@ func TestPause_ByAnOwnerIsAProblem(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":41}`)
-	s.put("/tenure/v1/local/shop/orders/control/pause/0", `{"reason":"the stream has gone back","failed":true}`)
+	s.put("/tenure/v1/local/shop/orders/control/pause/0",
+		`{"reason":"the stream has gone back","failed":true,"survived":"19"}`)
 
 	require.Contains(t, s.command("partition", "list", "shop/orders").stdout, "FAILING, paused")
 	require.Contains(t, s.command("group", "show", "shop/orders", "-o", "json").stdout, `"failing": 1`)
@@ -97,6 +98,7 @@ func TestPause_ByAnOwnerIsAProblem(t *testing.T) {
 	require.Contains(t, shown, "the stream has gone back")
 	require.NotContains(t, shown, "No event is lost")
 
+	s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "20").require(t, exitUsage, "19 or earlier")
 	r := s.command("checkpoint", "truncate", "shop/orders", "0", "--after", "19")
 	require.Contains(t, r.stdout, "Next: tenure partition resume")
 }
