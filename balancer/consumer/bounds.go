@@ -26,8 +26,8 @@ import (
 // Unless the stream is a [Lagger], its lag is the difference between the sequence numbers of Latest and the checkpoint.
 type Bounded interface {
 	// Bounds is called before each Open, after each page that does not advance the position, every 30 s while a reader is
-	// open, and to measure the lag. It delays every handover, so it should take one round trip. ctx is canceled after 30 s.
-	// Errors are handled as for [Reader.Read].
+	// open, and to measure the lag. It delays every handover, so it should take one round trip. ctx is canceled after
+	// 30 s. Errors are handled as for [Reader.Read].
 	//
 	// The result must not be older than the call. A cache or a replica that lags looks like a truncation.
 	Bounds(ctx context.Context, partition string) (Bounds, error)

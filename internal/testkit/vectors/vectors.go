@@ -116,6 +116,7 @@ type Control struct {
 	OwnerID   string    `json:"owner_id"`
 	Reason    string    `json:"reason"`
 	Failed    bool      `json:"failed"`
+	Survived  string    `json:"survived"`
 	Seconds   int       `json:"seconds"`
 	Transient bool      `json:"transient"`
 	Error     string    `json:"error"`
