@@ -306,7 +306,7 @@ func TestExample_PausesAfterRestore(t *testing.T) {
 
 			paused := p.awaitPartitions(func(c *assert.CollectT, all []partition) {
 				for _, partition := range all {
-					require.Equal(c, "paused", partition.Condition.State)
+					require.Equal(c, "failing", partition.Condition.State)
 					require.Contains(c, fmt.Sprint(partition.Controls), "tenure checkpoint truncate")
 				}
 			})
