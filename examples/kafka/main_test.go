@@ -135,6 +135,12 @@ func playAddedPartitions(t *testing.T, broker *kafkatest.Broker) {
 	require.NoError(t, err)
 	require.NoError(t, added.Error())
 
+	// The controller responds before the broker knows of the new partitions, and a producer would reject them.
+	require.Eventually(t, func() bool {
+		topics, err := p.admin().ListTopics(t.Context(), p.topic)
+		return err == nil && len(topics[p.topic].Partitions) == p.partitions
+	}, patience, poll)
+
 	p.produce(40)
 	p.requireExactlyOnce()
 }
