@@ -50,6 +50,11 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 				f.kill(f.anyPod())
 				f.wait(fleetTTL + settled)
 				f.requireEven("after a crash")
+
+				// New owners publish their first lag within 30 s.
+				if size.options.Lag != nil {
+					f.wait(30 * time.Second)
+				}
 				f.requireRest(30 * time.Second)
 			})
 		})
