@@ -36,6 +36,14 @@ func (o *ownership[T]) pauseReason(err error) string {
 		return "the checkpoint was reset in an earlier generation of the stream. If the stream was recreated, and all its " +
 			"events are new, run: " + reset + " --to earliest --reapply"
 	}
+
+	// With concurrent calls, a crash leaves some events unapplied behind later ones.
+	if overlap.hasHoles {
+		return fmt.Sprintf("only some events up to sequence number %d were applied, under another generation of the "+
+			"stream. To apply the others, run the previous version of the program until it has passed that number. "+
+			"To apply all again: %s --to POSITION --reapply", overlap.last, reset)
+	}
+
 	return fmt.Sprintf("events up to sequence number %d were applied under another generation of the stream. If they are "+
 		"the same events, run: %s --to sequence:%[1]d. To apply them again, reset with --reapply",
 		overlap.last, reset)

@@ -63,6 +63,7 @@ type overlapError struct {
 
 	last        int64 // the last event that may be applied twice
 	isRecreated bool  // the checkpoint is not of the stream's generation
+	hasHoles    bool  // some events between the start and last are not applied, so a reset to last would skip them
 }
 
 func (e *overlapError) Error() string {
@@ -99,7 +100,13 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 		}
 
 		if record.Generation != generation && len(suspect) > 0 {
-			return &overlapError{record.Generation, generation, suspect[len(suspect)-1].To, isRecreated}
+			last := suspect[len(suspect)-1].To
+			unapplied := seqset.Subtract([]seqset.Run{{From: from.SequenceNumber() + 1, To: last}}, runsOf(record.Applied))
+
+			return &overlapError{
+				recordedIn: record.Generation, generation: generation,
+				last: last, isRecreated: isRecreated, hasHoles: len(unapplied) > 0,
+			}
 		}
 	}
 	f.records = nil

@@ -192,6 +192,21 @@ func TestGeneration_GainedAfterACrashPauses(t *testing.T) {
 	h.requireEffects(40)
 }
 
+func TestGeneration_GainedWithUnappliedEventsSuggestsNoReset(t *testing.T) {
+	t.Parallel()
+	h := newHistory(t)
+	require.Empty(t, h.consumeUpTo(true, "", 9))
+	require.NoError(t, h.start("crashed").handle(12, 19)) // The calls for 10 and 11 did not commit.
+
+	reason := h.consumeUpTo(true, "g", 39)
+	require.Contains(t, reason, "run the previous version")
+	require.NotContains(t, reason, "--to sequence:")
+
+	require.Empty(t, h.consumeUpTo(true, "", 19))
+	require.Empty(t, h.consumeUpTo(true, "g", 39))
+	h.requireEffects(40)
+}
+
 func TestReset_AfterARecreation(t *testing.T) {
 	t.Parallel()
 	h := newHistory(t)

@@ -27,7 +27,7 @@ forget that they have applied later numbers. If the number is too high, new even
 is too low, old ones are applied twice. Look it up in the backup: the number in the pause's reason
 can be too high, because it may include new events. See docs/positions.md.
 
-The partition must have no owner. Afterwards, resume it with "tenure partition resume".`
+Without --force, the partition must have no owner. Afterwards, run "tenure partition resume".`
 
 func (a *app) checkpointTruncateCommand() *cobra.Command {
 	var f rewriteFlags
