@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,7 +32,7 @@ type Edit struct {
 	Module  string // "" means this module
 	Package string // within the module
 	File    string
-	Old     string // must occur exactly once
+	Old     string // must occur exactly once; blank lines and comment lines between its lines are ignored
 	New     string
 }
 
@@ -177,11 +178,22 @@ func (s sources) apply(e Edit) error {
 		}
 		text = string(read)
 	}
-	if n := strings.Count(text, e.Old); n != 1 {
-		return fmt.Errorf("%s/%s has %d matches instead of one: %s", e.Package, e.File, n, e.Old)
+
+	matches := e.pattern().FindAllStringIndex(text, -1)
+	if len(matches) != 1 {
+		return fmt.Errorf("%s/%s has %d matches instead of one: %s", e.Package, e.File, len(matches), e.Old)
 	}
-	s[file] = strings.Replace(text, e.Old, e.New, 1)
+
+	s[file] = text[:matches[0][0]] + e.New + text[matches[0][1]:]
 	return nil
+}
+
+// pattern matches Old, even if the code has since been commented or split into paragraphs.
+func (e Edit) pattern() *regexp.Regexp {
+	const blankOrComment = `(?:[ \t]*(?://.*)?\n)*?`
+
+	lines := strings.Split(regexp.QuoteMeta(e.Old), "\n")
+	return regexp.MustCompile(strings.Join(lines, "\n"+blankOrComment))
 }
 
 // overlay writes the edited files and the JSON file for -overlay into dir, and returns the path of the latter.
