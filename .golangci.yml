@@ -13,13 +13,12 @@ linters:
     - exhaustruct
     - gomodguard
     - wsl
-    # Layout is left to gofmt. These make code longer, but no clearer.
+    # These make code longer, but no clearer.
     - funcorder # methods are in reading order, not exported ones first
     - nlreturn
     - noinlineerr
     - nonamedreturns # names distinguish results of the same type
     - varnamelen # short names in short scopes are idiomatic
-    - wsl_v5
     # These conflict with the project's style or design.
     - containedctx # the goroutines of a store or keeper use a context that Close cancels,
     - contextcheck # not the caller's context
@@ -159,6 +158,9 @@ linters:
         - .Cause( # a context's own error is what callers compare with
         - .Err(
         - cmp.Or[ # it returns one of its arguments
+    wsl_v5: # A block ends a paragraph. Where else to break is the author's choice. "make fmt" adds the blank lines.
+      default: none
+      enable: [after-block]
 
   exclusions:
     rules:
@@ -176,6 +178,8 @@ linters:
       - path: ^(integration/|internal/testkit/etcdsim/)
         linters: [gosec]
         text: G115 # the numbers are small
+      - path: (_test\.go|^integration/|^internal/testkit/|^examples/)
+        linters: [wsl_v5] # A test is often one paragraph, and the documentation quotes the examples.
       - path: ^examples/
         linters: [wrapcheck] # Examples show only the essentials.
       - path: ^balancer/exactlyonce/(pgx|sql)\.go

@@ -124,6 +124,7 @@ vulnerabilities: build ## Check the command's dependencies for known vulnerabili
 
 .PHONY: fmt
 fmt: tools ## Format the code
+	$(GOLANGCI_LINT) run --enable-only wsl_v5 --fix ./...
 	$(GOLANGCI_LINT) fmt ./...
 
 .PHONY: tools

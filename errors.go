@@ -85,9 +85,11 @@ func (e *RecordError) Error() string {
 	case e.Value == "":
 		detail = fmt.Sprintf("%s: %v", e.Field, e.Err)
 	}
+
 	if e.Key == "" {
 		return detail
 	}
+
 	return fmt.Sprintf("%v %s at revision %s: %s", ErrCorruptRecord, quoted(e.Key), e.ETag, detail)
 }
 
@@ -140,5 +142,6 @@ func quoted(s string) string {
 	if len(s) <= most {
 		return strconv.Quote(s)
 	}
+
 	return fmt.Sprintf("%.*q… (%d bytes)", most, s, len(s))
 }

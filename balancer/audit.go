@@ -43,24 +43,31 @@ func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
 	for s := range all.busy {
 		often = often || s.phase == draining
 	}
+
 	due := a.auditedAt.Add(a.timing.audit)
 	if often {
 		due = a.auditedAt.Add(a.ttl / auditsPerTTL)
 	}
+
 	if now.Before(due) {
 		a.wakeBy(due)
 		return
 	}
+
 	if !a.isDue(&a.task, now) {
 		return
 	}
+
 	alerts := a.alerts
 	a.runTask(ctx, &a.task, "audit the lease", a.store.Audit, func(err error) {
 		switch {
 		case err == nil:
-			if a.alerts == alerts { // Otherwise the audit may have been too early.
-				a.auditedAt = time.Now().Add(-retry.Jitter(a.timing.audit / 4)) // Spread out members that start together.
+			// Otherwise the audit may have been too early.
+			if a.alerts == alerts {
+				// Spread out members that start together.
+				a.auditedAt = time.Now().Add(-retry.Jitter(a.timing.audit / 4))
 			}
+
 			a.refusals.Accepted(readsRefused)
 		case errors.Is(err, tenure.ErrPermissionDenied):
 			a.refusals.Refused(readsRefused, err)

@@ -18,18 +18,25 @@ const callbackStopTimeout = time.Second
 // up. A member that is leaving waits only for callbackStopTimeout.
 func callback[T any](ctx context.Context, e *env, name string, f func() (T, error)) (T, error) {
 	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
+
 	var result, zero T
-	err, returned := errGoexit, make(chan struct{})
-	go func() { // Member.Run does not wait for callbacks that never return.
+	err := errGoexit
+	returned := make(chan struct{})
+
+	// Member.Run does not wait for callbacks that never return.
+	go func() {
 		defer close(returned)
+
 		err = recoverPanic(name, func() (err error) {
 			result, err = f()
 			return err
 		})
 	}()
+
 	if !e.awaitCallback(ctx, name, returned) {
 		return zero, fmt.Errorf("%s has not returned: %w", name, context.Cause(ctx))
 	}
+
 	return result, err
 }
 
@@ -43,6 +50,7 @@ func (e *env) awaitCallback(ctx context.Context, name string, returned <-chan st
 		case <-canceled:
 		}
 	}
+
 	select {
 	case <-returned:
 		return true

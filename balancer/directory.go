@@ -81,15 +81,18 @@ func OpenDirectory(
 	if options == nil {
 		options = &DirectoryOptions{}
 	}
+
 	store, err := groups.Open(etcd, options.Prefix, loglimit.New(options.Logger).With(zap.Stringer("group", group)))
 	if err := errors.Join(err, checkGroup(group)); err != nil {
 		return nil, err
 	}
+
 	owners, err := store.WatchOwners(ctx, group)
 	if err != nil {
 		store.Close()
 		return nil, fmt.Errorf("balancer: read the owners of %v: %w", group, err)
 	}
+
 	return &Directory{store: store, owners: owners, group: group}, nil
 }
 
@@ -145,16 +148,20 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 			if !errors.Is(err, ErrNotOwner) {
 				return err
 			}
+
 			waiting = fmt.Errorf("%.128q at %s: %w", owner.ID, owner.Address, err)
 		}
+
 		d.owners.Suspect(partition)
 		if d.awaitChange(ctx, partition, found, delay.Next()) {
 			delay.Reset()
 		}
 	}
+
 	if waiting == nil {
 		return d.failure(partition, context.Cause(ctx))
 	}
+
 	return d.failure(partition, fmt.Errorf("%w: %w", context.Cause(ctx), waiting))
 }
 
@@ -162,6 +169,7 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 func (d *Directory) awaitChange(ctx context.Context, partition string, found groups.Lookup, limit time.Duration) bool {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	for now := found; now.Owner == found.Owner && now.Err == nil; now = d.owners.Lookup(partition) {
 		select {
 		case <-now.Changed:
@@ -171,6 +179,7 @@ func (d *Directory) awaitChange(ctx context.Context, partition string, found gro
 			return false
 		}
 	}
+
 	return true
 }
 

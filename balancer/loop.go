@@ -73,9 +73,11 @@ func (l *loop) wait(done <-chan struct{}) bool {
 	case f := <-l.inbox:
 		f()
 	}
+
 	// A step visits all partitions, so batch the posted functions: a thousand handlers may return together.
 	limit := time.NewTimer(min(4*l.lastStep, time.Second/2))
 	defer limit.Stop()
+
 	for {
 		select {
 		case f := <-l.inbox:
@@ -98,6 +100,7 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 	done := make(chan struct{})
 	l.goroutines.Go(func() {
 		defer close(done)
+
 		err := f(ctx)
 		for wait := retry.NewBackoff(minRetryPause, maxRetryPause); errors.Is(err, tenure.ErrPermissionDenied); err = f(ctx) {
 			l.logger.Warn("permission denied (will retry)", zap.Error(err))
@@ -105,8 +108,10 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 				return
 			}
 		}
+
 		l.post(func() { l.fail(err) })
 	})
+
 	return done
 }
 
@@ -133,10 +138,12 @@ func (l *loop) isDue(t *task, now time.Time) bool {
 	if t.inFlight {
 		return false // the response wakes the loop
 	}
+
 	if now.Before(t.notBefore) {
 		l.wakeBy(t.notBefore)
 		return false
 	}
+
 	return true
 }
 
@@ -148,6 +155,7 @@ func (l *loop) runTask(
 	if t.backoff == nil || time.Since(t.notBefore) > maxTaskPause {
 		t.backoff = retry.NewBackoff(minTaskPause, maxTaskPause)
 	}
+
 	t.inFlight = true
 	l.goroutines.Go(func() {
 		err := request(ctx)
@@ -156,6 +164,7 @@ func (l *loop) runTask(
 			if err != nil && ctx.Err() == nil {
 				l.logger.Warn("housekeeping failed (will retry)", zap.String("task", name), zap.Error(err))
 			}
+
 			done(err)
 		})
 	})

@@ -24,23 +24,30 @@ func (e *env) timeCall(
 	took := driver.SlowAfter(e.options.DrainTimeout)
 	mu.Lock()
 	defer mu.Unlock()
+
 	timer = time.AfterFunc(took-time.Since(call.Began), func() {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if stopped || e.lifetime.Err() != nil {
 			return
 		}
+
 		for took <= time.Since(call.Began)/2 {
 			took *= 2
 		}
+
 		e.logSlowCall(call, partition, took)
 		slow(took)
-		isSlow, took = true, 2*took
+		isSlow = true
+		took = 2 * took
 		timer.Reset(took - time.Since(call.Began))
 	})
+
 	return func() bool {
 		mu.Lock()
 		defer mu.Unlock()
+
 		stopped = true
 		timer.Stop()
 		return isSlow
@@ -52,9 +59,11 @@ func (e *env) logSlowCall(call driver.Timed, partition string, took time.Duratio
 	if partition != "" {
 		fields = append(fields, zap.String("partition", partition))
 	}
+
 	if call.Purpose != "" {
 		fields = append(fields, zap.String("call", call.Purpose))
 	}
+
 	e.log.Warn("call takes more than half of the drain timeout", append(fields,
 		zap.Int("seconds", int(took.Seconds())), zap.Duration("timeout", e.options.DrainTimeout),
 		zap.String("remedy", "if it hangs, look for a lock or an exhausted connection pool; otherwise do less in each "+
@@ -71,13 +80,16 @@ type slowCalls struct {
 func (all *slowCalls) set(call *driver.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	if took == 0 {
 		delete(all.took, call)
 		return
 	}
+
 	if all.took == nil {
 		all.took = make(map[*driver.Timed]time.Duration)
 	}
+
 	all.took[call] = took
 }
 
@@ -85,11 +97,14 @@ func (all *slowCalls) set(call *driver.Timed, took time.Duration) {
 func (all *slowCalls) oldest() (oldest driver.Timed, took time.Duration) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
+
 	for call, duration := range all.took {
 		if took == 0 || call.Began.Before(oldest.Began) {
-			oldest, took = *call, duration
+			oldest = *call
+			took = duration
 		}
 	}
+
 	return oldest, took
 }
 
@@ -99,6 +114,7 @@ func (r *handlerRun) Time(call driver.Timed) (end func()) {
 		r.slow.set(&call, took)
 		r.env.post(r.slowChanged)
 	}
+
 	stop := r.env.timeCall(call, r.ID(), set)
 	return func() {
 		if stop() {
@@ -110,6 +126,7 @@ func (r *handlerRun) Time(call driver.Timed) (end func()) {
 // timeOverdue times a handler that ignores its canceled context, until it returns. No other run can start until then.
 func (r *handlerRun) timeOverdue() {
 	defer r.Time(driver.Timed{Purpose: "return after its context was canceled", Began: time.Now()})()
+
 	select {
 	case <-r.returned:
 	case <-r.env.lifetime.Done():
@@ -120,20 +137,26 @@ func (r *handlerRun) timeOverdue() {
 // handler, and cannot tell a hung handler from an idle one. So it measures how long events wait without progress.
 func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 	since := r.backlogSince
-	if r.backlogSince = asked; lag == 0 || r.HasLast() { // The lag includes events whose mark is not stored yet.
+
+	// The lag includes events whose mark is not stored yet.
+	if r.backlogSince = asked; lag == 0 || r.HasLast() {
 		r.backlogSince = time.Time{}
 		return
 	}
+
 	waits := func() bool {
 		progressed, _ := r.Progress()
 		return progressed.Before(since) && r.lag.Load() != 0
 	}
+
 	if !waits() || r.timesBacklog.Swap(true) {
 		return
 	}
+
 	r.env.goroutines.Go(func() {
 		defer r.timesBacklog.Store(false)
 		defer r.Time(driver.Timed{Purpose: "make progress while events are waiting", Began: since})()
+
 		for waits() {
 			if retry.Sleep(r.Owned(), time.Second) != nil {
 				return

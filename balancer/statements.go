@@ -54,6 +54,7 @@ func (e *env) initialHealth() groups.Health {
 	if e.isFinite() {
 		return groups.Untested
 	}
+
 	return groups.Healthy
 }
 
@@ -93,6 +94,7 @@ func (st *statements) noteEnd(s *slot) {
 	if at, progressed := s.run.Progress(); progressed {
 		st.health.Succeeded(at)
 	}
+
 	if failed, exists := st.known[s.id]; exists && s.run.Finished() {
 		st.finished[s.id] = failed.On
 	}
@@ -141,6 +143,7 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 		if !s.phase.hasHandler() {
 			continue
 		}
+
 		st.wakeBy(now.Add(st.timing.restartFirst))
 
 		if at, progressed := s.run.Progress(); progressed {
@@ -153,6 +156,7 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 		if st.options.Driver.ReportsTrouble || s.failures.Count > 0 || now.Before(provenAt) {
 			continue
 		}
+
 		st.health.Succeeded(provenAt)
 		if !now.Before(st.health.PausedUntil()) {
 			st.health.Succeeded(now)
@@ -187,6 +191,7 @@ func (st *statements) findRecovered(now time.Time, all *slots) map[string][]stri
 			st.wakeBy(now.Add(st.timing.worksAfter))
 		}
 	}
+
 	return recovered
 }
 
@@ -201,6 +206,7 @@ func (st *statements) currentHealth(now time.Time) groups.Health {
 		st.wakeBy(st.health.PausedUntil())
 		return groups.Failing
 	}
+
 	return groups.Probing
 }
 
@@ -218,6 +224,7 @@ func (st *statements) write(ctx context.Context, now time.Time, recovered map[st
 	for s, reason := range st.failed {
 		failed = append(failed, groups.FailedOwnership{Ownership: s.ownership(), Control: st.control(s, reason)})
 	}
+
 	slices.SortFunc(failed, func(a, b groups.FailedOwnership) int {
 		return strings.Compare(a.Ownership.PartitionID, b.Ownership.PartitionID)
 	})
@@ -234,13 +241,16 @@ func (st *statements) write(ctx context.Context, now time.Time, recovered map[st
 				return err
 			}
 		}
+
 		if err := st.records.ClearFailedOn(ctx, st.group, recovered); err != nil || len(failed) == 0 {
 			return err
 		}
+
 		recorded, err = st.records.RecordFailedOn(ctx, failed)
 		return err
 	}, func(err error) {
-		if err != nil { // The next failure may be a long time away.
+		// The next failure may be a long time away.
+		if err != nil {
 			for _, f := range failed {
 				st.failed[slots[f.Ownership.PartitionID]] = f.Control.Reason
 			}
@@ -253,6 +263,7 @@ func (st *statements) write(ctx context.Context, now time.Time, recovered map[st
 			st.logHealth(health)
 			st.stated = health
 		}
+
 		st.logRecorded(recorded, slots)
 	})
 }

@@ -40,6 +40,7 @@ func (t *trust) err() error {
 	if t.lapsed() {
 		return ErrTrustEnded
 	}
+
 	return nil
 }
 
@@ -51,6 +52,7 @@ func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*t
 		if err != nil {
 			return fmt.Errorf("waiting for a lease: %w", err)
 		}
+
 		followTerm(ctx, term, begun, ended)
 	}
 }
@@ -58,6 +60,7 @@ func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*t
 func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)) {
 	termCtx, endTerm := context.WithCancelCause(ctx)
 	defer endTerm(ErrTrustEnded)
+
 	timeout := stopTimeout(term.TTL())
 	for {
 		// Require twice the stop timeout, so that handlers are not started for a period that ends immediately.
@@ -65,6 +68,7 @@ func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)
 		if !sleepInTerm(ctx, term, wait) {
 			return
 		}
+
 		t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}
 		t.ctx, t.end = context.WithCancelCause(termCtx) //nolint:fatcontext // The contexts are not nested.
 		begun(t)
@@ -84,6 +88,7 @@ func sleepInTerm(ctx context.Context, term *lease.Term, wait func() time.Duratio
 		if left <= 0 {
 			return true
 		}
+
 		select {
 		case <-time.After(left):
 		case <-term.Done():
@@ -91,5 +96,6 @@ func sleepInTerm(ctx context.Context, term *lease.Term, wait func() time.Duratio
 			return false
 		}
 	}
+
 	return false
 }

@@ -37,10 +37,12 @@ func (s *Store) Audit(ctx context.Context) error {
 		return err
 	}
 	defer leave()
+
 	term, err := s.session.Term(ctx)
 	if err != nil {
 		return err
 	}
+
 	return s.audit(ctx, term)
 }
 
@@ -49,6 +51,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	if err != nil {
 		return err
 	}
+
 	for _, r := range s.session.Leased() {
 		if !slices.ContainsFunc(attached, func(key []byte) bool { return string(key) == r.Key() }) {
 			if err := r.Restore(ctx); err != nil {
@@ -56,38 +59,48 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 			}
 		}
 	}
+
 	all := s.differences(term, attached)
 	if len(all) == 0 {
 		return nil
 	}
+
 	// The list may be stale if it came from a deposed leader. These reads are linearizable.
 	reads := make([]txn.Cond, len(all))
 	for i, d := range all {
 		// etcd 3.7 omits the lease from keys-only responses. The checkpoint shows who took the partition.
 		reads[i].Then = []clientv3.Op{clientv3.OpGet(d.key), clientv3.OpGet(d.checkpoint)}
 	}
+
 	found, err := s.session.CommitEach(ctx, "reads", reads)
 	if err != nil {
 		return err
 	}
+
 	// The lease may have expired between the list and the reads. Then all records are missing or on the next lease, and a
 	// reclaim decides which partitions the store keeps.
 	if _, err := s.attachedKeys(ctx, term); err != nil {
 		return err
 	}
+
 	if err := term.Err(); err != nil {
 		return err
 	}
+
 	var orphans []txn.Cond
 	s.mu.Lock()
 	for i, d := range all {
 		if s.entries[d.key].revisionOnLease() != d.revision {
-			continue // A claim or release has completed since, and its result is more recent than the read.
+			// A claim or release has completed since, and its result is more recent than the read.
+			continue
 		}
+
 		if kv := found[i].Record(0); s.isOrphan(d.key, found[i], term) {
-			orphans = append(orphans, txn.DeleteIf(d.key, kv.ModRevision)) // Fails if the partition was claimed since.
+			// Fails if the partition was claimed since.
+			orphans = append(orphans, txn.DeleteIf(d.key, kv.ModRevision))
 		}
 	}
+
 	s.mu.Unlock()
 	_, err = s.session.CommitEach(ctx, "deletions of orphaned claims", orphans)
 	return err
@@ -96,24 +109,34 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 // isOrphan reports whether a record that an audit has read is an orphaned claim. If the record does not belong to the
 // store's current claim, isOrphan ends that claim. The caller must hold Store.mu.
 func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
-	k, kv := s.entries[key], read.Record(0)
+	k := s.entries[key]
+	kv := read.Record(0)
 	if k != nil && k.requests > 0 {
-		return false // The response to the pending claim or release decides.
+		// The response to the pending claim or release decides.
+		return false
 	}
+
 	s.observe(key, kv, read.Record(1), read.Revision)
-	isOwned, exists := k != nil && k.owner != nil, kv != nil && isOn(term, kv) // Otherwise another process may own it.
+
+	// Otherwise another process may own it.
+	isOwned := k != nil && k.owner != nil
+	exists := kv != nil && isOn(term, kv)
 	switch {
 	case isOwned && !k.owner.givenUp:
 		return false
-	case isOwned && !exists: // It was released.
+	case isOwned && !exists:
+		// It was released.
 		k.owner = nil
 		s.forget(key)
 	}
+
 	if exists {
-		s.session.Go(func() { // A blocked logger must not block the store.
+		// A blocked logger must not block the store.
+		s.session.Go(func() {
 			s.session.Log.Warn("deleting an orphaned claim", zap.String("key", key), zap.Int64("revision", kv.ModRevision))
 		})
 	}
+
 	return exists
 }
 
@@ -122,13 +145,16 @@ func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, e
 	answer, err := txn.Retry(ctx, s.session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return s.session.Client.TimeToLive(ctx, term.ID(), clientv3.WithAttachedKeys())
 	})
+
 	if err != nil {
 		return nil, err
 	}
+
 	if answer.TTL < 0 {
 		term.ReportGone()
 		return nil, term.Err()
 	}
+
 	return answer.Keys, nil
 }
 
@@ -147,23 +173,30 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 			onLease[string(key)] = true
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for key, k := range s.entries {
 		if k.owner == nil || k.term != term {
 			continue
 		}
+
 		// A delayed copy of a claim replaces a record without changing the list of keys, so read the record itself.
 		if !onLease[key] || k.late == term || k.owner.givenUp {
 			all = append(all, difference{key, k.owner.checkpoint, k.revision})
 		}
+
 		delete(onLease, key)
 	}
-	for key := range onLease { // If the store tracks this key under another term, a reclaim decides.
+
+	// If the store tracks this key under another term, a reclaim decides.
+	for key := range onLease {
 		group, _, id, _ := s.session.Keys.Parse(key)
 		_, checkpoint := s.session.Keys.Partition(group, id)
 		all = append(all, difference{key, checkpoint, 0})
 	}
+
 	return all
 }
 
@@ -171,8 +204,10 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 // The caller must hold Store.mu.
 func (s *Store) auditOn(term *lease.Term) {
 	if s.audited == term || term.Err() != nil {
-		return // Already being audited, or the keeper will revoke the lease.
+		// Already being audited, or the keeper will revoke the lease.
+		return
 	}
+
 	s.audited = term
 	s.session.Go(func() {
 		ctx := s.session.Context()
@@ -180,6 +215,7 @@ func (s *Store) auditOn(term *lease.Term) {
 			if err := s.audit(ctx, term); err != nil && ctx.Err() == nil && term.Err() == nil {
 				s.session.Log.Warn("audit of the lease failed (will retry)", zap.Error(err))
 			}
+
 			select {
 			case <-time.After(term.TTL() / auditsPerTTL):
 			case <-term.Done():

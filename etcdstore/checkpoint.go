@@ -82,12 +82,16 @@ func (o *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops .
 // write validates a checkpoint, and waits until etcd has applied or rejected its transaction, which is [write.cond].
 // With release, the same transaction deletes the ownership record.
 func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
-	s, began := o.store, time.Now()
+	s := o.store
+	began := time.Now()
 	namesPartition := at.Group != (tenure.Group{}) || at.PartitionID != ""
 	if namesPartition && (at.Group != o.record.Group || at.PartitionID != o.record.PartitionID) {
 		return &tenure.ArgumentError{Field: "at", Value: at.String(), Want: "a checkpoint of " + o.record.String()}
 	}
-	at.Group, at.PartitionID, at.OwnerID = o.record.Group, o.record.PartitionID, o.record.OwnerID
+
+	at.Group = o.record.Group
+	at.PartitionID = o.record.PartitionID
+	at.OwnerID = o.record.OwnerID
 	w := &write{owner: o, queue: &o.queue, release: release}
 	if len(ops) > 0 { // add needs a larger stack than a new goroutine has.
 		// After a timeout, the caller may reuse its slices while the write is still being sent.
@@ -95,9 +99,11 @@ func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 			return err
 		}
 	}
+
 	if err := s.validateCheckpoint(at); err != nil {
 		return err
 	}
+
 	w.finish(s, at)
 	at.LastModifiedTime = began
 	w.at = cloneCheckpoint(at)
@@ -112,6 +118,7 @@ func cloneCheckpoint(at tenure.Checkpoint) tenure.Checkpoint {
 	if at.Arrivals != nil {
 		at.Arrivals = new(*at.Arrivals)
 	}
+
 	return at
 }
 
@@ -129,19 +136,25 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	if err := added.add(ops); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	ctx, leave, err := s.session.Enter(ctx, s.validateCheckpoint(at))
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight and admits no new ones.
+
+	// Close waits for the writes in flight and admits no new ones.
+	if !s.writing.TryAcquire(1) {
 		return tenure.ErrClosed
 	}
+
 	defer s.writing.Release(1)
+
 	added.finish(s, at)
 	at.LastModifiedTime = began
 	err = s.replaceCheckpoint(ctx, at, &added)
@@ -151,27 +164,35 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 
 // replaceCheckpoint overwrites a partition's checkpoint, whatever its current value.
 func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, added *userOps) error {
-	key, id := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID), s.session.NewID()
+	key := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID)
+	id := s.session.NewID()
 	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
 	found, err := s.session.Txn.Record(ctx, key)
 	if err != nil {
 		return err
 	}
+
 	for {
 		unchanged := txn.Unchanged(key, found.GetModRevision())
 		result, err := s.session.Txn.Commit(ctx, append([]clientv3.Cmp{unchanged}, added.compares...),
 			append([]clientv3.Op{put}, s.session.Txn.Limits.Nest(added.ops)...),
 			append([]clientv3.Op{clientv3.OpGet(key)}, added.checks()...))
+
 		if err != nil || result.Succeeded {
 			return err
 		}
+
 		if found = result.Record(0); record.WriteID(found) == id {
-			return nil // An earlier copy was applied, and its response lost.
+			// An earlier copy was applied, and its response lost.
+			return nil
 		}
+
 		if err := added.failedCompares(result.Outcome, 1); err != nil {
 			return txn.UnknownIf(result.Repeated, err)
 		}
-		if result.Repeated { // The other writer may have replaced the checkpoint of an earlier copy.
+
+		// The other writer may have replaced the checkpoint of an earlier copy.
+		if result.Repeated {
 			return txn.UnknownIf(true, fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, at.PartitionID))
 		}
 	}
@@ -182,6 +203,7 @@ func (u *userOps) finish(s *Store, at tenure.Checkpoint) {
 	if !at.Finished {
 		return
 	}
+
 	finished := s.session.Keys.Control(at.Group, record.ControlFinished, at.PartitionID)
 	attempts := s.session.Keys.Control(at.Group, record.ControlAttempts, at.PartitionID)
 	u.ops = append(u.ops, clientv3.OpPut(finished, "{}"), clientv3.OpDelete(attempts))
@@ -195,6 +217,7 @@ func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
 	if !record.HasPosition(c) {
 		p.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
 	}
+
 	return p.Err()
 }
 
@@ -206,16 +229,21 @@ func (s *Store) await(ctx context.Context, w *write) error {
 		return err
 	}
 	defer call.Done()
-	if !s.writing.TryAcquire(1) { // Close waits for the writes in flight and admits no new ones.
+
+	// Close waits for the writes in flight and admits no new ones.
+	if !s.writing.TryAcquire(1) {
 		return tenure.ErrClosed
 	}
+
 	if w.release {
 		s.beginLastWrite(w.owner)
 	}
+
 	if known, outcome := s.send(ctx, w); known {
 		s.endWrite(w, outcome)
 		return outcome
 	}
+
 	closed := s.session.Context()
 	select {
 	case err := <-w.done:
@@ -225,29 +253,38 @@ func (s *Store) await(ctx context.Context, w *write) error {
 	case <-closed.Done():
 		ctx = closed // so that the cause is ErrClosed
 	}
+
 	if s.pipeline.withdraw(w) {
 		s.endWrite(w, context.Cause(ctx))
-		return context.Cause(ctx) // Nothing was sent, so nothing will be written.
+
+		// Nothing was sent, so nothing will be written.
+		return context.Cause(ctx)
 	}
+
 	select {
-	case err := <-w.done: // The response arrived at the same time.
+	case err := <-w.done:
+		// The response arrived at the same time.
 		s.endWrite(w, err)
 		return err
 	default:
 	}
+
 	// The pipeline keeps waiting for the response, and sends no other write of this claim until then.
 	answered := func() {
 		select {
 		case err := <-w.done:
 			s.endWrite(w, err)
 			s.session.Log.Debug("late checkpoint response", zap.Stringer("of", w.owner.record), zap.Error(err))
-		case <-closed.Done(): // A shared pipeline outlives the store.
+		case <-closed.Done():
+			// A shared pipeline outlives the store.
 			s.endWrite(w, tenure.ErrClosed)
 		}
 	}
+
 	if !s.session.Go(answered) {
 		s.endWrite(w, tenure.ErrClosed)
 	}
+
 	return fmt.Errorf("%w: checkpoint of %v: %w", tenure.ErrOutcomeUnknown, w.owner.record, context.Cause(ctx))
 }
 
@@ -256,6 +293,7 @@ func (s *Store) endWrite(w *write, outcome error) {
 	if w.release {
 		s.endLastWrite(w.owner, outcome != nil)
 	}
+
 	s.writing.Release(1)
 }
 
@@ -263,7 +301,8 @@ func (s *Store) endWrite(w *write, outcome error) {
 // [commitWrites], and the outcome arrives on w.done.
 func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) {
 	switch {
-	case s.session.Context().Err() != nil: // Close is no longer waiting for writes.
+	case s.session.Context().Err() != nil:
+		// Close is no longer waiting for writes.
 		return true, tenure.ErrClosed
 	case s.pipeline.begin(w):
 		known, outcome = s.try(ctx, w)
@@ -272,6 +311,7 @@ func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) 
 	case !s.pipeline.enqueue(w):
 		return true, tenure.ErrClosed
 	}
+
 	return false, nil
 }
 
@@ -280,14 +320,17 @@ func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
 	if err := w.prepare(); err != nil {
 		return true, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.session.Context(), cancel)()
+
 	result, applied := s.session.Txn.Try(ctx, w.cond(&s.session.Txn.Limits))
 	w.repeated = result.Repeated
 	if !applied {
 		return false, nil
 	}
+
 	return true, w.complete(result)
 }
 
@@ -301,16 +344,20 @@ func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 				open = append(open, i)
 			}
 		}
+
 		for len(open) > 0 {
 			conds := make([]txn.Cond, len(open))
 			for n, i := range open {
 				conds[n] = batch[i].cond(&client.Limits)
 			}
+
 			for n, result := range client.CommitAll(ctx, conds) {
 				outcomes[open[n]] = batch[open[n]].complete(result)
 			}
+
 			open = slices.DeleteFunc(open, func(i int) bool { return !errors.Is(outcomes[i], errSendAgain) })
 		}
+
 		return outcomes
 	}
 }
@@ -318,19 +365,24 @@ func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 // prepare sets the revision to compare. It returns an error if the store already knows that etcd would reject the
 // write.
 func (w *write) prepare() error {
-	if w.repeated { // Only etcd can tell whether the earlier copy was applied.
+	// Only etcd can tell whether the earlier copy was applied.
+	if w.repeated {
 		return nil
 	}
+
 	o := w.owner
 	o.store.mu.Lock()
 	defer o.store.mu.Unlock()
+
 	if o.rejected != nil {
 		return o.rejected
 	}
+
 	w.expected = o.expected
 	if w.release {
 		o.giveUp()
 	}
+
 	return nil
 }
 
@@ -341,10 +393,12 @@ func (w *write) cond(limits *txn.Limits) txn.Cond {
 	if o.compares == nil {
 		o.compares = []clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, 0)}
 	}
+
 	txn.SetRevision(&o.compares[1], w.expected)
 	if w.id == "" {
 		w.id = o.store.session.NewID()
 	}
+
 	put := clientv3.OpPut("", "")
 	put.WithKeyBytes(o.compares[1].KeyBytes())
 	put.WithValueBytes(record.EncodeCheckpoint(w.at, w.id))
@@ -352,6 +406,7 @@ func (w *write) cond(limits *txn.Limits) txn.Cond {
 	if w.release {
 		then = append(then, clientv3.OpDelete(o.key))
 	}
+
 	return txn.Cond{
 		// The first compare rejects a former owner. The second one rejects late copies of earlier writes.
 		If:   append(slices.Clip(o.compares), w.compares...),
@@ -371,12 +426,15 @@ func (w *write) complete(result txn.Result) error {
 	s := w.owner.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	err := w.outcomeOf(result)
 	if err == nil {
-		w.owner.unsettled = nil // They all compare a revision that is gone.
+		// They all compare a revision that is gone.
+		w.owner.unsettled = nil
 	} else if errors.Is(err, tenure.ErrOutcomeUnknown) {
 		w.owner.unsettled = append(w.owner.unsettled, w.id)
 	}
+
 	return err
 }
 
@@ -387,37 +445,50 @@ func (w *write) outcomeOf(result txn.Result) error {
 	if result.Err != nil {
 		return txn.UnknownIf(w.repeated, result.Err)
 	}
+
 	if result.Succeeded {
 		o.expected = result.Revision
 		return nil
 	}
-	owner, found := result.Record(0), result.Record(1)
+
+	owner := result.Record(0)
+	found := result.Record(1)
 	if record.WriteID(found) == w.id {
 		// An earlier copy of the request was applied, and its response lost. The compare failed because of its checkpoint.
 		o.expected = found.ModRevision
 		return nil
 	}
-	isOwned, isExpected := owner.GetModRevision() == o.revision, found.GetModRevision() == w.expected
+
+	isOwned := owner.GetModRevision() == o.revision
+	isExpected := found.GetModRevision() == w.expected
 	if isOwned && isExpected {
 		// The store's compares succeeded and the caller's did not. A delayed copy of the request may still pass both.
 		return txn.UnknownIf(result.Repeated, w.failedCompares(result.Outcome, 2))
 	}
+
 	if isOwned && slices.Contains(o.unsettled, record.WriteID(found)) {
 		// The earlier write replaced the revision that this one compares, so no copy of this one can be applied as is.
 		o.expected, w.expected, o.unsettled = found.ModRevision, found.ModRevision, nil
 		return errSendAgain
 	}
+
 	var err error
-	if isOwned { // The store keeps the record, so that its owner can claim the partition again.
+
+	// The store keeps the record, so that its owner can claim the partition again.
+	if isOwned {
 		err = fmt.Errorf("%w: partition %.128q has a checkpoint of revision %d, expected %d", tenure.ErrCheckpointConflict,
 			o.record.PartitionID, found.GetModRevision(), w.expected)
 	} else {
-		if !o.store.isOwn(owner) { // Otherwise the owner has claimed the partition again.
+		// Otherwise the owner has claimed the partition again.
+		if !o.store.isOwn(owner) {
 			o.store.observe(o.key, owner, found, result.Revision)
 		}
+
 		err = fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, o.whyLost(owner, found))
 	}
+
 	o.reject(err)
+
 	// If the request was repeated and the checkpoint is not the expected one, an earlier copy may have been applied, and
 	// another client has replaced its checkpoint since.
 	return txn.UnknownIf(result.Repeated && !isExpected, err)

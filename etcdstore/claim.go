@@ -75,15 +75,18 @@ func (s *Store) Claim(
 	if options == nil {
 		options = &ClaimOptions{}
 	}
+
 	wanted, err := s.wanted(group, owner, partitions, options)
 	ctx, leave, err := s.session.Enter(ctx, err)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
+
 	if len(partitions) == 0 {
 		return nil, nil
 	}
+
 	for {
 		owned, err := s.claimUnderLease(ctx, wanted, options)
 		if !errors.Is(err, tenure.ErrLeaseGone) || ctx.Err() != nil {
@@ -102,6 +105,7 @@ func (s *Store) claimUnderLease(
 		return nil, err
 	}
 	defer release()
+
 	all := s.newClaims(wanted, options)
 	for open := all; len(open) > 0; {
 		var again []*attempt
@@ -111,18 +115,22 @@ func (s *Store) claimUnderLease(
 				again = append(again, open[i])
 			}
 		}
+
 		open = again
 	}
+
 	s.deleteUnwanted(ctx, all)
 	if !s.session.IsManaged() {
 		s.mu.Lock()
 		s.auditOn(term)
 		s.mu.Unlock()
 	}
+
 	var refused error
 	if !options.Keep {
 		refused = refuseKept(all)
 	}
+
 	owned, err := s.resultOf(all)
 	return owned, errors.Join(err, refused)
 }
@@ -134,6 +142,7 @@ func refuseKept(claims []*attempt) error {
 		if c.owned == nil || c.isNew {
 			continue
 		}
+
 		c.owned = nil
 		if refused == nil {
 			refused = fmt.Errorf("etcdstore: partition %.128q is %w by %.128q in this process: "+
@@ -141,6 +150,7 @@ func refuseKept(claims []*attempt) error {
 				c.wanted.PartitionID, ErrAlreadyClaimed, c.wanted.OwnerID)
 		}
 	}
+
 	return refused
 }
 
@@ -153,7 +163,9 @@ func (s *Store) deleteUnwanted(ctx context.Context, claims []*attempt) {
 			conds = append(conds, txn.DeleteIf(c.key, c.unwanted))
 		}
 	}
-	s.session.Txn.CommitAll(ctx, conds) // If it fails, an audit deletes them.
+
+	// If it fails, an audit deletes them.
+	s.session.Txn.CommitAll(ctx, conds)
 }
 
 // resultOf returns the won claims and the errors of completed attempts.
@@ -167,6 +179,7 @@ func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
 			owned = append(owned, c.owned)
 		}
 	}
+
 	lost := len(claims) - len(owned) - len(failures)
 	s.meters.Claims.WithLabelValues(outcomeWon).Add(float64(len(owned)))
 	s.meters.Claims.WithLabelValues(outcomeLost).Add(float64(lost))
@@ -176,6 +189,7 @@ func (s *Store) resultOf(claims []*attempt) ([]*Claim, error) {
 		return owned, fmt.Errorf("etcdstore: %d of %d claims failed: %w", len(failures), len(claims),
 			session.JoinDistinct(failures))
 	}
+
 	return owned, nil
 }
 
@@ -211,16 +225,19 @@ func (s *Store) wanted(
 	p.At("owner").Text("", owner)
 	p.At("ClaimOptions").Address(options.Address)
 	p.At("ClaimOptions").Text("Host", options.Host)
-	now, seen := time.Now().UTC(), make(map[string]bool, len(partitions))
+	now := time.Now().UTC()
+	seen := make(map[string]bool, len(partitions))
 	wanted := make([]tenure.Ownership, len(partitions))
 	for i, id := range partitions {
 		o := tenure.Ownership{
 			Group: group, PartitionID: id, OwnerID: owner, LastModifiedTime: now, Since: now, Processor: options.Processor,
 			Address: options.Address, Host: options.Host,
 		}
+
 		if options.Explain != nil {
 			o.Reason, o.PreviousOwner = options.Explain(id)
 		}
+
 		p.Element("partitions", i).Name("", id)
 		p.Check(!seen[id], "", id, "each partition once")
 		p.Text("Reason", o.Reason)
@@ -228,9 +245,11 @@ func (s *Store) wanted(
 		s.session.Keys.CheckOwnership(p, o)
 		seen[id], wanted[i] = true, o
 	}
+
 	for i, o := range options.Take {
 		p.Element("ClaimOptions.Take", i).Check(o.Group == group, "Group", o.Group, "the claimed group "+group.String())
 	}
+
 	return wanted, p.Err()
 }
 
@@ -240,9 +259,11 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*a
 	for i := range options.Take {
 		take[options.Take[i].PartitionID] = &options.Take[i]
 	}
+
 	claims := make([]*attempt, 0, len(wanted))
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, o := range wanted {
 		c := &attempt{wanted: o, id: s.session.NewID(), restart: options.Restart}
 		c.key, c.checkpoint = s.session.Keys.Partition(o.Group, o.PartitionID)
@@ -252,35 +273,45 @@ func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*a
 			if !ok {
 				continue
 			}
-			c.replaces, c.exact = etag, true
+
+			c.replaces = etag
+			c.exact = true
 		}
+
 		c.replaceOwn(s.entries[c.key])
 		c.explain(from)
 		claims = append(claims, c)
 	}
+
 	return claims
 }
 
 // replaceOwn makes the claim target the store's own record, if it is allowed to replace it. k may be nil.
 func (c *attempt) replaceOwn(k *entry) {
 	switch {
-	case k == nil || k.owner == nil, c.replaces > k.revision: // Or the caller listed a more recent record.
+	case k == nil || k.owner == nil, c.replaces > k.revision:
+		// Or the caller listed a more recent record.
 	case k.owner.givenUp:
 		// No handler is running for this record, so the claim can replace it before it is deleted. There are two
 		// exceptions: an ETag refers to exactly one record, whose owner the caller may have seen; and a pending final
 		// checkpoint must be written before the next owner starts.
 		if c.replaces == 0 && k.owner.lastWrites == 0 {
-			c.replaces, c.orNone = k.revision, true
+			c.replaces = k.revision
+			c.orNone = true
 		}
-	case k.owner.record.OwnerID == "" && c.wanted.OwnerID != "" && !c.exact: // It was relinquished.
+	case k.owner.record.OwnerID == "" && c.wanted.OwnerID != "" && !c.exact:
+		// It was relinquished.
 		c.replaces = k.revision
 	case k.owner.record.OwnerID == c.wanted.OwnerID:
 		// If the record is missing, either the lease expired, in which case the put fails, or another client deleted
 		// it.
-		c.replaces, c.orNone, c.continues = k.revision, true, k.owner
+		c.replaces = k.revision
+		c.orNone = true
+		c.continues = k.owner
 		c.confirms = !c.restart && k.owner.rejected == nil && k.owner.Err() == nil
 	case c.wanted.OwnerID == "" && c.replaces == k.owner.revision:
-		c.replaces = k.revision // The owner does not know that a reclaim has changed its record.
+		// The owner does not know that a reclaim has changed its record.
+		c.replaces = k.revision
 	}
 }
 
@@ -291,11 +322,16 @@ const maxPreviousOwner = 4 << 10
 // caller wants to replace, or nil.
 func (c *attempt) explain(from *tenure.Ownership) {
 	w := &c.wanted
-	if c.continues != nil { // The partition does not move, so the record keeps the reason of its last move.
+
+	// The partition does not move, so the record keeps the reason of its last move.
+	if c.continues != nil {
 		was := &c.continues.record
-		w.Since, w.PreviousOwner, w.Reason = was.Since, was.PreviousOwner, was.Reason
+		w.Since = was.Since
+		w.PreviousOwner = was.PreviousOwner
+		w.Reason = was.Reason
 		return
 	}
+
 	reason := "taken from its owner"
 	switch {
 	case w.OwnerID == "":
@@ -303,15 +339,19 @@ func (c *attempt) explain(from *tenure.Ownership) {
 	case from == nil || from.ETag == "":
 		reason = "it was unowned"
 	case from.LastModifiedTime.IsZero():
-		reason = "" // The caller knows only the ETag, so any reason would be a guess.
+		// The caller knows only the ETag, so any reason would be a guess.
+		reason = ""
 	case from.OwnerID == "":
 		reason = "relinquished by its owner"
 	case from.OwnerID == w.OwnerID:
-		reason, w.Since = "restarted by its owner", from.Since
+		reason = "restarted by its owner"
+		w.Since = from.Since
 	}
+
 	if from != nil && w.PreviousOwner == "" && len(from.OwnerID) <= maxPreviousOwner {
 		w.PreviousOwner = from.OwnerID
 	}
+
 	if w.Reason == "" {
 		w.Reason = reason
 	}
@@ -328,13 +368,19 @@ func (c *attempt) cond(id clientv3.LeaseID) txn.Cond {
 		// An earlier copy of this request may have won and lost its response, so read the record to see who wrote it.
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(c.key), readCheckpoint} },
 	}
+
 	if c.orNone {
-		unowned, put, read := []clientv3.Cmp{txn.Unchanged(c.key, 0)}, cond.Then, cond.Else
+		unowned := []clientv3.Cmp{txn.Unchanged(c.key, 0)}
+		put := cond.Then
+		read := cond.Else
 		cond.Else = func() []clientv3.Op { return []clientv3.Op{clientv3.OpTxn(unowned, put, read())} }
 	}
+
 	if c.confirms {
-		cond.Then, cond.Likely = nil, true
+		cond.Then = nil
+		cond.Likely = true
 	}
+
 	return cond
 }
 
@@ -344,10 +390,12 @@ func (s *Store) sendClaims(ctx context.Context, term *lease.Term, claims []*atte
 	for i, c := range claims {
 		conds[i] = c.cond(term.ID())
 	}
+
 	s.mu.Lock()
 	for _, c := range claims {
 		s.beginRequest(c.key)
 	}
+
 	s.mu.Unlock()
 	return s.session.Txn.CommitAll(ctx, conds)
 }
@@ -368,32 +416,40 @@ func (s *Store) answerOf(c *attempt, term *lease.Term, result txn.Result) (answe
 		term.ReportGone()
 		return answer{}, result.Err
 	}
+
 	// The request may have been sent several times. The other copies compare either a ModRevision, which never recurs,
 	// or the absence of the record, which can become true again.
 	if result.Repeated && (result.Err != nil || c.replaces == 0 || c.orNone) {
 		s.entries[c.key].late = term
 		s.auditOn(term)
 	}
+
 	if result.Err != nil {
 		return answer{}, result.Err
 	}
+
 	outcome := result.Outcome
 	if outcome.Succeeded && c.confirms {
 		return answer{won: c.replaces, at: result.Revision}, nil
 	}
+
 	replaced := c.replaces
 	if !outcome.Succeeded && c.orNone {
-		outcome, _ = outcome.Nested(0) // The nested transaction claims the partition if there was no record.
+		// The nested transaction claims the partition if there was no record.
+		outcome, _ = outcome.Nested(0)
 		replaced = 0
 	}
+
 	if outcome.Succeeded {
 		return answer{won: result.Revision, replaced: replaced, checkpoint: outcome.Record(1), at: result.Revision}, nil
 	}
+
 	found := outcome.Record(0)
 	if found != nil && record.ClaimID(found) == c.id {
 		// An earlier copy won, and its response was lost. The compare failed because of the claim's own record.
 		return answer{won: found.ModRevision, checkpoint: outcome.Record(1), at: result.Revision}, nil
 	}
+
 	return answer{found: found, checkpoint: outcome.Record(1), at: result.Revision}, nil
 }
 
@@ -410,9 +466,11 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
+
 	k := s.entries[c.key]
 	a, err := s.answerOf(c, term, result)
-	c.err, c.again = err, false
+	c.err = err
+	c.again = false
 	switch {
 	case err != nil:
 	case a.won == 0:
@@ -427,7 +485,8 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 		c.unwanted = a.won
 		s.auditOn(term) // in case the caller cannot delete it
 	default:
-		c.owned, c.isNew = s.wonClaim(c, term, a), true
+		c.owned = s.wonClaim(c, term, a)
+		c.isNew = true
 		k.replace(c.owned, a.won, term)
 		s.log(c.owned, zap.DebugLevel, "partition claimed", c.wanted.Reason)
 	}
@@ -435,27 +494,37 @@ func (s *Store) complete(c *attempt, term *lease.Term, result txn.Result) {
 
 // lose handles a claim that found a different record than it expected. The caller must hold Store.mu.
 func (s *Store) lose(c *attempt, k *entry, a answer) {
-	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision { // A concurrent call claimed it.
+	// A concurrent call claimed it.
+	if k.owner != nil && a.found != nil && k.revision == a.found.ModRevision {
 		if k.owner.record.OwnerID == c.wanted.OwnerID && !k.owner.givenUp && !c.restart {
 			c.owned = k.owner
 		}
+
 		return
 	}
+
 	isOwn := s.isOwn(a.found)
 	if isOwn && k.requests > 1 {
-		return // It belongs to another call, whose response is still pending.
+		// It belongs to another call, whose response is still pending.
+		return
 	}
+
 	s.observe(c.key, a.found, a.checkpoint, a.at)
 	switch {
 	case a.found == nil:
 		c.again = true
 	case !c.exact:
 		// If the store wrote the record, the response to that claim was lost, and no handler is running for it.
-		o, _ := record.ReadOwnership(c.wanted.Group, c.wanted.PartitionID, a.found) // Corrupt records are unowned.
+		// Corrupt records are unowned.
+		o, _ := record.ReadOwnership(c.wanted.Group, c.wanted.PartitionID, a.found)
 		c.again = isOwn || o.OwnerID == ""
 	}
+
 	if c.again {
-		c.replaces, c.orNone, c.continues, c.confirms = a.found.GetModRevision(), false, nil, false
+		c.replaces = a.found.GetModRevision()
+		c.orNone = false
+		c.continues = nil
+		c.confirms = false
 	}
 }
 
@@ -467,16 +536,20 @@ func (s *Store) wonClaim(c *attempt, term *lease.Term, a answer) *Claim {
 		checkpoint: c.checkpoint, expected: a.checkpoint.GetModRevision(),
 		origin: origin{replaced: a.replaced, startRevision: a.checkpoint.GetModRevision()},
 	}
+
 	o.ctx, o.end = context.WithCancelCause(s.termContext(term))
 	if a.checkpoint == nil {
 		return o
 	}
+
 	start, id, err := record.DecodeCheckpoint(a.checkpoint.Value)
 	if err != nil {
 		o.startErr = record.Corrupt(a.checkpoint, err)
 		return o
 	}
-	start.Group, start.PartitionID = c.wanted.Group, c.wanted.PartitionID
+
+	start.Group = c.wanted.Group
+	start.PartitionID = c.wanted.PartitionID
 	o.start = &start
 	o.origin.startIsOwn = s.session.IsOwn(id)
 	return o
@@ -502,5 +575,6 @@ func (s *Store) termContext(term *lease.Term) context.Context {
 			}
 		})
 	}
+
 	return s.scope.ctx
 }

@@ -42,7 +42,10 @@ func (k *entry) replace(o *Claim, revision int64, term *lease.Term) {
 		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
 			o.record.PartitionID, o.record.OwnerID))
 	}
-	k.owner, k.revision, k.term = o, revision, term
+
+	k.owner = o
+	k.revision = revision
+	k.term = term
 }
 
 // mustStay reports whether the store must keep the record for its owner. k may be nil.
@@ -55,6 +58,7 @@ func (k *entry) revisionOnLease() int64 {
 	if k == nil || k.owner == nil {
 		return 0
 	}
+
 	return k.revision
 }
 
@@ -66,6 +70,7 @@ func (s *Store) beginRequest(key string) {
 		k = &entry{}
 		s.entries[key] = k
 	}
+
 	k.requests++
 }
 
@@ -89,14 +94,20 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	k := s.entries[key]
 	switch {
 	case k == nil || k.owner == nil || found.GetModRevision() == k.revision:
-	case k.revision > at: // The store has more recent information.
+	case k.revision > at:
+		// The store has more recent information.
 	default:
-		o, why := k.owner, k.owner.whyLost(found, checkpoint)
-		if k.mustStay() && !s.session.IsManaged() { // Package balancer logs it itself.
+		o := k.owner
+		why := k.owner.whyLost(found, checkpoint)
+
+		// Package balancer logs it itself.
+		if k.mustStay() && !s.session.IsManaged() {
 			s.log(o, zap.WarnLevel, "partition lost", why)
 		}
+
 		o.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
-		k.owner, k.revision = nil, at
+		k.owner = nil
+		k.revision = at
 		s.forget(key)
 	}
 }
@@ -105,26 +116,34 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	var next tenure.Ownership
 	if found != nil {
-		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found) // Corrupt records are unowned.
+		// Corrupt records are unowned.
+		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found)
 	}
+
 	if o.term.Err() != nil && !o.store.isOwn(found) {
 		// The record may have expired, and any number of owners may have come and gone, so neither record is evidence
 		// of an operator's action.
 		if next.OwnerID != "" {
 			return "the lease was lost, and the partition was taken by " + next.OwnerID
 		}
+
 		return "the lease was lost"
 	}
+
 	var before, after tenure.Checkpoint
 	if o.expected > 0 {
 		before.PartitionID = o.record.PartitionID
 	}
+
 	if checkpoint != nil {
 		after, _ = record.ReadCheckpoint(o.record.Group, o.record.PartitionID, checkpoint)
 	}
+
 	if checkpoint.GetModRevision() == o.expected || after.OwnerID == next.OwnerID && next.OwnerID != "" {
-		before = after // It is unchanged, or only the next owner changed it.
+		// It is unchanged, or only the next owner changed it.
+		before = after
 	}
+
 	switch why := record.WhyTaken(o.record.OwnerID, before, after); {
 	case why != "" && o.term.Err() == nil:
 		return why
@@ -133,6 +152,7 @@ func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	case next.OwnerID != "":
 		return "taken by " + next.OwnerID
 	}
+
 	return "its record was deleted: an operator has released it by force, or the lease was revoked"
 }
 

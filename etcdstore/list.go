@@ -37,7 +37,9 @@ func list[T any](
 	if err != nil {
 		return nil, err
 	}
-	all, prefix := make([]T, 0, len(kvs)), len(s.session.Keys.Key(group, kind, ""))
+
+	all := make([]T, 0, len(kvs))
+	prefix := len(s.session.Keys.Key(group, kind, ""))
 	var corrupt []error
 	for _, kv := range kvs {
 		var value T
@@ -45,11 +47,14 @@ func list[T any](
 		if err == nil {
 			value, err = read(group, partition, kv)
 		}
+
 		if err != nil {
 			corrupt = append(corrupt, record.Corrupt(kv, err))
 			continue
 		}
+
 		all = append(all, value)
 	}
+
 	return all, errors.Join(corrupt...)
 }

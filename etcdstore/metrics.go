@@ -44,5 +44,6 @@ func (m *meters) countCheckpoint(began time.Time, err error) {
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		outcome = outcomeConflict
 	}
+
 	m.Checkpoints.WithLabelValues(outcome).Inc()
 }

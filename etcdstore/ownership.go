@@ -74,6 +74,7 @@ func (o *Claim) Start() (tenure.Position, error) {
 	if o.start == nil {
 		return tenure.Position{}, o.startErr
 	}
+
 	return o.start.Position, nil
 }
 
@@ -99,6 +100,7 @@ func (o *Claim) Err() error {
 	if err := o.term.Err(); err != nil {
 		o.end(err)
 	}
+
 	return context.Cause(o.ctx)
 }
 
@@ -131,6 +133,7 @@ func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...client
 	if !last.IsZero() {
 		return o.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
 	}
+
 	if len(ops) > 0 {
 		return &tenure.ArgumentError{Field: "last", Value: "no position", Want: "a position to write together with ops"}
 	}
@@ -146,8 +149,10 @@ func (o *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoin
 
 	err := o.write(ctx, last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
-		_ = o.store.release(ctx, o) // If it fails, an audit deletes the record.
+		// If it fails, an audit deletes the record.
+		_ = o.store.release(ctx, o)
 	}
+
 	return err
 }
 
@@ -156,5 +161,6 @@ func (o *Claim) reject(cause error) {
 	if o.rejected == nil {
 		o.rejected = cause
 	}
+
 	o.end(cause)
 }

@@ -67,14 +67,17 @@ func (p *pipeline) enqueue(w *write) bool {
 	w.done = make(chan error, 1)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.lifetime.Err() != nil {
 		return false
 	}
+
 	q := w.queue
 	if len(q.waiting) == 0 && !q.busy {
 		p.active++
 		p.ready = append(p.ready, q)
 	}
+
 	q.waiting = append(q.waiting, w)
 	p.dispatch()
 	return true
@@ -85,10 +88,14 @@ func (p *pipeline) enqueue(w *write) bool {
 func (p *pipeline) begin(w *write) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.contended || p.active > 0 || p.inFlight > 0 || p.lifetime.Err() != nil || !w.isPlain() || w.release {
 		return false
 	}
-	p.active, p.inFlight, w.queue.busy = 1, 1, true
+
+	p.active = 1
+	p.inFlight = 1
+	w.queue.busy = true
 	p.running.Add(1)
 	return true
 }
@@ -97,14 +104,17 @@ func (p *pipeline) begin(w *write) bool {
 // queue, and the outcome arrives on w.done.
 func (p *pipeline) finish(w *write, hasOutcome bool) {
 	defer p.running.Done() // after dispatch
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if hasOutcome {
 		p.env.sent(1, 0)
 	} else {
 		w.done = make(chan error, 1)
 		w.queue.waiting = slices.Insert(w.queue.waiting, 0, w)
 	}
+
 	p.inFlight--
 	p.release(w.queue)
 	p.dispatch()
@@ -114,16 +124,21 @@ func (p *pipeline) finish(w *write, hasOutcome bool) {
 func (p *pipeline) withdraw(w *write) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	q := w.queue
 	i := slices.Index(q.waiting, w)
 	if i < 0 || w.repeated {
 		return false
 	}
+
 	q.waiting = slices.Delete(q.waiting, i, i+1)
-	if len(q.waiting) == 0 && !q.busy { // A ready queue has at least one write.
+
+	// A ready queue has at least one write.
+	if len(q.waiting) == 0 && !q.busy {
 		p.ready = slices.DeleteFunc(p.ready, func(r *queue) bool { return r == q })
 		p.active--
 	}
+
 	return true
 }
 
@@ -156,6 +171,7 @@ func (p *pipeline) sendAll() {
 			for _, earlier := range w.superseded {
 				earlier.done <- outcomes[i]
 			}
+
 			w.done <- outcomes[i]
 		}
 	}
@@ -166,10 +182,13 @@ func (p *pipeline) sendAll() {
 func (p *pipeline) take() []*write {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.taking--
 	var batch []*write
 	superseded := 0
-	evenPart := (p.active + writesInFlight - 1) / writesInFlight // Keeps the requests similar in size.
+
+	// Keeps the requests similar in size.
+	evenPart := (p.active + writesInFlight - 1) / writesInFlight
 	for len(p.ready) > 0 && len(batch) < max(minBatchLimit, evenPart) {
 		q := p.ready[0]
 		w := q.next()
@@ -177,6 +196,7 @@ func (p *pipeline) take() []*write {
 		if alone && len(batch) > 0 {
 			break
 		}
+
 		p.ready = p.ready[1:]
 		q.remove(w)
 		superseded += len(w.superseded)
@@ -185,12 +205,14 @@ func (p *pipeline) take() []*write {
 			break
 		}
 	}
+
 	if batch == nil {
 		p.inFlight--
 	} else {
 		p.contended = len(batch)+superseded > 1 || p.inFlight > 1
 		p.env.sent(len(batch), superseded)
 	}
+
 	p.dispatch() // for the remaining writes
 	return batch
 }
@@ -201,6 +223,7 @@ func (q *queue) next() *write {
 	for n+1 < len(q.waiting) && q.waiting[n+1].supersedes(q.waiting[n]) {
 		n++
 	}
+
 	w := q.waiting[n]
 	w.superseded = q.waiting[:n:n]
 	return w
@@ -208,9 +231,11 @@ func (q *queue) next() *write {
 
 // remove dequeues the write that next returned, along with the writes that it supersedes.
 func (q *queue) remove(w *write) {
-	q.waiting, q.busy = q.waiting[len(w.superseded)+1:], true
+	q.waiting = q.waiting[len(w.superseded)+1:]
+	q.busy = true
 	if len(q.waiting) == 0 {
-		q.waiting = nil // Otherwise an idle partition would keep its last writes in memory.
+		// Otherwise an idle partition would keep its last writes in memory.
+		q.waiting = nil
 	}
 }
 
@@ -218,6 +243,7 @@ func (q *queue) remove(w *write) {
 func (p *pipeline) unblock(batch []*write) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.taking++
 	for _, w := range batch {
 		p.release(w.queue)
@@ -227,7 +253,9 @@ func (p *pipeline) unblock(batch []*write) {
 // release makes the next write of a queue ready. The caller must hold the mutex.
 func (p *pipeline) release(q *queue) {
 	q.busy = false
-	if len(q.waiting) > 0 { // Append, so that a busy partition does not delay the others.
+
+	// Append, so that a busy partition does not delay the others.
+	if len(q.waiting) > 0 {
 		p.ready = append(p.ready, q)
 	} else {
 		p.active--
@@ -236,7 +264,8 @@ func (p *pipeline) release(q *queue) {
 
 // close cancels the requests in flight and stops the pipeline.
 func (p *pipeline) close() {
-	p.mu.Lock() // Nothing is queued after this.
+	// Nothing is queued after this.
+	p.mu.Lock()
 	p.end(tenure.ErrClosed)
 	p.mu.Unlock()
 	p.running.Wait()

@@ -154,6 +154,7 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 		groups:   make(map[tenure.Group]*processorGroup),
 		resumed:  make(map[partitionKey]tenure.Ownership),
 	}
+
 	p.options.ForwardOnly = options.ForwardOnly || options.UnknownReaders
 	p.startBackground = sync.OnceFunc(func() {
 		p.session.Go(p.report)
@@ -193,6 +194,7 @@ func (p *ProcessorStore) askHub(ctx context.Context, name tenure.Group) string {
 	if p.options.Stream == nil {
 		return ""
 	}
+
 	hub := p.options.Stream(ctx, name)
 
 	p.mu.Lock()

@@ -47,6 +47,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 			found[id] = p.sightingOf(kv)
 			c, err = record.ReadCheckpoint(name, id, kv)
 		}
+
 		if err != nil {
 			p.logCorrupt(record.Corrupt(kv, err))
 			continue
@@ -62,6 +63,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 	for id := range before {
 		p.list(g, id, found[id], hub, before)
 	}
+
 	for id, s := range found {
 		if g.readers[id] == nil {
 			p.list(g, id, s, hub, before)
@@ -71,6 +73,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 	if g.absent == nil {
 		g.absent = &fence{}
 	}
+
 	g.absent.list(sighting{}, hub)
 
 	return checkpoints, nil
@@ -177,6 +180,7 @@ func (p *ProcessorStore) list(g *processorGroup, id string, s sighting, hub stri
 		if hub == g.hub {
 			r.fence.listStale(hub)
 		}
+
 		return
 	}
 
@@ -239,6 +243,7 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 			r = g.readers[at.PartitionID]
 			claim = r.ownership.claim
 		}
+
 		p.mu.Unlock()
 
 		// Python's receive with a partition ID never claims, and neither does a program that sets start positions.
@@ -352,6 +357,7 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, at tenure.Checkpoint)
 	if r.unowned.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+
 	defer r.unowned.Release(1)
 
 	return p.replaceUnowned(ctx, r, at)
@@ -381,6 +387,7 @@ func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenur
 	if err != nil {
 		return err
 	}
+
 	found := p.sightingOf(answer.Record(1))
 
 	p.mu.Lock()
@@ -416,6 +423,7 @@ func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenur
 
 		return txn.UnknownIf(errors.Is(err, tenure.ErrOutcomeUnknown), rejection)
 	}
+
 	if err != nil {
 		return err
 	}

@@ -149,6 +149,7 @@ func (f *fence) list(s sighting, hub string) {
 		f.enterHub(hub, reached)
 		return
 	}
+
 	f.hub = cmp.Or(f.hub, hub)
 
 	if f.state == reading || f.state == edited {
@@ -159,6 +160,7 @@ func (f *fence) list(s sighting, hub string) {
 	if f.state == stranded {
 		f.ceiling = tenure.Position{}
 	}
+
 	f.state = f.state.next(listed)
 }
 
@@ -258,7 +260,8 @@ func (f *fence) reject() {
 func (f *fence) store(at tenure.Position, changes int) {
 	f.writes++
 	if changes != f.changes {
-		return // Its response was slow, and the fence has since seen what replaced it.
+		// Its response was slow, and the fence has since seen what replaced it.
+		return
 	}
 
 	if !isBefore(at, f.ceiling) {

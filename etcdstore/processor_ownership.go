@@ -113,6 +113,7 @@ func (p *ProcessorStore) ListOwnershipAt(
 		clientv3.OpGet(prefix, clientv3.WithPrefix()),
 		clientv3.OpGet(p.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()),
 	}, nil)
+
 	if err != nil {
 		return nil, at, err
 	}
@@ -123,9 +124,12 @@ func (p *ProcessorStore) ListOwnershipAt(
 		id, err := record.UnescapeSegment(string(kv.Key[len(prefix):]))
 		if err == nil {
 			var o tenure.Ownership
-			o, err = record.ReadOwnership(group, id, kv) // A corrupt record is returned as unowned.
+
+			// A corrupt record is returned as unowned.
+			o, err = record.ReadOwnership(group, id, kv)
 			listed = append(listed, o)
 		}
+
 		if err != nil {
 			p.session.Log.Error("corrupt ownership, treated as unowned", zap.Error(record.Corrupt(kv, err)))
 		}
@@ -210,6 +214,7 @@ func (p *ProcessorStore) validate(ownerships []tenure.Ownership) error {
 			problems.Add("PartitionID", o.PartitionID, fmt.Sprintf("a unique partition (duplicate of ownerships[%d])", first))
 			continue
 		}
+
 		seen[partitionOf(o)] = i
 	}
 
@@ -354,7 +359,8 @@ func (r *reader) see(claim *Claim) {
 
 // startOf returns the checkpoint that a claim has found.
 func startOf(claim *Claim) sighting {
-	position, _ := claim.Start() // A corrupt checkpoint has no position.
+	// A corrupt checkpoint has no position.
+	position, _ := claim.Start()
 
 	return sighting{position: position, revision: claim.origin.startRevision, isOwn: claim.origin.startIsOwn}
 }
@@ -369,6 +375,7 @@ func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim
 	if p.claiming.Acquire(ctx, 1) != nil {
 		return false, context.Cause(ctx)
 	}
+
 	defer p.claiming.Release(1)
 
 	p.mu.Lock()
@@ -378,6 +385,7 @@ func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim
 	if own.claim != ended {
 		return true, nil
 	}
+
 	if !own.isKept() {
 		return false, nil
 	}
@@ -438,6 +446,7 @@ func (p *ProcessorStore) release(ctx context.Context, ownerships ...tenure.Owner
 			claims = append(claims, own.claim)
 		}
 	}
+
 	p.mu.Unlock()
 
 	if len(claims) == 0 {
@@ -451,5 +460,7 @@ func (p *ProcessorStore) release(ctx context.Context, ownerships ...tenure.Owner
 // must not keep them.
 func (p *ProcessorStore) releaseRelinquished(ctx context.Context, ownerships []tenure.Ownership) {
 	relinquished := slices.DeleteFunc(slices.Clone(ownerships), func(o tenure.Ownership) bool { return o.OwnerID != "" })
-	_, _ = p.release(ctx, relinquished...) // If it fails, the store tries again.
+
+	// If it fails, the store tries again.
+	_, _ = p.release(ctx, relinquished...)
 }

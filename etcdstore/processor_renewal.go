@@ -80,7 +80,8 @@ func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processo
 	type claimID struct{ partition, etag string }
 	ages := make(map[claimID]time.Duration)
 	for _, kv := range processors {
-		stated, _ := record.Decode[record.Processor](kv.Value) // A corrupt record states nothing.
+		// A corrupt record states nothing.
+		stated, _ := record.Decode[record.Processor](kv.Value)
 		for id, overdue := range stated.Overdue {
 			ages[claimID{id, overdue.ETag}] = overdue.Age()
 		}

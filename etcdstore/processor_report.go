@@ -70,6 +70,7 @@ func (p *ProcessorStore) report() {
 			current = term
 			currentSince = time.Now()
 		}
+
 		if time.Since(currentSince) >= resumeAfter {
 			p.claimEnded(ctx, term, currentSince)
 		}
@@ -79,6 +80,7 @@ func (p *ProcessorStore) report() {
 			if len(statement.Overdue)+len(statement.Unclaimed) > 0 {
 				want = reported{string(record.Encode(statement)), term}
 			}
+
 			if want == written[group] {
 				continue
 			}
@@ -89,6 +91,7 @@ func (p *ProcessorStore) report() {
 				p.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
 				continue
 			}
+
 			written[group] = want
 
 			p.releaseForMembers(ctx, group, statement)
@@ -108,11 +111,13 @@ func (p *ProcessorStore) claimEnded(ctx context.Context, term *lease.Term, began
 			}
 		}
 	}
+
 	p.mu.Unlock()
 
 	for r, claim := range ended {
 		if term.Err() == nil {
-			_, _ = p.claimAgain(ctx, r, claim, began) // After an error, the next report tries again.
+			// After an error, the next report tries again.
+			_, _ = p.claimAgain(ctx, r, claim, began)
 		}
 	}
 }
@@ -167,6 +172,7 @@ func (p *ProcessorStore) releaseForMembers(ctx context.Context, group tenure.Gro
 			hung = append(hung, tenure.Ownership{Group: group, PartitionID: id, ETag: overdue.ETag})
 		}
 	}
+
 	if len(hung) == 0 {
 		return
 	}

@@ -60,13 +60,18 @@ func (p *ProcessorStore) wouldStrand(ctx context.Context, o tenure.Ownership) bo
 	if !p.options.NeedsOffset || o.ETag == "" || o.OwnerID == "" {
 		return false
 	}
+
 	if claim := p.latestClaim(partitionOf(o)); claim != nil && claim.Record().ETag == o.ETag {
-		return false // It is a renewal.
+		// It is a renewal.
+		return false
 	}
+
 	start, _, err := p.PeekCheckpoint(ctx, o.Group, o.PartitionID)
 	if err != nil || !p.lacksOffset(start) {
-		return false // The claim decides.
+		// The claim decides.
+		return false
 	}
+
 	p.logMissingOffset(start)
 	return true
 }
@@ -76,6 +81,7 @@ func (p *ProcessorStore) logMissingOffset(start tenure.Checkpoint) {
 	if start.Position.SequenceNumber() >= 0 {
 		to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
 	}
+
 	p.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
 		zap.String("partition", start.PartitionID),
 		zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
@@ -88,8 +94,10 @@ func (p *ProcessorStore) startIn(hub string, c tenure.Checkpoint) tenure.Checkpo
 		p.session.Log.Warn("event hub was recreated, starting at its first event",
 			zap.Stringer("group", c.Group), zap.String("partition", c.PartitionID),
 			zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", hub))
+
 		c.Position = record.BeforeFirst().WithGeneration(c.Position.Generation())
 	}
+
 	return c
 }
 
@@ -99,12 +107,15 @@ func (p *ProcessorStore) writeFirstCheckpoint(ctx context.Context, o *Claim) err
 	if p.options.FirstCheckpoint == nil || owned.OwnerID == "" {
 		return nil
 	}
+
 	at, err := p.options.FirstCheckpoint(ctx, owned.Group, owned.PartitionID)
 	if err == nil && !at.IsZero() {
 		err = o.Checkpoint(ctx, at)
 	}
+
 	if err != nil {
 		return fmt.Errorf("write the first checkpoint of partition %.128q: %w", owned.PartitionID, err)
 	}
+
 	return nil
 }

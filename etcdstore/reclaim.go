@@ -30,22 +30,29 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 		return err
 	}
 	defer leave()
-	done, err := s.session.BeginReclaim(ctx) // It waits for claims in flight, which may succeed under the old lease.
+
+	// It waits for claims in flight, which may succeed under the old lease.
+	done, err := s.session.BeginReclaim(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	for _, r := range s.session.Leased() { // First the member's record, so that its partitions never lack a member.
+	// First the member's record, so that its partitions never lack a member.
+	for _, r := range s.session.Leased() {
 		if err := r.Reclaim(ctx, term, cause); err != nil {
 			return fmt.Errorf("reclaiming %.128q: %w", r.Key(), err)
 		}
 	}
+
 	if errors.Is(cause, lease.ErrClusterChanged) {
 		s.forgetAll("etcd cluster was replaced or restored from a snapshot")
-		s.session.Resync(cause) // In another cluster, the revisions that it watches from are meaningless.
+
+		// In another cluster, the revisions that it watches from are meaningless.
+		s.session.Resync(cause)
 		return nil
 	}
+
 	kept := 0
 	for claims := s.newReclaims(term); len(claims) > 0; claims = s.newReclaims(term) {
 		var failures []error
@@ -55,18 +62,23 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 				kept++
 			}
 		}
+
 		if err := session.JoinDistinct(failures); err != nil {
 			return fmt.Errorf("reclaiming %d partitions: %w", len(claims), err)
 		}
-		if term.Err() != nil { // The next term reclaims the partitions from here.
+
+		// The next term reclaims the partitions from here.
+		if term.Err() != nil {
 			return term.Err()
 		}
 	}
+
 	s.forgetBefore(term)
 	if kept > 0 {
 		s.session.Log.Info("partitions reclaimed", zap.Int("partitions", kept), zap.NamedError("cause", cause))
 		s.session.Go(func() { s.releaseUnclaimed(term) })
 	}
+
 	return nil
 }
 
@@ -74,6 +86,7 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 func (s *Store) newReclaims(term *lease.Term) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var claims []*attempt
 	for key, k := range s.entries {
 		if o := k.owner; k.mustStay() && k.term != term {
@@ -83,6 +96,7 @@ func (s *Store) newReclaims(term *lease.Term) []*attempt {
 			})
 		}
 	}
+
 	return claims
 }
 
@@ -92,24 +106,35 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.endRequest(c.key)
-	k, o := s.entries[c.key], c.continues
+
+	k := s.entries[c.key]
+	o := c.continues
 	a, err := s.answerOf(c, term, result)
 	switch {
 	case err != nil:
 		return err
 	case a.won > 0:
-		k.owner, k.revision, k.term, c.owned = o, a.won, term, o
+		k.owner = o
+		k.revision = a.won
+		k.term = term
+		c.owned = o
 		o.reject(fmt.Errorf("%w: the lease was lost, and another owner may have had partition %.128q: claim it again",
 			tenure.ErrOwnershipLost, c.wanted.PartitionID))
-	case s.isOwn(a.found): // Written by an earlier attempt whose response was lost. The next attempt replaces it.
-		k.owner, k.revision = o, a.found.ModRevision
-	case term.Err() == nil: // Otherwise the next term reclaims it.
+	case s.isOwn(a.found):
+		// Written by an earlier attempt whose response was lost. The next attempt replaces it.
+		k.owner = o
+		k.revision = a.found.ModRevision
+	case term.Err() == nil:
+		// Otherwise the next term reclaims it.
 		s.observe(c.key, a.found, a.checkpoint, a.at)
 	}
-	if k.owner != nil && k.owner.givenUp { // Since the claim was sent.
+
+	// Since the claim was sent.
+	if k.owner != nil && k.owner.givenUp {
 		k.term = term
 		s.auditOn(term)
 	}
+
 	return nil
 }
 
@@ -117,14 +142,17 @@ func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error
 func (s *Store) forgetBefore(term *lease.Term) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for key, k := range s.entries {
 		if k.late != term {
 			k.late = nil // etcd rejects any copies that are still in flight.
 		}
+
 		if k.owner != nil && k.term != term {
 			k.owner.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
 			k.owner = nil
 		}
+
 		s.forget(key)
 	}
 }
@@ -134,12 +162,16 @@ func (s *Store) forgetBefore(term *lease.Term) {
 func (s *Store) forgetAll(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for key, k := range s.entries {
 		if k.owner != nil {
 			s.log(k.owner, zap.WarnLevel, "partition lost", why)
 			k.owner.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
 		}
-		k.owner, k.revision, k.late = nil, 0, nil
+
+		k.owner = nil
+		k.revision = 0
+		k.late = nil
 		s.forget(key)
 	}
 }
@@ -154,6 +186,7 @@ func (s *Store) releaseUnclaimed(term *lease.Term) {
 	case <-s.session.Context().Done():
 		return
 	}
+
 	var unclaimed []*Claim
 	s.mu.Lock()
 	for _, k := range s.entries {
@@ -161,6 +194,9 @@ func (s *Store) releaseUnclaimed(term *lease.Term) {
 			unclaimed = append(unclaimed, k.owner)
 		}
 	}
+
 	s.mu.Unlock()
-	_ = s.Release(s.session.Context(), unclaimed...) // If it fails, an audit deletes the records.
+
+	// If it fails, an audit deletes the records.
+	_ = s.Release(s.session.Context(), unclaimed...)
 }

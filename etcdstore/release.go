@@ -37,6 +37,7 @@ func (s *Store) release(ctx context.Context, owned ...*Claim) error {
 		return err
 	}
 	defer leave()
+
 	var conds []txn.Cond
 	var released []*Claim
 	s.mu.Lock()
@@ -44,16 +45,20 @@ func (s *Store) release(ctx context.Context, owned ...*Claim) error {
 		if k := s.entries[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
 			o.giveUp()
 			s.beginRequest(o.key)
-			conds, released = append(conds, txn.DeleteIf(o.key, k.revision)), append(released, o)
+			conds = append(conds, txn.DeleteIf(o.key, k.revision))
+			released = append(released, o)
 		}
 	}
+
 	s.mu.Unlock()
 	results, err := s.session.CommitEach(ctx, "releases", conds)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i, o := range released {
 		s.releaseCompleted(o, results[i].Err != nil)
 	}
+
 	return err
 }
 
@@ -69,6 +74,7 @@ func (o *Claim) giveUp() {
 func (s *Store) beginLastWrite(o *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	o.givenUp = true
 	o.lastWrites++
 	s.beginRequest(o.key)
@@ -78,9 +84,12 @@ func (s *Store) beginLastWrite(o *Claim) {
 func (s *Store) endLastWrite(o *Claim, failed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if o.lastWrites--; o.lastWrites == 0 { // Otherwise the store would reject the other pending release.
+
+	// Otherwise the store would reject the other pending release.
+	if o.lastWrites--; o.lastWrites == 0 {
 		o.giveUp()
 	}
+
 	s.releaseCompleted(o, failed)
 }
 
@@ -88,11 +97,14 @@ func (s *Store) endLastWrite(o *Claim, failed bool) {
 func (s *Store) releaseCompleted(o *Claim, failed bool) {
 	k := s.entries[o.key]
 	switch {
-	case k.owner != o: // The owner claimed the partition again, which replaced the record.
-	case failed: // The record may still exist, and nothing else would delete it.
+	case k.owner != o:
+		// The owner claimed the partition again, which replaced the record.
+	case failed:
+		// The record may still exist, and nothing else would delete it.
 		s.auditOn(k.term)
 	default:
 		k.owner = nil
 	}
+
 	s.endRequest(o.key)
 }

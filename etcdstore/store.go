@@ -72,26 +72,32 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 	if options == nil {
 		options = &Options{}
 	}
+
 	keys, err := session.KeysFor(client, options.Prefix)
 	if err != nil {
 		return nil, err // before a lease is granted
 	}
+
 	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{
 		TTL:     options.LeaseTTL,
 		ReadKey: keys.Prefix + "/",
 		Logger:  options.Logger,
 		Clock:   options.Clock,
 	})
+
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := NewWithKeeper(client, keeper, options)
 	if err == nil {
 		err = checkWritable(ctx, s.session, keys.Prefix+"/")
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, keeper.Close(context.WithoutCancel(ctx)))
 	}
+
 	return s, nil
 }
 
@@ -102,10 +108,12 @@ func checkWritable(ctx context.Context, s *session.Session, key string) error {
 		return s.Client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "<", 0)).
 			Then(clientv3.OpPut(key, "")).Commit()
 	})
+
 	if errors.Is(err, tenure.ErrPermissionDenied) {
 		return fmt.Errorf("etcdstore: this etcd user may not write %s: grant it the permission \"readwrite\" for this "+
 			"prefix, or change Options.Prefix: %w", key, err)
 	}
+
 	return err
 }
 
@@ -118,19 +126,24 @@ func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Optio
 	if options == nil {
 		options = &Options{}
 	}
+
 	keys, err := session.KeysFor(client, options.Prefix)
 	if err != nil {
 		return nil, err
 	}
-	shared, meters := session.New(client, keeper, keys, loglimit.New(options.Logger)), newMeters()
+
+	shared := session.New(client, keeper, keys, loglimit.New(options.Logger))
+	meters := newMeters()
 	s := &Store{
 		session: shared, meters: meters,
 		pipeline: newPipeline(pipelineEnv{commit: commitWrites(shared.Txn), sent: meters.countBatch}),
 	}
+
 	if err := s.open(); err != nil {
 		s.pipeline.close()
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -150,10 +163,12 @@ func (s *Store) open() error {
 	if s.session.Keeper == nil {
 		return nil
 	}
+
 	if err := s.session.Keeper.Attach(dependent{s}); err != nil {
 		s.session.End()
 		return fmt.Errorf("etcdstore: %w", err)
 	}
+
 	return nil
 }
 
@@ -163,10 +178,13 @@ func (s *Store) open() error {
 // If ctx is canceled or has expired, Close still tries for up to 2 s, as [lease.Keeper.Close] does.
 func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
-		return s.session.Keeper.Close(ctx) // It calls stop.
+		// It calls stop.
+		return s.session.Keeper.Close(ctx)
 	}
+
 	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
+
 	s.stop(ctx)
 	return nil
 }
@@ -182,21 +200,28 @@ func (s *Store) stop(ctx context.Context) {
 		if end, bounded := ctx.Deadline(); bounded {
 			waiting, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		}
+
 		defer cancel()
+
 		if s.session.NoSpace(waiting) {
 			cancel() // etcd accepts no checkpoints until it has space again.
 		}
+
 		if answered = s.writing.Acquire(waiting, math.MaxInt64) == nil; !answered {
 			s.session.Log.Warn("checkpoints not confirmed", zap.Error(context.Cause(waiting)))
 		}
 	}
+
 	s.session.End()
 	if answered {
-		s.writing.Release(math.MaxInt64) // Only after End, because a call that started before Close may be about to write.
+		// Only after End, because a call that started before Close may be about to write.
+		s.writing.Release(math.MaxInt64)
 	}
+
 	if !s.sharesPipeline {
 		s.pipeline.close()
 	}
+
 	s.session.Wait()
 }
 
@@ -227,17 +252,20 @@ func (s *Store) Metrics() prometheus.Collector { //nolint:ireturn // Registries 
 	if s.session.Keeper != nil {
 		all = append(all, s.session.Keeper.Metrics())
 	}
+
 	return all
 }
 
 func (s *Store) countOwned() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n := 0
 	for _, k := range s.entries {
 		if k.mustStay() {
 			n++
 		}
 	}
+
 	return float64(n)
 }

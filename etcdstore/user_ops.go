@@ -29,22 +29,28 @@ func (u *userOps) add(ops []clientv3.Op) error {
 			if err := u.add(then); err != nil {
 				return err
 			}
+
 			continue
 		}
+
 		for _, branch := range [][]clientv3.Op{then, otherwise} {
 			var inner userOps
 			if err := inner.add(branch); err != nil {
 				return err
 			}
-			if len(inner.compares) > 0 { // Their failure would only be known after the checkpoint is written.
+
+			// Their failure would only be known after the checkpoint is written.
+			if len(inner.compares) > 0 {
 				return &tenure.ArgumentError{
 					Field: "ops", Value: "a nested transaction that writes nothing if its compares fail",
 					Want: "one that is not inside a transaction with an Else",
 				}
 			}
 		}
+
 		u.ops = append(u.ops, op)
 	}
+
 	return nil
 }
 
@@ -59,6 +65,7 @@ func (u *userOps) checks() []clientv3.Op {
 	for i, compare := range u.compares {
 		checks[i] = clientv3.OpTxn([]clientv3.Cmp{compare}, nil, []clientv3.Op{clientv3.OpGet(string(compare.KeyBytes()))})
 	}
+
 	return checks
 }
 
@@ -71,6 +78,7 @@ func (u *userOps) failedCompares(answer txn.Outcome, at int) error {
 			failed = append(failed, describeCompare(compare, check.Record(0)))
 		}
 	}
+
 	return errors.Join(failed...)
 }
 
@@ -81,6 +89,7 @@ func describeCompare(compare clientv3.Cmp, found *mvccpb.KeyValue) error {
 	set := func(target string, want, is any) {
 		e.Target, e.Want, e.Found = target, fmt.Sprint(operator(c.Result), want), fmt.Sprint(is)
 	}
+
 	switch c.Target {
 	case pb.Compare_VERSION:
 		set("version", c.GetVersion(), found.GetVersion())
@@ -94,6 +103,7 @@ func describeCompare(compare clientv3.Cmp, found *mvccpb.KeyValue) error {
 		const most = 64
 		set("value", fmt.Sprintf("%.*q", most, c.GetValue()), fmt.Sprintf("%.*q", most, found.GetValue()))
 	}
+
 	return e
 }
 

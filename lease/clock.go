@@ -19,6 +19,7 @@ func wallClock() func() time.Duration {
 	return func() time.Duration {
 		mu.Lock()
 		defer mu.Unlock()
+
 		next := time.Now()
 		elapsed += elapsedBetween(next.Sub(last), next.Round(0).Sub(last.Round(0)))
 		last = next
@@ -31,5 +32,6 @@ func elapsedBetween(monotonic, wall time.Duration) time.Duration {
 	if wall-monotonic > clockStep {
 		return wall
 	}
+
 	return monotonic
 }

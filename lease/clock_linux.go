@@ -11,13 +11,16 @@ import (
 func machineClock() func() time.Duration {
 	var probe unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &probe); err != nil {
-		return wallClock() // Some sandboxes lack CLOCK_BOOTTIME.
+		// Some sandboxes lack CLOCK_BOOTTIME.
+		return wallClock()
 	}
+
 	return func() time.Duration {
 		var now unix.Timespec
 		if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
 			panic("lease: read CLOCK_BOOTTIME: " + err.Error())
 		}
+
 		return time.Duration(now.Nano())
 	}
 }

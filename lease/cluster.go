@@ -25,19 +25,24 @@ type cluster struct {
 func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevision int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.id != 0 && header.GetClusterId() != c.id {
 		return fmt.Errorf("%w: cluster ID is %x, expected %x", ErrClusterChanged, header.GetClusterId(), c.id)
 	}
+
 	if linearizable && header.GetRevision() < minRevision {
 		return fmt.Errorf("%w: revision is %d, expected at least %d", ErrClusterChanged, header.GetRevision(), minRevision)
 	}
+
 	c.id, c.revision = header.GetClusterId(), max(c.revision, header.GetRevision())
 	if linearizable {
 		c.raftTerm = max(c.raftTerm, header.GetRaftTerm())
 	}
+
 	if c.raftTerms == nil {
 		c.raftTerms = make(map[uint64]uint64)
 	}
+
 	c.raftTerms[header.GetMemberId()] = max(c.raftTerms[header.GetMemberId()], header.GetRaftTerm())
 	return nil
 }
@@ -46,13 +51,18 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 func (c *cluster) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.id, c.revision, c.raftTerm, c.raftTerms = 0, 0, 0, nil
+
+	c.id = 0
+	c.revision = 0
+	c.raftTerm = 0
+	c.raftTerms = nil
 }
 
 // forgetRaftTerm resets the Raft term, because a restored cluster can have a lower one despite having the same ID.
 func (c *cluster) forgetRaftTerm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.raftTerm = 0
 }
 
@@ -60,6 +70,7 @@ func (c *cluster) forgetRaftTerm() {
 func (c *cluster) latest() (revision int64, raftTerm uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	return c.revision, c.raftTerm
 }
 
@@ -67,5 +78,6 @@ func (c *cluster) latest() (revision int64, raftTerm uint64) {
 func (c *cluster) nodeRaftTerms() map[uint64]uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	return maps.Clone(c.raftTerms)
 }

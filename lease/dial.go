@@ -31,7 +31,8 @@ const (
 // which no renewal can be confirmed.
 func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
-	delays.BaseDelay, delays.MaxDelay = minConnectDelay, maxConnectDelay
+	delays.BaseDelay = minConnectDelay
+	delays.MaxDelay = maxConnectDelay
 	logins := &etcdrpc.Interceptor{}
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),

@@ -32,16 +32,19 @@ const oldestMajor, oldestMinor = 3, 5
 func checkVersion(ctx context.Context, client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, minAttemptTimeout)
 	defer cancel()
+
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	var major, minor int
 	if _, parseErr := fmt.Sscanf(status.GetVersion(), "%d.%d", &major, &minor); err != nil || parseErr != nil {
 		return nil
 	}
+
 	if major < oldestMajor || major == oldestMajor && minor < oldestMinor {
 		return fmt.Errorf("%w: it runs etcd %s, and Tenure needs %d.%d or newer",
 			tenure.ErrUnsupported, status.GetVersion(),
 			oldestMajor, oldestMinor)
 	}
+
 	return nil
 }
 
@@ -52,24 +55,33 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 	if ttl >= minProxyTTL && client.Username == "" {
 		return nil // works through a proxy, too
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, minAttemptTimeout)
 	defer cancel()
+
 	answer, err := client.MemberList(ctx)
 	if err != nil || !slices.ContainsFunc(answer.Members, isProxy) {
-		return nil // The first renewal shows whether it works.
+		// The first renewal shows whether it works.
+		return nil
 	}
+
 	if ttl < minProxyTTL {
 		return fmt.Errorf("%w: it is etcd's gRPC proxy, where leases need a TTL of at least %v, and this one is %v",
 			tenure.ErrUnsupported, minProxyTTL, ttl)
 	}
+
 	if client.Username == "" {
-		return nil // Without a user, the proxy's renewals need no token either.
-	}
-	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
-	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
-		r.viaProxy.Store(true) // The proxy only responds to renewals on an open keepalive stream.
+		// Without a user, the proxy's renewals need no token either.
 		return nil
 	}
+
+	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
+	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
+		// The proxy only responds to renewals on an open keepalive stream.
+		r.viaProxy.Store(true)
+		return nil
+	}
+
 	return errProxyWithUsers
 }
 

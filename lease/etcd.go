@@ -76,10 +76,12 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.Txn
 	send := func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
 	}
+
 	if r.hasPassword {
 		answer, err := hedge(ctx, send)
 		return answer, r.failure(ctx, err)
 	}
+
 	answer, err := send(ctx)
 	return answer, r.failure(ctx, err)
 }
@@ -102,6 +104,7 @@ func (r *requests) failure(ctx context.Context, err error) error {
 	if errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil {
 		r.client.ActiveConnection().ResetConnectBackoff()
 	}
+
 	return err
 }
 
@@ -112,15 +115,18 @@ func (r *requests) keepAlive(
 		answer, err := r.keepAliveWithoutStream(ctx, id)
 		return answer, false, err
 	}
+
 	for {
 		s := r.takeIdle()
 		reused := s != nil
 		var opening context.Context
 		if !reused {
 			s = &keepAliveStream{}
+
 			// The keepalive stream is reused and must outlive this call.
 			opening, s.cancel = context.WithCancel(clientv3.WithRequireLeader(context.WithoutCancel(ctx)))
 		}
+
 		stop := context.AfterFunc(ctx, s.cancel)
 		answer, err := r.send(opening, s, id)
 		if kept := stop(); err == nil {
@@ -132,10 +138,14 @@ func (r *requests) keepAlive(
 			case kept:
 				r.putIdle(s)
 			}
+
 			return answer, viaProxy, nil
 		}
+
 		s.cancel()
-		r.closeIdle() // The other idle keepalive streams probably use the same connection or etcd node.
+
+		// The other idle keepalive streams probably use the same connection or etcd node.
+		r.closeIdle()
 		if !reused || ctx.Err() != nil {
 			return nil, false, r.failure(ctx, err)
 		}
@@ -157,33 +167,40 @@ func (r *requests) send(
 		if err != nil {
 			return nil, fmt.Errorf("open a keepalive stream: %w", err)
 		}
+
 		s.Lease_LeaseKeepAliveClient = opened
 		if !r.viaProxy.Load() {
 			ids = append(ids, clientv3.NoLease)
 		}
 	}
+
 	for _, id := range ids {
 		if err := s.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}); err != nil && !errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("send a keepalive: %w", err)
 		}
 	}
+
 	var renewed *pb.LeaseKeepAliveResponse
 	for range ids {
-		answer, err := s.Recv() // If Send returned io.EOF, Recv returns the reason.
+		// If Send returned io.EOF, Recv returns the reason.
+		answer, err := s.Recv()
 		if renewed != nil && errors.Is(rpctypes.Error(err), rpctypes.ErrTimeoutWaitAppliedIndex) {
 			// An overloaded etcd closes the gRPC stream if it cannot determine yet whether the probe's lease exists.
 			// The renewal still counts. The error comes from etcd itself, because a proxy does not forward it.
 			return renewed, nil
 		}
+
 		if err != nil {
 			return nil, fmt.Errorf("receive a keepalive response: %w", err)
 		}
+
 		if clientv3.LeaseID(answer.GetID()) != clientv3.NoLease {
 			renewed = answer
 		} else if answer.GetTTL() != 0 {
 			r.viaProxy.Store(true)
 		}
 	}
+
 	return renewed, nil
 }
 
@@ -199,9 +216,11 @@ func (r *requests) keepAliveWithoutStream(
 		err := r.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, answer)
 		return answer, err //nolint:wrapcheck // It is wrapped below.
 	})
+
 	if err != nil {
 		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
 	}
+
 	return answer, nil
 }
 
@@ -211,20 +230,24 @@ func (r *requests) keepAliveWithoutStream(
 func hedge[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type result struct {
 		answer T
 		err    error
 	}
+
 	results := make(chan result, maxCopies)
 	for copies, delay := 1, minCopyDelay; ; copies, delay = copies+1, 2*delay {
 		go func() {
 			answer, err := send(ctx)
 			results <- result{answer, err}
 		}()
+
 		var next <-chan time.Time
 		if copies < maxCopies {
 			next = time.After(delay)
 		}
+
 		select {
 		case first := <-results:
 			return first.answer, first.err

@@ -26,12 +26,14 @@ const (
 func (k *Keeper) Attach(d Dependent) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	switch {
 	case k.closing:
 		return ErrKeeperClosed
 	case k.dependent != nil:
 		return ErrInUse
 	}
+
 	k.dependent = d
 	return nil
 }
@@ -40,6 +42,7 @@ func (k *Keeper) Attach(d Dependent) error {
 func (k *Keeper) attached() Dependent { //nolint:ireturn // The dependent is the caller's.
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	return k.dependent
 }
 
@@ -50,10 +53,12 @@ func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
 	if cause != nil && !k.reclaim(ctx, t, cause) {
 		return false
 	}
+
 	k.publish(t)
 	if err := k.revokeAll(ctx, t.id); err != nil {
 		k.log.Warn("old lease not revoked", zap.Error(err))
 	}
+
 	return true
 }
 
@@ -66,14 +71,19 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 		if d == nil {
 			return true
 		}
+
 		err := d.Reclaim(ctx, t, cause)
 		if err == nil {
 			return t.Err() == nil && ctx.Err() == nil
 		}
+
 		k.log.Warn("reclaim failed (will retry)", leaseID(t.id), zap.Error(err))
 		k.setTermErr(err)
-		_ = wait.Wait(ctx) // The loop checks ctx.
+
+		// The loop checks ctx.
+		_ = wait.Wait(ctx)
 	}
+
 	return false
 }
 
@@ -83,11 +93,14 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
 	k.mu.Unlock()
 	var problems []error
-	for _, id := range ids { // There is rarely more than one.
+
+	// There is rarely more than one.
+	for _, id := range ids {
 		if err := k.revoke(ctx, id); err != nil {
 			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
 		}
 	}
+
 	return errors.Join(problems...)
 }
 
@@ -98,6 +111,7 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			return err
 		}
+
 		k.log.Info("lease revoked", leaseID(id), zap.Bool("was_gone", err != nil))
 		k.removeLease(id)
 		return nil
@@ -108,5 +122,6 @@ func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 func (k *Keeper) removeLease(id clientv3.LeaseID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.leases = slices.DeleteFunc(k.leases, func(other clientv3.LeaseID) bool { return other == id })
 }

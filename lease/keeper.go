@@ -71,15 +71,18 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 	if err != nil {
 		return nil, err
 	}
+
 	requests := newRequests(client)
 	k, err := newKeeper(ctx, requests, filled)
 	if err != nil {
 		return nil, err
 	}
+
 	err = cmp.Or(checkVersion(ctx, client), requests.checkRenewable(ctx, k.ttl), k.checkReadable(ctx))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lease: %w", err), k.Close(ctx))
 	}
+
 	return k, nil
 }
 
@@ -89,10 +92,12 @@ func (k *Keeper) checkReadable(ctx context.Context) error {
 		_, err := k.etcd.read(ctx, []clientv3.Op{clientv3.OpGet(k.readKey)})
 		return err
 	}, retriableAtStart)
+
 	if errors.Is(err, tenure.ErrPermissionDenied) && !etcdrpc.PasswordRefused(err) {
 		return fmt.Errorf("this etcd user may not read %s, which each renewal reads: grant it read permission, or set "+
 			"Options.ReadKey to a key that it may read: %w", k.readKey, err)
 	}
+
 	return err
 }
 
@@ -101,11 +106,13 @@ func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 		etcd: e, ttl: options.TTL, readKey: options.ReadKey, log: options.Logger, now: options.Clock, meters: newMeters(),
 		stopped: make(chan struct{}), closes: semaphore.NewWeighted(1), changed: make(chan struct{}),
 	}
+
 	first, err := k.grant(ctx, retriableAtStart)
 	if err != nil {
 		e.close()
 		return nil, fmt.Errorf("lease: no lease granted: %w", err)
 	}
+
 	var running context.Context
 	running, k.stop = context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
@@ -114,10 +121,12 @@ func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 
 		var measuring sync.WaitGroup
 		defer measuring.Wait()
+
 		measuring.Go(func() { k.cpu.Run(running, first.ttl) })
 
 		k.run(running, first)
 	}()
+
 	return k, nil
 }
 
@@ -136,6 +145,7 @@ func (k *Keeper) Term(ctx context.Context) (*Term, error) {
 		if current != nil || errors.Is(err, ErrKeeperClosed) {
 			return current, err
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -152,6 +162,7 @@ func (k *Keeper) TTL() time.Duration { return k.ttl }
 func (k *Keeper) SetLivenessCheck(alive func() bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.alive = alive
 }
 
@@ -177,6 +188,7 @@ func (k *Keeper) Starvation() error { return k.cpu.Err() }
 func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	switch {
 	case k.closed:
 		err = ErrKeeperClosed
@@ -189,6 +201,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	default:
 		err = fmt.Errorf("%w: the lease was not renewed yet", tenure.ErrUnreachable)
 	}
+
 	return nil, k.changed, err
 }
 
@@ -203,14 +216,19 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 func (k *Keeper) Close(ctx context.Context) error {
 	late, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
+
 	if ctx.Err() != nil {
-		ctx = late // Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
+		// Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
+		ctx = late
 	}
+
 	// Even with no time left, Close stops everything that does not need etcd.
 	if !k.closes.TryAcquire(1) && k.closes.Acquire(late, 1) != nil {
 		return fmt.Errorf("lease: close: %w", context.Cause(late))
 	}
+
 	defer k.closes.Release(1)
+
 	k.mu.Lock()
 	k.closing = true
 	k.mu.Unlock()
@@ -227,8 +245,11 @@ func (k *Keeper) Close(ctx context.Context) error {
 	case <-late.Done():
 		return fmt.Errorf("lease: close: %w", context.Cause(late))
 	}
-	bounded, cancel := context.WithTimeout(late, k.ttl) // The leases expire by then.
+
+	// The leases expire by then.
+	bounded, cancel := context.WithTimeout(late, k.ttl)
 	defer cancel()
+
 	return k.revokeAll(bounded, clientv3.NoLease)
 }
 
@@ -243,10 +264,13 @@ func (k *Keeper) run(ctx context.Context, granted *Term) {
 			case <-ctx.Done():
 			}
 		}
+
 		granted = k.grantNext(ctx, cause)
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.closed = true
 	k.notify()
 }
@@ -258,6 +282,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	if t.clusterErr != nil && !errors.Is(cause, ErrClusterChanged) && cause != nil {
 		cause = fmt.Errorf("%w: %w", t.clusterErr, cause)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var activating sync.WaitGroup
 	k.renew(ctx, t, 2*t.grantDuration, func() {
@@ -267,6 +292,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 			}
 		})
 	})
+
 	cancel()
 	activating.Wait()
 
@@ -274,17 +300,22 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	if errors.Is(ended, ErrKeeperClosed) {
 		return ended
 	}
+
 	k.log.Warn("lease no longer trusted", leaseID(t.id), zap.Error(ended))
 	if t.wasActive() {
 		k.meters.countLoss(ended)
 	}
+
 	if !t.wasActive() || errors.Is(ended, tenure.ErrLeaseGone) {
-		k.removeLease(t.id) // It does not exist, or was never used: there are no keys to delete by revoking it.
+		// It does not exist, or was never used: there are no keys to delete by revoking it.
+		k.removeLease(t.id)
 	}
+
 	k.setTermErr(ended)
 	if errors.Is(cause, ErrClusterChanged) && !errors.Is(ended, ErrClusterChanged) {
 		return fmt.Errorf("%w: %w", ErrClusterChanged, ended)
 	}
+
 	return ended
 }
 
@@ -293,13 +324,16 @@ func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	next, err := k.grant(ctx, func(err error) bool {
 		k.setTermErr(err)
 		return true
 	})
+
 	if err != nil {
 		return nil
 	}
+
 	k.log.Info("lost lease replaced", leaseID(next.id), zap.NamedError("cause", cause))
 	return next
 }
@@ -321,9 +355,11 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 		if err.Error() != last.Error() && !isStillStarved {
 			k.log.Warn("lease not granted (will retry)", zap.Error(err))
 		}
+
 		last = err
 		return true
 	})
+
 	return t, err
 }
 
@@ -340,12 +376,14 @@ func persist(
 		if err == nil {
 			return nil
 		}
+
 		if ctx.Err() == nil {
 			last = err
 			if !retriable(err) {
 				return err
 			}
 		}
+
 		if wait.Wait(ctx) != nil {
 			return withReason(ctx, last)
 		}
@@ -356,17 +394,21 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	if err := k.chooseTTL(ctx); err != nil {
 		return nil, err
 	}
+
 	before, _ := k.cluster.latest()
 	sent := k.now()
 	granted, err := k.etcd.grant(ctx, k.ttl)
 	if err != nil {
 		return nil, starvation.Explain(err, k.Starvation)
 	}
+
 	if granted.GetHeader().GetClusterId() == 0 {
 		return nil, errKine
 	}
+
 	took := k.now() - sent
-	id, ttl := clientv3.LeaseID(granted.GetID()), time.Duration(granted.GetTTL())*time.Second
+	id := clientv3.LeaseID(granted.GetID())
+	ttl := time.Duration(granted.GetTTL()) * time.Second
 	k.mu.Lock()
 	k.leases = append(k.leases, id)
 	k.mu.Unlock()
@@ -374,11 +416,14 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	k.log.Info("lease granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
 	t := newTerm(id, ttl, sent, k.now, k.Starvation)
 	t.grantDuration = took
-	k.cluster.forgetRaftTerm() // Only the Raft term of this response and later ones matter for the new lease.
+
+	// Only the Raft term of this response and later ones matter for the new lease.
+	k.cluster.forgetRaftTerm()
 	if t.clusterErr = k.cluster.observe(granted.GetHeader(), true, before); t.clusterErr != nil {
 		k.cluster.forget()
 		return t, k.cluster.observe(granted.GetHeader(), true, 0)
 	}
+
 	return t, nil
 }
 
@@ -386,6 +431,7 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 func (k *Keeper) publish(t *Term) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.current = t
 	k.termErr = nil
 	k.notify()
@@ -395,6 +441,7 @@ func (k *Keeper) publish(t *Term) {
 func (k *Keeper) setTermErr(reason error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.termErr = reason
 }
 
@@ -409,9 +456,11 @@ func withReason(ctx context.Context, reason error) error {
 	if reason == nil {
 		return ctx.Err()
 	}
+
 	if reason = etcdrpc.Classify(reason); errors.Is(reason, ctx.Err()) {
 		return reason
 	}
+
 	return fmt.Errorf("%w: %w", ctx.Err(), reason)
 }
 

@@ -99,12 +99,15 @@ func WithLock(
 	if err := validateLock(etcd, key, fn, options).Err(); err != nil {
 		return fmt.Errorf("lease: %w", err)
 	}
+
 	c := newCandidate(etcd, key, options)
 	defer c.close(ctx)
+
 	lock, err := c.acquire(ctx)
 	if err != nil {
 		return err
 	}
+
 	return c.run(ctx, lock, fn).err()
 }
 
@@ -129,24 +132,30 @@ func Lead(
 		problems.At("options").Check(options.MaxWait == 0, "MaxWait", options.MaxWait,
 			"0, because Lead campaigns until its context is canceled")
 	}
+
 	if err := problems.Err(); err != nil {
 		return fmt.Errorf("lease: %w", err)
 	}
+
 	c := newCandidate(etcd, key, options)
 	defer c.close(ctx)
+
 	for pause := retry.NewBackoff(grantMinBackoff, grantMaxBackoff); ; {
 		lock, err := c.acquire(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
+
 			if !c.hasQueued || errors.Is(err, errClientClosed) {
 				return err
 			}
+
 			c.log.Warn("campaign failed (will retry)", zap.Error(err))
 			_ = pause.Wait(ctx) // acquire checks ctx.
 			continue
 		}
+
 		pause.Reset()
 
 		result := c.run(ctx, lock, fn)
@@ -158,9 +167,11 @@ func Lead(
 			lock.term.end(errNotConfirmed)
 			result.lost = errNotConfirmed
 		}
+
 		if result.lost == nil || ctx.Err() != nil {
 			return result.err()
 		}
+
 		c.log.Warn("leadership lost (will campaign again)", zap.Error(result.err()))
 	}
 }
@@ -194,10 +205,12 @@ func Holder(ctx context.Context, etcd *clientv3.Client, key string) (string, err
 	if err := validateKey(etcd, key).Err(); err != nil {
 		return "", fmt.Errorf("lease: %w", err)
 	}
+
 	queue, err := readQueue(ctx, etcd.KV, key, zap.NewNop())
 	if len(queue) == 0 {
 		return "", err
 	}
+
 	return queue[0].Holder, nil
 }
 
@@ -218,5 +231,6 @@ func validateLock(
 		p.Check(options.LeaseTTL == 0 || isValidTTL(options.LeaseTTL), "LeaseTTL", options.LeaseTTL,
 			"whole seconds, at least 1s")
 	}
+
 	return p
 }

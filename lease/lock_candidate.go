@@ -82,6 +82,7 @@ func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *cand
 	if options != nil {
 		c.options = *options
 	}
+
 	c.options.Holder = cmp.Or(c.options.Holder, defaults.OfClient(etcd).OwnerID)
 	c.keys, c.log = etcdrpc.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
@@ -92,22 +93,27 @@ func (c *candidate) acquire(ctx context.Context) (*Lock, error) {
 	requests, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.shared.client.Ctx(), cancel)()
+
 	waiting := requests
 	if limit := c.options.MaxWait; limit != 0 {
 		requests, cancel = context.WithTimeout(requests, max(limit, minResponseTime))
 		defer cancel()
+
 		waiting, cancel = context.WithTimeout(requests, limit)
 		defer cancel()
 	}
+
 	lock, err := c.campaign(requests, waiting)
 	switch {
 	case err == nil:
 		return lock, nil
 	case c.shared.client.Ctx().Err() != nil:
 		err = errClientClosed
-	case errors.Is(err, ErrLocked) && ctx.Err() != nil: // The wait was cut short by ctx, not by MaxWait.
+	case errors.Is(err, ErrLocked) && ctx.Err() != nil:
+		// The wait was cut short by ctx, not by MaxWait.
 		err = ctx.Err()
 	}
+
 	return nil, fmt.Errorf("lease: %s not acquired: %w", c.key, err)
 }
 
@@ -119,24 +125,31 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 			return nil, err
 		}
 	}
+
 	for {
 		term, err := c.keeper.Term(ctx)
 		if err != nil {
 			return nil, err
 		}
+
 		lock, err := c.awaitTurn(ctx, waiting, term)
 		if err == nil {
 			if err := c.running.Acquire(ctx, 1); err != nil {
 				return nil, ctx.Err()
 			}
-			if term.Err() == nil { // From now on, Reclaim keeps this lease.
+
+			// From now on, Reclaim keeps this lease.
+			if term.Err() == nil {
 				return lock, nil
 			}
+
 			c.running.Release(1)
 		}
+
 		if errors.Is(err, tenure.ErrLeaseGone) {
 			term.ReportGone()
 		}
+
 		if term.Err() == nil {
 			return nil, explainDenial(c.key, err)
 		}
@@ -149,25 +162,32 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if queue = slices.DeleteFunc(queue, c.isDeadPredecessor); len(queue) > 0 && waiting.Err() != nil {
 		return lockedBy(queue)
 	}
+
 	c.keeper, err = NewKeeper(ctx, c.shared.client, &Options{
 		TTL:     c.options.LeaseTTL,
 		ReadKey: c.key + "/",
 		Logger:  c.log,
 		Clock:   c.options.clock,
 	})
+
 	if err != nil {
 		return err
 	}
+
 	if c.options.Holder != "" {
-		c.process, _ = identity.AcquireLock() // Without it, a successor waits until the lease has expired.
+		// Without it, a successor waits until the lease has expired.
+		c.process, _ = identity.AcquireLock()
 	}
+
 	value, err := json.Marshal(lockValue{Holder: cmp.Or(c.options.Holder, identity.NewOwnerID()), Lock: c.process.Name()})
 	if err != nil {
 		return fmt.Errorf("encode the record: %w", err)
 	}
+
 	c.value = string(value)
 	return c.keeper.Attach(c)
 }
@@ -179,12 +199,17 @@ func lockedBy(queue []lockRecord) error { return fmt.Errorf("%w by %q", ErrLocke
 func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, error) {
 	ctx, cancel := endWith(ctx, term)
 	defer cancel(nil)
+
 	waiting, cancel = endWith(waiting, term)
 	defer cancel(nil)
+
 	own := recordKey(c.key, term.ID())
-	queue, revision, err := c.list(ctx, clientv3.OpTxn( // If the record exists, an earlier copy was applied.
+
+	// If the record exists, an earlier copy was applied.
+	queue, revision, err := c.list(ctx, clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(own), "=", 0)},
 		[]clientv3.Op{clientv3.OpPut(own, c.value, clientv3.WithLease(term.ID()))}, nil))
+
 	for err == nil {
 		c.hasQueued = true
 		place := slices.IndexFunc(queue, func(r lockRecord) bool { return r.key == own && r.modRevision == r.createRevision })
@@ -200,11 +225,13 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 				return nil, lockedBy(queue)
 			}
 		}
+
 		ahead := queue
 		if queue, revision, err = c.list(ctx); err != nil && waiting.Err() != nil && term.Err() == nil {
 			return nil, lockedBy(ahead)
 		}
 	}
+
 	return nil, err
 }
 
@@ -213,10 +240,13 @@ func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockR
 	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
 		answer, err := c.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(append(ops, getRecords(c.key))...).Commit()
 		if err == nil {
-			queue, revision = queueOf(c.key, answer.Responses[len(ops)].GetResponseRange().Kvs), answer.Header.Revision
+			queue = queueOf(c.key, answer.Responses[len(ops)].GetResponseRange().Kvs)
+			revision = answer.Header.Revision
 		}
+
 		return etcdrpc.Classify(err)
 	}, etcdrpc.IsTransient)
+
 	return queue, revision, err
 }
 
@@ -234,6 +264,7 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 			revoked = true
 		}
 	}
+
 	return revoked
 }
 
@@ -242,19 +273,25 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 func (c *candidate) awaitChange(ctx context.Context, v version, since int64) bool {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	changed := func() { cancel(errRecordLost) }
 	c.followed.Store(&followed{v, changed})
 	defer c.followed.Store(nil)
+
 	for pause := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff/2); ctx.Err() == nil; since = 0 {
 		unchanged := true
 		if since == 0 {
 			since, unchanged = c.check(ctx, v)
 		}
+
 		if !unchanged || since > 0 && c.watch(ctx, v.key, since) {
 			changed()
 		}
-		_ = pause.Wait(ctx) // The loop checks ctx.
+
+		// The loop checks ctx.
+		_ = pause.Wait(ctx)
 	}
+
 	return errors.Is(context.Cause(ctx), errRecordLost)
 }
 
@@ -262,11 +299,13 @@ func (c *candidate) awaitChange(ctx context.Context, v version, since int64) boo
 func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, etcdrpc.MaxWatchDuration)
 	defer cancel()
+
 	for response := range etcdrpc.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
 		if len(response.Events) > 0 {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -274,10 +313,12 @@ func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
 func (c *candidate) check(ctx context.Context, v version) (revision int64, unchanged bool) {
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), minAttemptTimeout)
 	defer cancel()
+
 	found, err := c.keys.Get(ctx, v.key)
 	if err != nil {
 		return 0, true
 	}
+
 	return found.Header.Revision, v.isIn(found.Kvs)
 }
 
@@ -295,51 +336,66 @@ func (o outcome) err() error {
 	case o.returned == nil:
 		return fmt.Errorf("%w: %w", ErrLockLost, o.lost)
 	}
+
 	return fmt.Errorf("%w: %w: %w", ErrLockLost, o.lost, o.returned)
 }
 
 // run calls fn with a context that is canceled when the lock can no longer be trusted.
 func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) outcome {
 	defer c.running.Release(1)
+
 	c.hasRun = true
 	owned, disown := endWith(context.WithoutCancel(ctx), lock.term)
 	lock.owned = owned
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer disown(nil)
+
 	watching.Go(func() {
 		if retry.Sleep(owned, holderWatchDelay) == nil && c.awaitChange(owned, lock.record, 0) {
 			lock.term.end(errRecordLost)
 		}
 	})
+
 	holding, cancel := endWith(ctx, lock.term)
 	defer cancel(nil)
+
 	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
 	returned := fn(holding, lock)
+
 	// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.
 	revision, unchanged := c.check(owned, lock.record)
 	if !unchanged {
 		lock.term.end(errRecordLost)
 	}
+
 	return outcome{returned: returned, lost: lock.term.Err(), isConfirmed: revision > 0}
 }
 
 // close revokes the leases, which releases the lock or leaves the queue.
 func (c *candidate) close(ctx context.Context) {
 	defer c.shared.release()
+
 	if c.keeper == nil {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if !c.hasRun { // The caller gave up waiting, so allow only the short cleanup timeout of a canceled context.
+
+	// The caller gave up waiting, so allow only the short cleanup timeout of a canceled context.
+	if !c.hasRun {
 		cancel()
 	}
+
 	if err := c.keeper.Close(ctx); err != nil {
 		c.log.Warn("lock record not deleted (will expire with its lease)", zap.Error(err))
-		_ = c.process.File().Close() // The next call with this Holder revokes the lease, as if this process were dead.
+
+		// The next call with this Holder revokes the lease, as if this process were dead.
+		_ = c.process.File().Close()
 		return
 	}
+
 	c.process.Release()
 }
 
@@ -349,6 +405,7 @@ func (c *candidate) Reads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 	if f == nil {
 		return []clientv3.Op{clientv3.OpGet(c.key + "/")}, func(*clientv3.TxnResponse) {}
 	}
+
 	return []clientv3.Op{clientv3.OpGet(f.key)}, func(answer *clientv3.TxnResponse) {
 		if !f.isIn(answer.Responses[0].GetResponseRange().Kvs) {
 			f.changed()
@@ -361,6 +418,7 @@ func (c *candidate) Reclaim(ctx context.Context, _ *Term, _ error) error {
 	if c.running.Acquire(ctx, 1) == nil {
 		c.running.Release(1)
 	}
+
 	return nil
 }
 
@@ -387,6 +445,7 @@ func endWith(ctx context.Context, term *Term) (context.Context, context.CancelCa
 		case <-ctx.Done():
 		}
 	})
+
 	return bound, func(cause error) {
 		cancel(cause)
 		following.Wait()
@@ -398,5 +457,6 @@ func (c termContext) Err() error {
 	if err := c.term.Err(); err != nil {
 		c.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
 	}
+
 	return c.Context.Err()
 }

@@ -51,15 +51,19 @@ func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 			version: version{string(kv.Key), kv.ModRevision}, lease: clientv3.LeaseID(kv.Lease),
 			createRevision: kv.CreateRevision,
 		}
+
 		if r.lease == clientv3.NoLease || r.key != recordKey(key, r.lease) {
 			continue
 		}
+
 		if json.Unmarshal(kv.Value, &r.lockValue) != nil || r.Holder == "" {
 			// In etcd's concurrency package, the value is a candidate's name, or empty for a mutex.
 			r.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
 		}
+
 		queue = append(queue, r)
 	}
+
 	slices.SortFunc(queue, func(a, b lockRecord) int { return cmp.Compare(a.createRevision, b.createRevision) })
 	return queue
 }
@@ -72,11 +76,14 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 			queue = queueOf(key, found.Get().Kvs)
 			return nil
 		}
+
 		if err = etcdrpc.Classify(err); ctx.Err() == nil && retriableAtStart(err) {
 			log.Warn("etcd does not respond (will retry)", zap.Error(err))
 		}
+
 		return err
 	}, retriableAtStart)
+
 	return queue, explainDenial(key, err)
 }
 
@@ -85,5 +92,6 @@ func explainDenial(key string, err error) error {
 	if !errors.Is(err, tenure.ErrPermissionDenied) || etcdrpc.PasswordRefused(err) {
 		return err
 	}
+
 	return fmt.Errorf("grant this etcd user the permission \"readwrite\" for the prefix %s/: %w", key, err)
 }

@@ -32,6 +32,7 @@ func (m *meters) countLoss(err error) {
 	case errors.As(err, new(*starvation.Error)):
 		reason = "starved"
 	}
+
 	m.Lost.WithLabelValues(reason).Inc()
 }
 
@@ -43,6 +44,7 @@ func (k *Keeper) Metrics() prometheus.Collector { //nolint:ireturn // Registries
 		if current == nil {
 			return 0
 		}
+
 		return max(0, current.Remaining().Seconds())
 	})
 }

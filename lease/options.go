@@ -56,26 +56,32 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	if o != nil {
 		filled = *o
 	}
+
 	deployment := defaults.OfClient(client)
 	filled.TTL = cmp.Or(filled.TTL, deployment.LeaseTTL)
 	if filled.ReadKey == "" && deployment.Prefix != "" {
 		filled.ReadKey = deployment.Prefix + "/"
 	}
+
 	filled.ReadKey = cmp.Or(filled.ReadKey, defaultReadKey)
 	filled.Logger = loglimit.New(filled.Logger)
 	if filled.Clock == nil {
 		filled.Clock = machineClock()
 	}
+
 	var problems []error
 	if client == nil {
 		problems = append(problems, errors.New("client is nil: want an etcd client"))
 	}
+
 	if filled.TTL != 0 && !isValidTTL(filled.TTL) {
 		problems = append(problems, fmt.Errorf("Options.TTL is %v: want whole seconds, at least %v", filled.TTL, minTTL))
 	}
+
 	if len(problems) > 0 {
 		return Options{}, fmt.Errorf("lease: %w", errors.Join(problems...))
 	}
+
 	return filled, nil
 }
 

@@ -91,6 +91,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		results: make(chan attempt, maxAttempts),
 		retry:   retry.NewBackoff(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -103,14 +104,17 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 	if !r.activate(2 * expectedDuration) {
 		r.next = now
 	}
+
 	wake := time.NewTimer(0)
 	defer wake.Stop()
+
 	for t.Err() == nil {
 		now := k.now()
 		if r.onActivate != nil && now >= abandon {
 			t.abandon()
 			return
 		}
+
 		if now >= r.next {
 			r.due = now + r.interval()
 			r.next = min(r.due, now+r.hedgeDelay())
@@ -118,6 +122,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 				r.send(ctx, &sending, now)
 			}
 		}
+
 		r.warnIfStarved()
 		wake.Reset(r.sleep(now))
 		select {
@@ -157,6 +162,7 @@ func (r *renewer) activate(minTrust time.Duration) bool {
 		r.onActivate()
 		r.onActivate = nil
 	}
+
 	return r.onActivate == nil
 }
 
@@ -184,6 +190,7 @@ func (r *renewer) sleep(now time.Duration) time.Duration {
 	if r.onActivate == nil {
 		wait = min(wait, r.term.Remaining())
 	}
+
 	return wait
 }
 
@@ -195,6 +202,7 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
 		defer cancel()
+
 		renewed, err := r.k.renewOnce(ctx, r.term, now, raftTerm)
 		r.results <- attempt{now, raftTerm, renewed, err}
 	})
@@ -209,10 +217,13 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	if err != nil {
 		return 0, err
 	}
+
 	if err := k.cluster.observe(answer.GetHeader(), false, 0); err != nil {
 		return 0, err
 	}
-	renewed, answered := sent, answer.GetHeader().GetRaftTerm()
+
+	renewed := sent
+	answered := answer.GetHeader().GetRaftTerm()
 	switch left := time.Duration(answer.GetTTL()) * time.Second; {
 	case left <= 0:
 		return 0, tenure.ErrLeaseGone
@@ -223,21 +234,27 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 			return 0, err
 		}
 	}
-	reads, observe := []clientv3.Op{clientv3.OpGet(k.readKey)}, func(*clientv3.TxnResponse) {}
+
+	reads := []clientv3.Op{clientv3.OpGet(k.readKey)}
+	observe := func(*clientv3.TxnResponse) {}
 	if d := k.attached(); d != nil {
 		reads, observe = d.Reads()
 	}
+
 	before, _ := k.cluster.latest()
 	read, err := k.etcd.read(ctx, reads)
 	if err != nil {
 		return 0, err
 	}
+
 	if err := k.cluster.observe(read.Header, true, before); err != nil {
 		return 0, err
 	}
+
 	if answered != read.Header.GetRaftTerm() || read.Header.GetRaftTerm() != raftTerm {
 		return 0, errLeaderMoved
 	}
+
 	observe(read)
 	return renewed, nil
 }
@@ -255,19 +272,23 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 		if err != nil {
 			return 0, 0, err
 		}
+
 		header := answer.GetHeader()
 		if err := k.cluster.observe(header, false, 0); err != nil {
 			return 0, 0, err
 		}
+
 		if answer.GetTTL() < 0 {
 			return 0, 0, tenure.ErrLeaseGone
 		}
+
 		if knownRaftTerms[header.GetMemberId()] == header.GetRaftTerm() {
 			// A new leader reports more than the granted TTL, and a leader that is being promoted an unlimited one.
 			left := time.Duration(min(answer.GetTTL(), answer.GetGrantedTTL())) * time.Second
 			return sent + left - t.ttl, header.GetRaftTerm(), nil
 		}
 	}
+
 	return 0, 0, errLeaderMoved
 }
 
@@ -280,7 +301,8 @@ func (r *renewer) handleResult(a attempt) {
 		r.handleConfirmed(a)
 	case errors.Is(a.err, tenure.ErrLeaseGone), errors.Is(a.err, ErrClusterChanged):
 		r.term.end(a.err)
-	case a.sent < r.confirmed: // A later attempt was confirmed first.
+	case a.sent < r.confirmed:
+		// A later attempt was confirmed first.
 	case errors.Is(a.err, errLeaderMoved) && a.raftTerm < raftTerm:
 		r.handleNewLeader(raftTerm)
 	default:
@@ -294,7 +316,8 @@ func (r *renewer) handleConfirmed(a attempt) {
 	r.term.confirm(a.renewed)
 	r.warnedLate = false
 	r.activate(0)
-	r.next, r.confirmed = r.due, max(r.confirmed, a.sent)
+	r.next = r.due
+	r.confirmed = max(r.confirmed, a.sent)
 	r.retry.Reset()
 }
 
@@ -302,8 +325,10 @@ func (r *renewer) handleConfirmed(a attempt) {
 // failure: etcd is available again, and after an election or a restart little trust may be left.
 func (r *renewer) handleNewLeader(raftTerm uint64) {
 	if r.raftTerm >= raftTerm {
-		return // A renewal has been sent in this Raft term.
+		// A renewal has been sent in this Raft term.
+		return
 	}
+
 	r.k.log.Info("new etcd leader, renewing the lease again", leaseID(r.term.id),
 		zap.Duration("trusted_for", r.term.Remaining()))
 	r.retry.Reset()
@@ -318,9 +343,11 @@ func (r *renewer) handleFailure(a attempt) {
 		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(starvation.Explain(a.err, r.k.Starvation)),
 			zap.Duration("trusted_for", r.term.Remaining()))
 	}
+
 	if a.sent < r.failed {
 		return
 	}
+
 	r.failed = r.k.now()
 	r.next = min(r.due, r.failed+r.retry.Next())
 }

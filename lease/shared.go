@@ -54,11 +54,13 @@ var clients = struct {
 func share(client *clientv3.Client) *shared {
 	clients.Lock()
 	defer clients.Unlock()
+
 	s := clients.shared[client]
 	if s == nil {
 		s = &shared{client: client, conn: etcdrpc.ConnectionOf(client), probing: semaphore.NewWeighted(1)}
 		clients.shared[client] = s
 	}
+
 	s.users++
 	return s
 }
@@ -67,6 +69,7 @@ func share(client *clientv3.Client) *shared {
 func (s *shared) release() {
 	clients.Lock()
 	defer clients.Unlock()
+
 	if s.users--; s.users == 0 {
 		delete(clients.shared, s.client)
 		s.closeIdle()
@@ -76,9 +79,11 @@ func (s *shared) release() {
 func (s *shared) takeIdle() *keepAliveStream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.idle) == 0 {
 		return nil
 	}
+
 	last := len(s.idle) - 1
 	taken := s.idle[last]
 	s.idle = s.idle[:last]
@@ -88,18 +93,22 @@ func (s *shared) takeIdle() *keepAliveStream {
 func (s *shared) putIdle(idle *keepAliveStream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.idle) == maxIdleStreams {
 		idle.cancel()
 		return
 	}
+
 	s.idle = append(s.idle, idle)
 }
 
 func (s *shared) closeIdle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, idle := range s.idle {
 		idle.cancel()
 	}
+
 	s.idle = nil
 }

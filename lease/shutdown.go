@@ -26,8 +26,10 @@ func closeOnShutdown(
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
-		return open(ctx, desc, conn, method, options...) // Other gRPC streams are finite and cannot be resumed.
+		// Other gRPC streams are finite and cannot be resumed.
+		return open(ctx, desc, conn, method, options...)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	finished := grpc.OnFinish(func(error) { cancel(nil) })
 	opened, err := open(ctx, desc, conn, method, append(slices.Clip(options), finished)...)
@@ -35,11 +37,14 @@ func closeOnShutdown(
 		cancel(nil)
 		return nil, err
 	}
-	go func() { // Exits when the gRPC stream closes, like gRPC's own per-stream goroutine.
+
+	// Exits when the gRPC stream closes, like gRPC's own per-stream goroutine.
+	go func() {
 		if awaitReady(ctx, conn) && conn.WaitForStateChange(ctx, connectivity.Ready) {
 			cancel(errNoEndpoint)
 		}
 	}()
+
 	return &closableStream{opened, func() error { return context.Cause(ctx) }}, nil
 }
 
@@ -50,6 +55,7 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -65,5 +71,6 @@ func (s *closableStream) RecvMsg(message any) error {
 	if status.Code(err) == codes.Canceled && errors.Is(s.cause(), errNoEndpoint) {
 		err = errNoEndpoint
 	}
+
 	return err
 }

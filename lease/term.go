@@ -40,6 +40,7 @@ func newTerm(id clientv3.LeaseID, ttl, sent time.Duration, now func() time.Durat
 	t := &Term{
 		id: id, ttl: ttl, margin: max(ttl/marginDivisor, minMargin), now: now, starved: starved, done: make(chan struct{}),
 	}
+
 	t.trustedUntil = t.expiryFor(sent)
 	return t
 }
@@ -61,6 +62,7 @@ func (t *Term) Done() <-chan struct{} {
 func (t *Term) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.checkExpiry()
 	return t.err
 }
@@ -71,6 +73,7 @@ func (t *Term) Remaining() time.Duration {
 	now := t.now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return t.trustedUntil - now
 }
 
@@ -88,9 +91,11 @@ func (t *Term) expiryFor(sent time.Duration) time.Duration {
 func (t *Term) activate(minTrust time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.err == nil && t.trustedUntil-t.now() > minTrust {
 		t.active = true
 	}
+
 	return t.active
 }
 
@@ -98,6 +103,7 @@ func (t *Term) activate(minTrust time.Duration) bool {
 func (t *Term) wasActive() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return t.active
 }
 
@@ -106,6 +112,7 @@ func (t *Term) wasActive() bool {
 func (t *Term) confirm(renewed time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.checkExpiry()
 	if t.err == nil && t.expiryFor(renewed) > t.trustedUntil {
 		t.trustedUntil = t.expiryFor(renewed)
@@ -118,6 +125,7 @@ func (t *Term) confirm(renewed time.Duration) {
 func (t *Term) recordFailure(err error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	first := t.lastErr == nil
 	t.lastErr = err
 	return first
@@ -127,6 +135,7 @@ func (t *Term) recordFailure(err error) bool {
 func (t *Term) end(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.checkExpiry()
 	t.endLocked(err)
 }
@@ -139,6 +148,7 @@ func (t *Term) ReportGone() { t.end(tenure.ErrLeaseGone) }
 func (t *Term) abandon() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.endLocked(t.expiryErr())
 }
 
@@ -154,6 +164,7 @@ func (t *Term) endLocked(err error) {
 	if t.err != nil {
 		return
 	}
+
 	t.err = fmt.Errorf("lease %x: %w", int64(t.id), err)
 	t.trustedUntil = min(t.trustedUntil, t.now())
 	close(t.done)
@@ -174,5 +185,6 @@ func (t *Term) expiryErr() error {
 	if !etcdrpc.IsClassified(err) {
 		err = fmt.Errorf("%w: %w", tenure.ErrUnreachable, err)
 	}
+
 	return fmt.Errorf("no renewal was confirmed in time: %w", starvation.Explain(err, t.starved))
 }

@@ -15,10 +15,12 @@ func (k *Keeper) chooseTTL(ctx context.Context) error {
 	if k.ttl != 0 {
 		return nil
 	}
+
 	shortest, err := k.etcd.shortestTTL(ctx)
 	if err != nil {
 		return err
 	}
+
 	k.ttl = defaults.LeaseTTL(shortest)
 	k.log.Info("using the default lease TTL", zap.Duration("ttl", k.ttl), zap.Duration("shortest_ttl", shortest))
 	return nil
@@ -31,17 +33,21 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 		return 0, r.failure(ctx, err)
 	}
 	defer r.probing.Release(1)
+
 	clients.Lock()
 	shortest, known := clients.shortestTTLs[r.client]
 	clients.Unlock()
 	if known {
 		return shortest, nil
 	}
+
 	granted, err := r.grant(ctx, minTTL)
 	if err != nil {
 		return 0, err
 	}
-	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID())) // Otherwise it expires. It has no keys.
+
+	// Otherwise it expires. It has no keys.
+	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID()))
 	shortest = time.Duration(granted.GetTTL()) * time.Second
 	rememberShortestTTL(r.client, shortest)
 	return shortest, nil
@@ -50,10 +56,12 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 func rememberShortestTTL(client *clientv3.Client, shortest time.Duration) {
 	clients.Lock()
 	defer clients.Unlock()
+
 	clients.shortestTTLs[client] = shortest
 	context.AfterFunc(client.Ctx(), func() {
 		clients.Lock()
 		defer clients.Unlock()
+
 		delete(clients.shortestTTLs, client)
 	})
 }

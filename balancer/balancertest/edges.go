@@ -51,6 +51,7 @@ func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, stream consumer.Bo
 		return fmt.Errorf("the reader ends at %v, but Latest is %v: want the position of the last event, not of the next "+
 			"one. If the numbers in between are not events, return an empty page whose End skips them", end, latest)
 	}
+
 	return nil
 }
 
@@ -86,9 +87,11 @@ func (c *streamCheck[T, ID]) checkEdges(ctx context.Context, end tenure.Position
 			return err
 		}
 	}
+
 	if !c.options.NeverTruncated {
 		return c.checkPastTheEnd(ctx, tenure.At(c.reached(end)+1000).WithGeneration(first.Generation()))
 	}
+
 	return nil
 }
 
@@ -107,6 +110,7 @@ func (c *streamCheck[T, ID]) checkUnknownOffset(ctx context.Context) error {
 	if len(got.events) > 0 && c.identify(got.events[0].Value) == c.want[0] {
 		return fmt.Errorf("reading after %v replays the whole partition: want an error", at)
 	}
+
 	return nil
 }
 
@@ -123,6 +127,7 @@ func (c *streamCheck[T, ID]) checkOtherGeneration(ctx context.Context, first ten
 		return errors.New("a position of another generation does not start over: implement consumer.Bounded, or return " +
 			"an empty first page whose End is before the first event and has the current generation")
 	}
+
 	return nil
 }
 
@@ -132,6 +137,7 @@ func (c *streamCheck[T, ID]) checkPastTheEnd(ctx context.Context, beyond tenure.
 	goesBack := func(got *probed[T]) bool {
 		return got.start.HasSequenceNumber() && got.start.SequenceNumber() < beyond.SequenceNumber()
 	}
+
 	got, err := c.probe(ctx, beyond, readTimeout, func(got *probed[T]) bool { return goesBack(got) || hasEvents(got) })
 	if err != nil {
 		return err
@@ -140,6 +146,7 @@ func (c *streamCheck[T, ID]) checkPastTheEnd(ctx context.Context, beyond tenure.
 	if _, isTruncated := errors.AsType[*consumer.TruncatedError](got.refusal); isTruncated || goesBack(got) {
 		return nil
 	}
+
 	return errors.Join(errors.New("a position past the end does not pause the partition, so events are missed after a "+
 		"restore: implement consumer.Bounded, return a consumer.TruncatedError, or set StreamOptions.NeverTruncated if "+
 		"that cannot happen"), got.refusal)
@@ -181,6 +188,7 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 	for _, e := range final.events {
 		ids = append(ids, c.identify(e.Value))
 	}
+
 	if !slices.Equal(ids, []ID{slow, fast}) && !slices.Equal(ids, []ID{fast, slow}) {
 		return fmt.Errorf("got events %v after two concurrent writes, want %v and %v", ids, slow, fast)
 	}
@@ -189,6 +197,7 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 		return fmt.Errorf("event %v was visible before event %v, which has an earlier position, so a reader loses that "+
 			"one: want events to become visible in the order of their positions", ids[1], ids[0])
 	}
+
 	return nil
 }
 
@@ -215,14 +224,17 @@ func (c *streamCheck[T, ID]) probe(
 		if limited.Err() == nil {
 			got.refusal = err
 		}
+
 		return got, ctx.Err()
 	}
 
 	for i := 0; i < maxEmptyPages && got.refusal == nil && !isEnough(got); i++ {
 		page, err := readPage(limited, reader, 1000)
 		if errors.Is(err, errIgnoresCancel) {
-			return got, err // Close must not be called during Read.
+			// Close must not be called during Read.
+			return got, err
 		}
+
 		if limited.Err() != nil {
 			break
 		}
@@ -230,11 +242,14 @@ func (c *streamCheck[T, ID]) probe(
 		if i == 0 && len(page.Events) == 0 {
 			got.start = page.End
 		}
+
 		got.events = append(got.events, page.Events...)
 		got.refusal = err
 	}
 
 	cancel()
-	_ = reader.Close() // It may repeat the refusal. Other checks cover it.
+
+	// It may repeat the refusal. Other checks cover it.
+	_ = reader.Close()
 	return got, ctx.Err()
 }

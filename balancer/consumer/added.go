@@ -19,17 +19,21 @@ func startAdded(
 	if !slices.ContainsFunc(ids, startsAtLatest) {
 		return ids, nil
 	}
+
 	known, err := records.ListPartitions(ctx, group)
 	if err != nil || len(known) == 0 {
 		return ids, err
 	}
+
 	isKnown := func(id string) bool {
 		_, found := slices.BinarySearch(known, id)
 		return found
 	}
+
 	added := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
 		return isKnown(id) || !startsAtLatest(id)
 	})
+
 	switch err := checkpointAtEarliest(ctx, records, group, added); {
 	case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
 		// Another member is doing the same. The next call returns the new partitions.
@@ -37,6 +41,7 @@ func startAdded(
 	case err != nil:
 		return nil, fmt.Errorf("checkpoint partitions that were added before their first event: %w", err)
 	}
+
 	return ids, nil
 }
 
@@ -45,11 +50,13 @@ func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenu
 	if len(ids) == 0 {
 		return nil
 	}
+
 	mirror, err := records.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
 	if err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
 	defer mirror.Close()
+
 	seen := mirror.Snapshot()
 	var first []tenure.Checkpoint
 	for _, id := range ids {
@@ -57,5 +64,6 @@ func checkpointAtEarliest(ctx context.Context, records *groups.Store, group tenu
 			first = append(first, tenure.Checkpoint{Group: group, PartitionID: id, Position: tenure.Earliest()})
 		}
 	}
+
 	return records.RewriteCheckpoints(ctx, seen, first, nil)
 }

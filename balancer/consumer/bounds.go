@@ -124,6 +124,7 @@ func (b Bounds) isRecreatedSince(at tenure.Position) bool {
 	if at.Generation() == "" {
 		return b.NeverTruncated && at.SequenceNumber() > b.Latest.SequenceNumber()
 	}
+
 	return b.Generation != "" && at.Generation() != b.Generation
 }
 
@@ -144,6 +145,7 @@ func lagFromBounds(stream Bounded) func(context.Context, string, tenure.Position
 		if !b.isRecreatedSince(after) {
 			from = max(from, after.SequenceNumber())
 		}
+
 		return max(0, b.Latest.SequenceNumber()-from), nil
 	}
 }

@@ -103,17 +103,23 @@ func (o *ownership[T]) intoLedgers(start driver.Progress) error {
 		if !errors.Is(err, ErrLedgerChanged) || o.stopping.Err() != nil {
 			return err
 		}
+
 		if d.handled > 0 || d.verified {
 			changes = 1
 			pause.Reset()
 		}
+
 		if changes == maxLedgerChanges {
 			return fmt.Errorf("the ledger changed %d times in a row: %w", changes, err)
 		}
+
 		o.log.Warn("ledger has changed, resuming from its record", zap.Error(err))
-		if err := d.save(); err != nil { // The next ledger must be checked against all that this one applied.
+
+		// The next ledger must be checked against all that this one applied.
+		if err := d.save(); err != nil {
 			return err
 		}
+
 		if start = d.progress(); pause.Wait(o.stopping) != nil {
 			return nil //nolint:nilerr // The partition drains.
 		}
@@ -128,6 +134,7 @@ func (d *delivery[T]) intoLedger() error {
 			d.close("ledger", d.ledger.Close)
 		}
 	}()
+
 	err := d.guard("open the ledger", func() error {
 		ledger, err := d.handler.openLedger(d.owned, d.partition)
 		switch {
@@ -140,18 +147,22 @@ func (d *delivery[T]) intoLedger() error {
 		if own, ok := ledger.(driver.Ledger); ok {
 			own.Attach(driver.LedgerOwner{Draining: d.stopping.Done()})
 		}
+
 		d.ledger = ledger
 		return nil
 	})
+
 	if err == nil {
 		err = d.resume()
 	}
+
 	switch {
 	case d.stopping.Err() != nil:
 		return nil
 	case err != nil:
 		return err
 	}
+
 	d.verifyBy = time.Now().Add(d.options.CheckpointInterval)
 	return d.deliver(d.apply)
 }
@@ -160,8 +171,10 @@ func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	if err := d.ledger.Apply(ctx, events); err != nil {
 		return err
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.verifyBy = time.Now().Add(d.options.CheckpointInterval)
 	return nil
 }
@@ -172,11 +185,14 @@ func (d *delivery[T]) verify() error {
 	if errors.Is(err, ErrLedgerChanged) || errors.Is(err, errPanic) {
 		return err
 	}
+
 	if err != nil && d.stopping.Err() == nil {
 		d.log.Warn("verifying the ledger failed (will retry)", zap.Error(err))
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.verified, d.verifyBy = d.verified || err == nil, time.Now().Add(d.options.CheckpointInterval)
 	return nil
 }

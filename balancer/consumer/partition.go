@@ -34,6 +34,7 @@ func (p *Partition) Logger() *zap.Logger {
 	if p.log == nil {
 		return zap.NewNop()
 	}
+
 	return p.log
 }
 
@@ -62,6 +63,7 @@ func (p *Partition) FailConsumer(err error) {
 	if err == nil {
 		err = errors.New("consumer: Partition.FailConsumer was called with a nil error")
 	}
+
 	if p.consumer != nil {
 		p.consumer.fail(err)
 	}

@@ -89,6 +89,7 @@ func (o *ownership[T]) awaitPause(err error) error {
 			return cause
 		}
 	}
+
 	return nil
 }
 

@@ -26,6 +26,7 @@ func (d *delivery[T]) forgetIfRequested() error {
 	err := d.guard("make the ledger forget events", func() error {
 		return d.ledger.Forget(d.stopping, request.ID, request.After)
 	})
+
 	if err != nil {
 		return err
 	}
@@ -81,6 +82,7 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 	if len(f.records) == 0 {
 		return nil
 	}
+
 	generation := from.Generation()
 	isRecreated := f.start.Generation() != "" && f.start.Generation() != generation
 
@@ -88,9 +90,11 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 	// record: those have been read in this generation. Neither holds if the operator had another generation in mind.
 	safe := []seqset.Run{{From: -1, To: from.SequenceNumber()}}
 	if !isRecreated && f.start.HasSequenceNumber() {
-		handled, _, _ := seqset.Decode(f.start.Ahead, new(f.start.SequenceNumber())) // The record was validated.
+		// The record was validated.
+		handled, _, _ := seqset.Decode(f.start.Ahead, new(f.start.SequenceNumber()))
 		safe = append(safe, seqset.Subtract(handled, safe)...)
 	}
+
 	own := slices.IndexFunc(f.records, func(r Record) bool { return r.Generation == generation })
 
 	for _, record := range f.records {
@@ -109,6 +113,7 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 			}
 		}
 	}
+
 	f.records = nil
 
 	// Otherwise an idle partition would be checked again, perhaps long after the reset and in a later generation.
@@ -119,6 +124,7 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 		f.mustSave = true
 		signal(f.changed)
 	}
+
 	return nil
 }
 
@@ -127,5 +133,6 @@ func runsOf(ranges []Range) []seqset.Run {
 	for i, r := range ranges {
 		runs[i] = seqset.Run(r)
 	}
+
 	return runs
 }

@@ -40,6 +40,7 @@ func (d *delivery[T]) intoSink() error {
 			d.close("sink", d.sink.Close)
 		}
 	}()
+
 	err := d.guard("open the sink", func() error {
 		sink, err := d.handler.openSink(d.owned, d.partition)
 		switch {
@@ -48,12 +49,15 @@ func (d *delivery[T]) intoSink() error {
 		case sink == nil:
 			return errors.New("got neither a sink nor an error")
 		}
+
 		d.sink = sink
 		return nil
 	})
+
 	if err != nil {
 		return err
 	}
+
 	return d.deliver(func(ctx context.Context, events []Event[T]) error { return d.sink.Write(ctx, events[0]) })
 }
 
@@ -68,19 +72,24 @@ func (d *delivery[T]) flushInCall(uncounted int) error {
 
 func (d *delivery[T]) flushUnder(guard func(what string, f func() error) error, uncounted int) error {
 	d.mu.Lock()
-	events, after := d.handled-d.durable+uncounted, d.latest.Position
+	events := d.handled - d.durable + uncounted
+	after := d.latest.Position
 	d.mu.Unlock()
 	if events == 0 {
 		return nil
 	}
+
 	if err := guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
 		if after.IsZero() || after == tenure.Earliest() {
 			return fmt.Errorf("the first %d events will be repeated: %w", events, err)
 		}
+
 		return fmt.Errorf("the %d events after %v will be repeated: %w", events, after, err)
 	}
+
 	d.mu.Lock()
-	d.durable, d.flushBy = d.handled, time.Time{}
+	d.durable = d.handled
+	d.flushBy = time.Time{}
 	d.mu.Unlock()
 	d.mark()
 	return nil

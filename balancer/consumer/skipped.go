@@ -24,7 +24,8 @@ func (d *delivery[T]) loadSkipped() {
 
 	switch {
 	case d.stopping.Err() != nil:
-		d.halt(nil) // No call has started, and none may without the records.
+		// No call has started, and none may without the records.
+		d.halt(nil)
 		return
 	case err != nil:
 		d.halt(fmt.Errorf("list the skipped events: %w", err))
@@ -37,7 +38,8 @@ func (d *delivery[T]) loadSkipped() {
 
 		switch {
 		case !isSameStream || event.SequenceNumber > d.start.SequenceNumber():
-			event.Error = "" // It is not needed, and may be 1 KiB.
+			// It is not needed, and may be 1 KiB.
+			event.Error = ""
 			d.skipped[event.SequenceNumber] = event
 
 		case event.SequenceNumber == d.start.SequenceNumber():
@@ -97,11 +99,14 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 		d.countSuccess(call)
 		d.durable = d.handled
 	}
+
 	if err := d.checkpoint(complete, deletions...); err != nil {
 		return err
 	}
 
 	signal(d.taken)
-	d.mark() // Unlike a checkpoint, a mark tells the member that work has succeeded.
+
+	// Unlike a checkpoint, a mark tells the member that work has succeeded.
+	d.mark()
 	return nil
 }

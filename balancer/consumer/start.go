@@ -30,6 +30,7 @@ func traitsOf(stream any) (t traits) {
 	if resumer, ok := stream.(OffsetResumer); ok {
 		t.resumesAtOffsets = resumer.ResumesAtOffsets()
 	}
+
 	return t
 }
 
@@ -38,6 +39,7 @@ func (t traits) startOf(partition string) Start {
 	if t.starter == nil {
 		return StartAtEarliest
 	}
+
 	return t.starter.Start(partition)
 }
 
@@ -54,6 +56,7 @@ func (f *filler[T]) locate(ctx context.Context) error {
 		return tenure.Permanent(fmt.Errorf("the checkpoint has only %v, but the stream needs a sequence number: "+
 			"tenure checkpoint reset '%s' '%s' --to sequence:N --force", f.after, f.group, f.partition.ID))
 	}
+
 	if f.traits.bounded == nil {
 		return nil
 	}
@@ -62,6 +65,7 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	if err != nil && !errors.Is(err, errRecreated) {
 		return err
 	}
+
 	f.bounds = bounds
 
 	after := f.after
@@ -78,6 +82,7 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	case after.SequenceNumber() < bounds.Earliest.SequenceNumber():
 		return f.moveTo(bounds.Earliest, bounds.Earliest.SequenceNumber()-max(after.SequenceNumber(), -1))
 	}
+
 	return f.moveTo(after, 0)
 }
 
@@ -92,9 +97,11 @@ func (f *filler[T]) checkBounds(ctx context.Context) (Bounds, error) {
 	if !f.closed {
 		highest = max(highest, f.schedule.LastAhead())
 	}
+
 	f.mu.Unlock()
 
-	record, applied, err := f.marker.read() // Without a ledger, it is empty.
+	// Without a ledger, it is empty.
+	record, applied, err := f.marker.read()
 	if err != nil {
 		return Bounds{}, tenure.Permanent(err)
 	}
@@ -116,6 +123,7 @@ func (f *filler[T]) checkBounds(ctx context.Context) (Bounds, error) {
 	case !bounds.NeverTruncated && highest > bounds.Latest.SequenceNumber():
 		return bounds, &TruncatedError{Last: bounds.Latest.SequenceNumber()}
 	}
+
 	return bounds, nil
 }
 
@@ -138,6 +146,7 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 		if err := f.locate(ctx); err != nil || f.after == before {
 			return err
 		}
+
 		return errReopen
 	case mayBeMislabeled:
 		// After StartInOpen there is no position yet whose generation checkBounds could compare. The page may be from
@@ -146,8 +155,10 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 		if err == nil && f.after.IsZero() && bounds.Generation != f.bounds.Generation {
 			return cmp.Or(f.moveTo(bounds.Earliest, 0), errReopen)
 		}
+
 		return err
 	}
+
 	return nil
 }
 
@@ -190,6 +201,7 @@ func (f *filler[T]) moveTo(at tenure.Position, expired int64) error {
 	if f.started {
 		return f.put(Page[T]{End: at, Expired: expired})
 	}
+
 	return f.startAt(at, continued, expired)
 }
 
@@ -204,6 +216,7 @@ func (f *filler[T]) startAsReported(at tenure.Position, expired int64) error {
 	case f.bounds.NeverTruncated:
 		return f.startAt(at, replayed, expired)
 	}
+
 	return &TruncatedError{Last: at.SequenceNumber()}
 }
 
@@ -243,6 +256,7 @@ func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) e
 	if at == f.after {
 		return nil
 	}
+
 	return f.setStart(at, false)
 }
 
@@ -260,9 +274,12 @@ func (f *filler[T]) setStart(at tenure.Position, afresh bool) error {
 	} else {
 		f.schedule.EndPage(at)
 	}
-	if afresh || !f.last.HasSequenceNumber() { // Otherwise the numbers in between are a gap.
+
+	// Otherwise the numbers in between are a gap.
+	if afresh || !f.last.HasSequenceNumber() {
 		f.last = at
 	}
+
 	f.after = at
 	f.readTo = at
 
@@ -277,5 +294,6 @@ func (f *filler[T]) inGeneration(at tenure.Position) tenure.Position {
 	if at.IsZero() {
 		return at
 	}
+
 	return at.WithGeneration(cmp.Or(at.Generation(), f.bounds.Generation))
 }

@@ -56,6 +56,7 @@ func remedy(err error) string {
 	case strings.Contains(text, conditionLimit):
 		return "the consumer group has the maximum number of readers: use other consumer groups for other programs"
 	}
+
 	return ""
 }
 
@@ -65,8 +66,11 @@ func isUnreachable(err error) bool {
 	if host, ok := errors.AsType[*net.DNSError](err); ok && host.IsNotFound {
 		return false
 	}
+
 	sdk, ok := errors.AsType[*azeventhubs.Error](err)
-	_, isNet := errors.AsType[*net.OpError](err) // The SDK returns some errors unwrapped.
+
+	// The SDK returns some errors unwrapped.
+	_, isNet := errors.AsType[*net.OpError](err)
 	return isNet || ok && sdk.Code == azeventhubs.ErrorCodeConnectionLost
 }
 

@@ -39,18 +39,22 @@ type link struct {
 }
 
 func (r *reader) openLink() (*link, error) {
-	group, level := r.Group(), r.ownerLevel()
+	group := r.Group()
+	level := r.ownerLevel()
 	l := &link{
 		reader: r, sdk: r.client.SDK(),
 		purpose: "reading event hub " + group.Namespace + "/" + group.Stream,
 	}
+
 	var err error
 	l.receiver, err = l.sdk.NewPartitionClient(r.partition.ID, &azeventhubs.PartitionClientOptions{
 		StartPosition: r.start, OwnerLevel: level, Prefetch: -1,
 	})
+
 	if err != nil {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
+
 	r.partition.Logger().Debug("opening the link",
 		zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
 	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { r.client.AuthFailures.Accepted(l.purpose) })
@@ -66,6 +70,7 @@ func (r *reader) ownerLevel() *int64 {
 	case r.partition.HasOutsideOwners():
 		return new(int64(0))
 	}
+
 	return new(r.partition.FencingToken)
 }
 
@@ -77,23 +82,29 @@ func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedE
 	if err != nil {
 		return nil, l.reader.client.Renew(ctx, l.sdk, l.purpose, err)
 	}
+
 	if l.accepted != nil {
 		l.accepted.Reset(0)
 		l.accepted = nil
 	}
+
 	if limit = min(limit, creditLimit); limit <= len(events) {
 		return events, nil
 	}
+
 	immediately, cancel := context.WithCancel(ctx)
 	cancel()
 	more, err := l.take(immediately, limit-len(events))
 	events = append(events, more...)
 	wanted := max(min(limit, minPage), limit/2)
 	if err != nil && !errors.Is(err, context.Canceled) || len(events) >= wanted {
-		return events, nil // If the link has failed, the next call returns the error.
+		// If the link has failed, the next call returns the error.
+		return events, nil
 	}
+
 	briefly, cancel := context.WithTimeout(ctx, pageWait)
 	defer cancel()
+
 	more, _ = l.take(briefly, wanted-len(events))
 	return append(events, more...), nil
 }
@@ -104,11 +115,13 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
+
 	watching.Go(func() {
 		if l.reader.awaitSilence(waiting) {
 			cancel(errSilent)
 		}
 	})
+
 	events, err := l.take(waiting, 1)
 	switch {
 	case err != nil && errors.Is(context.Cause(waiting), errSilent):
@@ -116,6 +129,7 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 	case err != nil:
 		return nil, fmt.Errorf("receive: %w", err)
 	}
+
 	return events, nil
 }
 
@@ -123,15 +137,19 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 // returns false if ctx is canceled first.
 func (r *reader) awaitSilence(ctx context.Context) bool {
 	if !r.last.HasSequenceNumber() && !isSet(r.start.Earliest) {
-		return false // The next event may be in the distant future.
+		// The next event may be in the distant future.
+		return false
 	}
+
 	for behind := false; retry.Sleep(ctx, r.options.SilenceLimit) == nil; {
 		if behind {
 			return true
 		}
+
 		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, time.Now().Add(-r.options.SilenceLimit))
 		behind = err == nil && hubclient.LagAfter(properties, r.generation, r.last, nil) > 0
 	}
+
 	return false
 }
 
@@ -148,10 +166,13 @@ func (l *link) close() error {
 	if l.accepted != nil {
 		l.accepted.Stop()
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
+
 	if err := l.receiver.Close(ctx); err != nil {
 		return fmt.Errorf("close the link: %w", err)
 	}
+
 	return nil
 }

@@ -50,15 +50,19 @@ type Options struct {
 func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
 	problems := new(validate.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
-	check := func(field string, start azeventhubs.StartPosition) { // The SDK validates it without connecting.
+
+	// The SDK validates it without connecting.
+	check := func(field string, start azeventhubs.StartPosition) {
 		if _, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{StartPosition: start}); err != nil {
 			problems.At("Options.StartPositions").Add(field, describe(start), "one position: "+err.Error())
 		}
 	}
+
 	check("Default", o.StartPositions.Default)
 	for id, start := range o.StartPositions.PerPartition {
 		check("PerPartition["+strconv.Quote(id)+"]", start)
 	}
+
 	o.SilenceLimit = cmp.Or(o.SilenceLimit, defaultSilenceLimit)
 	return o, problems.Err()
 }

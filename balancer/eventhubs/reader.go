@@ -50,11 +50,13 @@ func (r *reader) Read(ctx context.Context, limit int) (page, error) {
 			}
 		}
 	}
+
 	r.returned = true
 	if r.announce {
 		r.announce = false
 		return page{End: r.last}, nil
 	}
+
 	return r.nextPage(ctx), nil
 }
 
@@ -65,13 +67,16 @@ func (r *reader) receive(ctx context.Context, limit int) (err error) {
 			return err
 		}
 	}
+
 	events, err := r.link.receive(ctx, limit)
 	if err == nil {
 		err = r.checkHub(ctx)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	r.hasRead.Store(true)
 	r.pending = events
 	return nil
@@ -90,7 +95,8 @@ func (r *reader) explain(ctx context.Context, err error) error {
 			zap.Error(err))
 		r.resumeAfter(record.BeforeFirst().WithGeneration(r.generation))
 		r.announce = true
-	case isForeignOffset(err): // Only the first page of an ownership can go back.
+	case isForeignOffset(err):
+		// Only the first page of an ownership can go back.
 		return tenure.Permanent(fmt.Errorf("the offset of %s is no longer valid: %w", what, err))
 	case isLinkStolen(err):
 		return tenure.Permanent(fmt.Errorf("%w's link: %s; other programs need their own consumer groups: %w",
@@ -103,6 +109,7 @@ func (r *reader) explain(ctx context.Context, err error) error {
 			remedy = fmt.Sprintf("the checkpoint may belong to a deleted event hub of the same name; to start at the first "+
 				"event: tenure checkpoint reset '%s' '%s' --to earliest --force", r.Group(), r.partition.ID)
 		}
+
 		return tenure.Permanent(fmt.Errorf("%w: %s cannot start %s: %s: %w",
 			ErrStartRefused, what, describe(r.start), remedy, err))
 	case remedy(err) != "":
@@ -110,7 +117,9 @@ func (r *reader) explain(ctx context.Context, err error) error {
 	default:
 		return fmt.Errorf("read %s: %w", what, err)
 	}
-	_ = r.Close() // The link has failed already.
+
+	// The link has failed already.
+	_ = r.Close()
 	return nil
 }
 
@@ -121,11 +130,13 @@ func (r *reader) notFound(ctx context.Context, err error) error {
 	if hubErr != nil {
 		return fmt.Errorf("%w: %w", hubErr, err)
 	}
+
 	err = fmt.Errorf("%w: create %s in event hub %s, or use an existing one: %w",
 		ErrNoConsumerGroup, r.Group().Name, properties.Name, err)
 	if !r.hasRead.Load() {
 		r.partition.FailConsumer(err)
 	}
+
 	return err
 }
 
@@ -137,11 +148,15 @@ func (r *reader) nextPage(ctx context.Context) page {
 		if checksGaps && i > 0 && received.SequenceNumber > r.pending[i-1].SequenceNumber+1 {
 			break
 		}
+
 		p.Events = append(p.Events, r.eventOf(received))
 	}
+
 	if r.pending = r.pending[len(p.Events):]; len(r.pending) == 0 {
-		r.pending = nil // An idle reader must not keep the events in memory.
+		// An idle reader must not keep the events in memory.
+		r.pending = nil
 	}
+
 	r.resumeAfter(p.Events[len(p.Events)-1].Position)
 	return p
 }
@@ -152,16 +167,19 @@ func (r *reader) expiredBefore(ctx context.Context, next int64) int64 {
 	if !r.last.HasSequenceNumber() || next <= last+1 || time.Since(r.compacted) < gapPause {
 		return 0
 	}
+
 	properties, err := r.client.GetPartitionProperties(ctx, r.partition.ID, nil)
 	if err != nil {
 		r.partition.Logger().Warn("gap between events, checking for expired events failed",
 			zap.Int64("after", last), zap.Int64("before", next), zap.Error(err))
 		return 0
 	}
+
 	expired := min(next, properties.BeginningSequenceNumber) - last - 1
 	if expired <= 0 {
 		r.compacted = time.Now()
 	}
+
 	return max(expired, 0)
 }
 
@@ -170,6 +188,7 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 		Value: received, Size: sizeOf(received),
 		Position: tenure.At(received.SequenceNumber).WithOffset(received.Offset).WithGeneration(r.generation),
 	}
+
 	switch reason := amqpcompat.Undecodable(received.SystemProperties); {
 	case reason != "" && r.options.SkipUndecodable:
 		event.Err = tenure.Permanent(fmt.Errorf("%w: %s", ErrUndecodable, reason))
@@ -181,6 +200,7 @@ func (r *reader) eventOf(received *azeventhubs.ReceivedEventData) Event {
 	case received.PartitionKey != nil:
 		event.Key = *received.PartitionKey
 	}
+
 	return event
 }
 
@@ -189,6 +209,7 @@ func (r *reader) Requested() int {
 	if r.link == nil {
 		return 0
 	}
+
 	return r.link.requested + len(r.pending)
 }
 
@@ -197,7 +218,9 @@ func (r *reader) Close() error {
 	if r.link == nil {
 		return nil
 	}
+
 	defer func() { r.link = nil }()
+
 	return r.link.close()
 }
 
@@ -211,6 +234,7 @@ func sizeOf(event *azeventhubs.ReceivedEventData) int {
 			size += len(data)
 		}
 	}
+
 	for name, value := range event.Properties {
 		size += len(name)
 		switch value := value.(type) {
@@ -220,5 +244,6 @@ func sizeOf(event *azeventhubs.ReceivedEventData) int {
 			size += len(value)
 		}
 	}
+
 	return size
 }

@@ -51,6 +51,7 @@ func (s *Stream) generationWith(ctx context.Context, partition string) (string, 
 		return "", since, tenure.Permanent(fmt.Errorf("event hub %s has no partition %s: it has %d partitions",
 			properties.Name, partition, len(properties.PartitionIDs)))
 	}
+
 	return hubclient.GenerationOf(properties), since, nil
 }
 
@@ -60,6 +61,7 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if after.Generation() != "" && after.Generation() != r.generation {
 		return tenure.Permanent(errRecreated)
 	}
@@ -72,10 +74,12 @@ func (r *reader) begin(ctx context.Context, after tenure.Position) (err error) {
 
 	lastExpired := int64(-1)
 	if after.Offset() == record.BeforeFirst().Offset() {
-		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, r.checked) // Bounds has just cached them.
+		// Bounds has just cached them.
+		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, r.checked)
 		if err != nil {
 			return err
 		}
+
 		lastExpired = beforeRetained(properties).SequenceNumber()
 	}
 
@@ -93,10 +97,13 @@ func (r *reader) checkHub(ctx context.Context) error {
 		if _, err := r.client.HubProperties(ctx, dialed); err != nil {
 			return err
 		}
+
 		r.checked = dialed
 	}
+
 	if r.client.Generation() != r.generation {
 		return tenure.Permanent(errRecreated)
 	}
+
 	return nil
 }

@@ -37,9 +37,11 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 		if connections := db.driver.connections(); connections > 0 {
 			units = max(int64(connections)-1, 1)
 		}
+
 		b = &budget{units: semaphore.NewWeighted(units), serial: semaphore.NewWeighted(1)}
 		budgets.byPool[pool] = b
 	}
+
 	b.users++
 	budgets.Unlock()
 
@@ -48,23 +50,29 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 		for _, s := range held {
 			s.Release(1)
 		}
+
 		budgets.Lock()
 		defer budgets.Unlock()
+
 		if b.users--; b.users == 0 {
 			delete(budgets.byPool, pool)
 		}
 	})
+
 	needed := []*semaphore.Weighted{b.serial, b.units}
 	if !db.isSerialized() {
 		needed = needed[1:]
 	}
+
 	for i, s := range needed {
 		if s.Acquire(ctx, 1) != nil {
 			release()
 			return nil, context.Cause(ctx)
 		}
+
 		held = needed[:i+1]
 	}
+
 	return release, nil
 }
 
@@ -73,15 +81,18 @@ const disconnectAfter = time.Second
 
 // whenOverdue calls f once ctx has been canceled for disconnectAfter, unless stop is called first. stop waits for f.
 func whenOverdue(ctx context.Context, f func()) (stop func()) {
-	stopped, done := make(chan struct{}), make(chan struct{})
+	stopped := make(chan struct{})
+	done := make(chan struct{})
 	unregister := context.AfterFunc(ctx, func() {
 		defer close(done)
+
 		select {
 		case <-time.After(disconnectAfter):
 			f()
 		case <-stopped:
 		}
 	})
+
 	return func() {
 		if !unregister() {
 			close(stopped)

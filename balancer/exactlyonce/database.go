@@ -109,22 +109,27 @@ func open[Tx any](ctx context.Context, d driverPool[Tx]) (*Database[Tx], error) 
 		return nil, errors.New("exactlyonce: the pool is limited to 1 connection: allow 2 or more, or a transaction " +
 			"could wait for the connection that it holds")
 	}
+
 	release, err := db.reserve(ctx) // checkPooler holds one connection while it waits for another.
 	if err != nil {
 		return nil, fmt.Errorf("exactlyonce: wait for a connection of the pool: %w", err)
 	}
 	defer release()
+
 	err = db.findTables(ctx)
 	if err == nil {
 		err = d.checkPooler(ctx)
 	}
+
 	if code := codeOf(err); code == noStatement || code == statementExists {
 		return nil, fmt.Errorf("exactlyonce: a pooler such as PgBouncer loses prepared statements: use PgBouncer 1.21 or "+
 			"later with max_prepared_statements, or add default_query_exec_mode=exec to the connection string of pgx: %w", err)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("exactlyonce: %w", err)
 	}
+
 	return db, nil
 }
 
@@ -143,6 +148,7 @@ func checkPooler(execute func(query string) error, inTx func(f func() error) err
 	if err := execute(query); err != nil {
 		return err
 	}
+
 	return inTx(func() error { return execute(query) })
 }
 
@@ -158,17 +164,21 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 	if err := db.driver.row(ctx, server, &version, &isStandby); err != nil {
 		return fmt.Errorf("connect to the database: %w", err)
 	}
+
 	if version < minVersion {
 		return fmt.Errorf("the server is Postgres %d, but %d or later is needed", version, minVersion)
 	}
+
 	if isStandby {
 		return errors.New("the server is a read-only standby: connect to the primary, for example with " +
 			"target_session_attrs=read-write")
 	}
+
 	if err := db.driver.exec(ctx, Schema); err != nil {
 		return fmt.Errorf("create the tables of the record (if this user cannot, execute exactlyonce.Schema as one who "+
 			"can, and grant select, insert, update, delete on them): %w", err)
 	}
+
 	for _, table := range []struct {
 		full          *string
 		name, columns string
@@ -179,24 +189,29 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 		{&db.forget, "tenure_forget", "request"},
 		{&db.part, "tenure_part", "id, handler, consumer_group, part, run, steps, position, done"},
 	} {
-		name, full := table.name, table.full
+		name := table.name
+		full := table.full
 		var schema string
 		var may bool
 		find := statement{`select quote_ident(nspname), has_table_privilege(c.oid, 'select')
 				and has_table_privilege(c.oid, 'insert') and has_table_privilege(c.oid, 'update')
 				and has_table_privilege(c.oid, 'delete')
 			from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = to_regclass($1)`, []any{name}}
+
 		if err := db.driver.row(ctx, find, &schema, &may); err != nil {
 			return fmt.Errorf("find the table %s: %w", name, err)
 		}
+
 		*full = schema + "." + name
 		if !may {
 			return fmt.Errorf("missing privileges on the table %s: grant select, insert, update, delete on %[1]s", *full)
 		}
+
 		if err := db.driver.exec(ctx, "select "+table.columns+" from "+*full+" limit 0"); err != nil {
 			return fmt.Errorf("check that the table %s has the columns of exactlyonce.Schema: %w", *full, err)
 		}
 	}
+
 	return nil
 }
 

@@ -32,5 +32,6 @@ func (db *Database[Tx]) serialize(log *zap.Logger, deadlock error) {
 		log.Warn("transactions keep deadlocking, running them one at a time", zap.Error(deadlock),
 			zap.String("remedy", "change rows that several calls share in the same order, such as sorted by their key"))
 	}
+
 	db.serializedUntil.Store(new(time.Now().Add(serializeFor)))
 }

@@ -50,11 +50,14 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 					return err
 				}
 			}
+
 			return nil
 		})
+
 		if err != nil {
 			return recordFailed("remove events from the partition's record", err)
 		}
+
 		return nil
 	})
 }
@@ -71,8 +74,10 @@ func (l *eventLedger[Tx, T]) Records(ctx context.Context) ([]consumer.Record, er
 		if err := l.db.read(ctx, query, &text); err != nil {
 			return recordFailed("read the partition's records", err)
 		}
+
 		return nil
 	})
+
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +93,9 @@ func (l *eventLedger[Tx, T]) Records(ctx context.Context) ([]consumer.Record, er
 		if err != nil {
 			return nil, recordFailed("decode the partition's records", err)
 		}
+
 		records = append(records, consumer.Record{Generation: generation, Applied: rangesOf(applied)})
 	}
+
 	return records, nil
 }

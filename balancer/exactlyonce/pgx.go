@@ -42,6 +42,7 @@ func scanned(err error) error {
 	if errors.Is(err, pgx.ErrNoRows) {
 		return errNoRows
 	}
+
 	return err
 }
 
@@ -83,6 +84,7 @@ func (c *pgxConnection) begin(ctx context.Context, guard statement) (pgx.Tx, err
 	if err := results.Close(); err != nil {
 		return nil, err
 	}
+
 	if matched == 0 {
 		return nil, errReplaced
 	}
@@ -106,7 +108,8 @@ func (borrowedTx) Rollback(context.Context) error { return errEnded }
 func (t borrowedTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
 	results := t.Tx.SendBatch(ctx, batch)
 	if t.Conn().IsClosed() {
-		if err := results.Close(); isUnencodable(err) { // The function gets the same error again.
+		// The function gets the same error again.
+		if err := results.Close(); isUnencodable(err) {
 			t.lender.unencodable = err
 		}
 	}
@@ -131,6 +134,7 @@ func (c *pgxConnection) commit(ctx context.Context) error {
 	if errors.Is(err, pgx.ErrTxCommitRollback) {
 		return errAborted
 	}
+
 	return err
 }
 
@@ -187,11 +191,13 @@ func (d pgxDriver) checkPooler(ctx context.Context) error {
 		return err
 	}
 	defer one.Release()
+
 	other, err := d.pool.Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer other.Release()
+
 	return checkPooler(
 		func(query string) error { return one.QueryRow(ctx, query, 1).Scan(new(int)) },
 		func(f func() error) error { return pgx.BeginFunc(ctx, other, func(pgx.Tx) error { return f() }) })

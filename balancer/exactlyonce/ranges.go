@@ -18,8 +18,10 @@ func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
 		for ; end < len(ranges) && ranges[end].From-1 <= r.To; end++ {
 			r = seqset.Run{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
 		}
+
 		ranges = slices.Replace(ranges, first, end, r)
 	}
+
 	return ranges
 }
 
@@ -30,9 +32,11 @@ func multirange(ranges []seqset.Run) string {
 		if i > 0 {
 			text = append(text, ',')
 		}
+
 		text = strconv.AppendInt(append(text, '['), r.From, 10)
 		text = append(strconv.AppendInt(append(text, ','), r.To, 10), ']')
 	}
+
 	return string(append(text, '}'))
 }
 
@@ -43,12 +47,15 @@ func parseMultirange(text string) ([]seqset.Run, error) {
 		if part == "" {
 			continue
 		}
+
 		var r seqset.Run
 		if _, err := fmt.Sscanf(strings.TrimSuffix(part, ")"), "[%d,%d", &r.From, &r.To); err != nil {
 			return nil, fmt.Errorf("read the record of events: unexpected range %q", part)
 		}
+
 		r.To--
 		ranges = append(ranges, r)
 	}
+
 	return ranges, nil
 }

@@ -86,6 +86,7 @@ func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key rec
 	if errors.Is(err, errNoRows) {
 		err = errNoIdentity
 	}
+
 	if err != nil {
 		return foundRecord{}, recordFailed("find the partition's record", err)
 	}
@@ -123,6 +124,7 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 		if errors.Is(err, errNoRows) {
 			return errNoIdentity
 		}
+
 		if err != nil {
 			return err
 		}
@@ -132,6 +134,7 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 				values ($1, $2, $3, $4, $5)
 			on conflict (handler, consumer_group, partition, generation) do update set run = excluded.run
 			returning id`), append(key.args(), begun.number)}, &begun.id)
+
 		if err != nil {
 			return err
 		}
@@ -143,18 +146,23 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 			returning id, cast(events as text), `) + storage, []any{begun.id, begun.number}},
 			&first.id, &applied, &sameStorage)
 	})
+
 	if err == nil {
 		first.covers, err = parseMultirange(applied)
 	}
+
 	if err != nil {
 		return nil, recordFailed("take over the partition's record", err)
 	}
 
 	begun.update = db.sql(`update :events set events = cast($4 as text)::int8multirange, version = version + 1
 		where run = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
-	if !isDurable { // A checkpoint in etcd will cover the events, so a crash of Postgres must not lose the COMMIT.
+
+	// A checkpoint in etcd will cover the events, so a crash of Postgres must not lose the COMMIT.
+	if !isDurable {
 		begun.update += durable
 	}
+
 	begun.fill = begun.update + ` and ` + db.hasVersions("$6", "$7")
 
 	return begun, nil
@@ -181,6 +189,7 @@ func (r *run) versions(from int64) (ids, versions string) {
 			versionList = append(versionList, strconv.FormatInt(known.version, 10))
 		}
 	}
+
 	return "{" + strings.Join(idList, ",") + "}", "{" + strings.Join(versionList, ",") + "}"
 }
 
@@ -223,6 +232,7 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.R
 		if hasRoom(taken) {
 			return taken, nil
 		}
+
 		of.full = append(of.full, taken)
 	}
 
@@ -240,6 +250,7 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.R
 	if errors.Is(err, errNoRows) {
 		err = errReplaced
 	}
+
 	if err != nil {
 		return nil, recordFailed("add a row to the partition's record", err)
 	}

@@ -44,6 +44,7 @@ func scannedSQL(err error) error {
 	if errors.Is(err, sql.ErrNoRows) {
 		return errNoRows
 	}
+
 	return err
 }
 
@@ -71,10 +72,12 @@ func (c *sqlConnection) begin(ctx context.Context, guard statement) (*sql.Tx, er
 	if err != nil {
 		return nil, err
 	}
+
 	matched, err := result.RowsAffected()
 	if err != nil {
 		return nil, err
 	}
+
 	if matched == 0 {
 		return nil, errReplaced
 	}
@@ -102,6 +105,7 @@ func (c *sqlConnection) commit(ctx context.Context) error {
 	if _, lost := c.conn.ExecContext(ctx, `select 1`); lost == nil {
 		return fmt.Errorf("%w: %w", errCommitRefused, err)
 	}
+
 	return err
 }
 
@@ -114,6 +118,7 @@ func (c *sqlConnection) rollback(ctx context.Context) error {
 	if isEndedByFunction(ctx, err) {
 		return errEnded
 	}
+
 	return err
 }
 
@@ -125,9 +130,12 @@ func isEndedByFunction(ctx context.Context, err error) bool {
 
 func (c *sqlConnection) release(isStale bool) {
 	if isStale {
-		_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn }) // This closes it.
+		// This closes it.
+		_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 	}
-	_ = c.conn.Close() // This returns it to the pool, unless it is closed.
+
+	// This returns it to the pool, unless it is closed.
+	_ = c.conn.Close()
 }
 
 // disconnect waits for a statement that runs with another context, which database/sql cannot interrupt.
@@ -143,11 +151,13 @@ func (d sqlDriver) checkPooler(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = one.Close() }()
+
 	other, err := d.pool.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = other.Close() }()
+
 	return checkPooler(
 		func(query string) error { return one.QueryRowContext(ctx, query, 1).Scan(new(int)) },
 		func(f func() error) error {
@@ -156,6 +166,7 @@ func (d sqlDriver) checkPooler(ctx context.Context) error {
 				return err
 			}
 			defer func() { _ = tx.Rollback() }()
+
 			return f()
 		})
 }

@@ -44,9 +44,11 @@ func Steps[Tx, C any](
 	if db == nil || step == nil {
 		return job.Handler{} // job.New rejects it.
 	}
+
 	if len(cursor.Check[C]()) > 0 { // job.New rejects this handler too, and lists the problems.
 		return job.Steps(func(context.Context, job.Part, *C) (bool, error) { return false, errors.ErrUnsupported })
 	}
+
 	return job.WithLedger(func(_ context.Context, part job.Part) (job.Ledger, error) {
 		return &partLedger[Tx, C]{db: db, name: name, part: part, step: step}, nil
 	})
@@ -94,16 +96,20 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 			if l.run, err = l.beginRun(waiting); err != nil {
 				return err
 			}
+
 			l.explain()
 		}
+
 		if l.run.isDone {
 			return nil
 		}
 
 		result, err := l.transact(ctx, waiting, l.run)
 		if result == unknown {
-			l.run = nil // The next run reads the cursor.
+			// The next run reads the cursor.
+			l.run = nil
 		}
+
 		return err
 	})
 
@@ -111,6 +117,7 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 	if errors.Is(err, errEnded) {
 		return false, "", tenure.Permanent(err)
 	}
+
 	if err != nil {
 		return false, "", err
 	}
@@ -133,12 +140,15 @@ func (l *partLedger[Tx, C]) explain() {
 		if steps > l.run.steps {
 			log.Warn("database has lost steps, continuing from its cursor", zap.Int64("steps", steps-l.run.steps))
 		}
+
 		return
 	}
+
 	quoted := func(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 	log = log.With(zap.String("remedy", "to start over, use another group, or delete the results together with the "+
 		"record and run the job again: delete from "+l.db.part+" where handler = "+quoted(l.name)+
 		" and consumer_group = "+quoted(l.part.Group.String())))
+
 	switch {
 	case l.run.isDone:
 		log.Warn("part is already done in the database, not repeating it")
@@ -154,6 +164,7 @@ func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 		if err := l.db.read(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
 			return recordFailed("read the part's record", err)
 		}
+
 		return nil
 	})
 
@@ -170,9 +181,11 @@ func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, error) {
 	register := statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
 		on conflict (handler, consumer_group, part) do update set run = excluded.run
 		returning id, steps, coalesce(cast(position as text), ''), done`), append(l.key(), begun.number)}
+
 	err := l.db.takeOver(ctx, l.part.Logger(), begun.lock, func(conn connection[Tx]) error {
 		return conn.row(ctx, register, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
 	})
+
 	if err != nil {
 		return nil, recordFailed("take over the part's record", err)
 	}
@@ -204,7 +217,9 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, run *partRun)
 		if isDone, err = l.step(ctx, tx, l.part, at); err != nil {
 			return err
 		}
-		if encoded, err = cursor.Encode(at); err != nil && !isDone { // A part that is done needs no cursor.
+
+		// A part that is done needs no cursor.
+		if encoded, err = cursor.Encode(at); err != nil && !isDone {
 			return tenure.Permanent(err)
 		}
 
@@ -214,6 +229,7 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, run *partRun)
 		if causeOf(err) != byFunction {
 			return recordFailed("store the cursor", err)
 		}
+
 		return err
 	})
 

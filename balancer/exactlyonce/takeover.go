@@ -68,6 +68,7 @@ func (db *Database[Tx]) takeOver(
 	if err != nil {
 		return err
 	}
+
 	if err := db.tryWithLock(ctx, lock, terminateAfter-lockTimeout, f); !isBlocked(err) {
 		return err
 	}
@@ -102,7 +103,8 @@ func (db *Database[Tx]) tryWithLock(
 	}
 
 	for deadline := time.Now().Add(duration); ; {
-		if ctx.Err() != nil { // Another process may own the partition, and its run must not be replaced.
+		// Another process may own the partition, and its run must not be replaced.
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 

@@ -35,6 +35,7 @@ func (db *Database[Tx]) transact(
 		if lost := conn.rollback(ctx); lost != nil && !errors.Is(lost, errEnded) {
 			err = connectionFailed(err)
 		}
+
 		return unknown, recordFailed("begin a transaction", err)
 	}
 
@@ -51,15 +52,18 @@ func (db *Database[Tx]) transact(
 			err = rollbackFailed(fmt.Errorf("panic: %v\n%s", recover(), debug.Stack()), failure)
 		}
 	}()
+
 	err = f(conn, tx)
 	returned = true
 
 	if err == nil {
 		return commit(ctx, conn)
 	}
+
 	if failure := conn.rollback(ctx); failure != nil {
 		return unknown, rollbackFailed(err, failure)
 	}
+
 	return rolledBack, err
 }
 
@@ -89,7 +93,8 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 // also make its own connection unusable. If that were transient, a bad event would never be isolated or skipped.
 func rollbackFailed(err, failure error) error {
 	switch {
-	case isUnencodable(err), isUnencodable(failure): // Only err has it if the batch was sent in a savepoint.
+	case isUnencodable(err), isUnencodable(failure):
+		// Only err has it if the batch was sent in a savepoint.
 		return err
 	case errors.Is(failure, errUnread):
 		return fmt.Errorf("%w (%w)", err, failure)

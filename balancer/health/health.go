@@ -61,6 +61,7 @@ func NewHandler(options *Options) *Handler {
 	if options != nil && options.Gatherer != nil {
 		own = options.Gatherer
 	}
+
 	h := &Handler{routes: http.NewServeMux(), registry: prometheus.NewRegistry()}
 	h.routes.HandleFunc("GET /healthz", h.healthz)
 	h.routes.HandleFunc("GET /readyz", h.readyz)
@@ -77,11 +78,14 @@ func (h *Handler) Add(name string, member Member) error {
 	if member == nil {
 		return &tenure.ArgumentError{Field: "member", Value: "nil", Want: "a member, a consumer or a job"}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.index(name) >= 0 {
 		return &tenure.ArgumentError{Field: "name", Value: name, Want: "one that is not in use: call Remove first"}
 	}
+
 	metrics := member.Metrics()
 	if metrics != nil {
 		if err := h.registry.Register(metrics); err != nil {
@@ -89,7 +93,9 @@ func (h *Handler) Add(name string, member Member) error {
 				tenure.ErrInvalidArgument, name, err)
 		}
 	}
-	h.members, h.started = append(h.members, added{member, name, metrics}), true
+
+	h.members = append(h.members, added{member, name, metrics})
+	h.started = true
 	return nil
 }
 
@@ -98,13 +104,16 @@ func (h *Handler) Add(name string, member Member) error {
 func (h *Handler) Remove(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	i := h.index(name)
 	if i < 0 {
 		return
 	}
+
 	if metrics := h.members[i].metrics; metrics != nil {
 		h.registry.Unregister(metrics)
 	}
+
 	h.members = slices.Delete(h.members, i, i+1)
 }
 
@@ -120,22 +129,26 @@ func (h *Handler) ServeHTTP(response http.ResponseWriter, request *http.Request)
 func (h *Handler) current() (members []added, started bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	return slices.Clone(h.members), h.started
 }
 
 func (h *Handler) healthz(response http.ResponseWriter, request *http.Request) {
 	ctx, cancel := context.WithTimeout(request.Context(), livenessTimeout)
 	defer cancel()
+
 	members, _ := h.current()
 	var reasons []error
 	for _, m := range members {
 		if err := m.Alive(ctx); err != nil {
 			reasons = append(reasons, m.named(err))
 			if ctx.Err() != nil {
-				break // The others would fail only because this one has used up the time.
+				// The others would fail only because this one has used up the time.
+				break
 			}
 		}
 	}
+
 	respond(response, reasons)
 }
 
@@ -145,11 +158,13 @@ func (h *Handler) readyz(response http.ResponseWriter, _ *http.Request) {
 	if !started {
 		reasons = append(reasons, errors.New("the process is starting: no member has been added yet"))
 	}
+
 	for _, m := range members {
 		if err := m.Ready(); err != nil {
 			reasons = append(reasons, m.named(err))
 		}
 	}
+
 	respond(response, reasons)
 }
 
@@ -157,6 +172,7 @@ func (m added) named(err error) error {
 	if m.name == "" {
 		return err
 	}
+
 	return fmt.Errorf("%s: %w", m.name, err)
 }
 
@@ -165,5 +181,7 @@ func respond(response http.ResponseWriter, reasons []error) {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	_, _ = fmt.Fprintln(response, "ok") // The client may have disconnected.
+
+	// The client may have disconnected.
+	_, _ = fmt.Fprintln(response, "ok")
 }

@@ -27,17 +27,22 @@ func newMetrics(members *prometheus.Registry, own prometheus.Gatherer) http.Hand
 			families, failure = prometheus.Gatherers{members, own}.Gather()
 			gathered = time.Now()
 		}
+
 		return families, failure //nolint:wrapcheck // promhttp writes it into the response.
 	})
+
 	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: members})
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		encoded := &bufferedResponse{ResponseWriter: response}
 		func() {
 			encoding.Lock()
 			defer encoding.Unlock()
+
 			handler.ServeHTTP(encoded, request)
 		}()
-		_, _ = response.Write(encoded.body.Bytes()) // The client may have disconnected.
+
+		// The client may have disconnected.
+		_, _ = response.Write(encoded.body.Bytes())
 	})
 }
 

@@ -17,16 +17,21 @@ var errGoexit = errors.New("the handler called runtime.Goexit")
 // call calls the handler once. If the call's context was canceled, it returns the cause, whatever the handler returned.
 func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
 	owned := r.run.Owned()
-	if owned.Err() != nil { // Err also checks the clock.
+
+	// Err also checks the clock.
+	if owned.Err() != nil {
 		return to, false, context.Cause(owned)
 	}
+
 	err = r.watch(goCall(func() (err error) {
 		to, done, err = step(owned, r.part, r.position())
 		return err
 	}))
+
 	if owned.Err() != nil {
 		return tenure.Position{}, false, context.Cause(owned)
 	}
+
 	return to, done, err
 }
 
@@ -39,17 +44,21 @@ func goCall(f func() error) <-chan error {
 			if panicked := recover(); panicked != nil {
 				err = fmt.Errorf("the handler panicked: %v\n%s", panicked, debug.Stack())
 			}
+
 			result <- err
 		}()
+
 		err = f()
 	}()
+
 	return result
 }
 
 // watch waits for the result of a call. The member times the call, and the run is aborted at the stall limit. Both
 // timers restart whenever the call marks a new position or stores a checkpoint.
 func (r *partRun) watch(result <-chan error) error {
-	end, stall := r.run.Time(driver.Timed{Began: time.Now()}), r.stallTimer()
+	end := r.run.Time(driver.Timed{Began: time.Now()})
+	stall := r.stallTimer()
 	for {
 		select {
 		case err := <-result:
@@ -68,6 +77,7 @@ func (r *partRun) stallTimer() <-chan time.Time {
 	if r.job.options.StallLimit == 0 {
 		return nil
 	}
+
 	return time.After(r.job.options.StallLimit)
 }
 
@@ -75,9 +85,11 @@ func (r *partRun) stallTimer() <-chan time.Time {
 func (r *partRun) report(trouble driver.Trouble) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if hasTrouble(r.trouble) || hasTrouble(trouble) {
 		r.run.Report(trouble)
 	}
+
 	r.trouble = trouble
 }
 
@@ -87,6 +99,7 @@ func hasTrouble(t driver.Trouble) bool { return t.Failures > 0 || !t.RetryAt.IsZ
 func (r *partRun) reported() driver.Trouble {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	return r.trouble
 }
 
@@ -94,6 +107,7 @@ func (r *partRun) reported() driver.Trouble {
 func (r *partRun) position() tenure.Position {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	return r.at
 }
 
@@ -104,6 +118,7 @@ func (r *partRun) progress() driver.Progress { return driver.Progress{Position: 
 func (r *partRun) hasLeftStart() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	return r.leftStart
 }
 

@@ -32,16 +32,20 @@ func newEndings() *endings {
 func (e *endings) start(part string, request func(context.Context)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.ctx.Err() != nil {
 		return
 	}
+
 	returned := make(chan struct{})
 	e.pending[part] = returned
 	go func() {
 		defer close(returned)
+
 		request(e.ctx)
 		e.mu.Lock()
 		defer e.mu.Unlock()
+
 		delete(e.pending, part)
 	}()
 }
@@ -54,6 +58,7 @@ func (e *endings) await(ctx context.Context, part string) bool {
 	if !isPending {
 		return true
 	}
+
 	select {
 	case <-returned:
 		return true
@@ -90,12 +95,14 @@ func (r *partRun) endAttempt(begun, ended groups.Attempts) {
 		if err != nil {
 			r.log.Warn("end of attempt not recorded, it may count as a crash", zap.Error(err))
 		}
+
 		r.setAttempts(stored)
 	})
 
 	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endTimeout)
 		defer cancel()
+
 		r.job.endings.await(ctx, r.part.ID)
 	}
 }

@@ -39,10 +39,12 @@ func (r *partRun) giveUp(ctx context.Context, lastError string) {
 	case j.wake <- struct{}{}:
 	default:
 	}
+
 	_ = retry.Sleep(ctx, recheckAfter)
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	delete(j.exhaustedParts, r.part.ID)
 }
 
@@ -63,15 +65,18 @@ func (j *Job) giveUpParts(ctx context.Context) {
 				return
 			}
 		}
+
 		j.mu.Lock()
 		parts := slices.Collect(maps.Values(j.exhaustedParts))
 		j.mu.Unlock()
 		if again = nil; len(parts) == 0 {
 			continue
 		}
+
 		if err := j.recordFailed(ctx, parts); err != nil && parts[0].run.Owned().Err() == nil {
 			j.log.Warn("failed parts not recorded (will retry)", zap.Error(err))
 		}
+
 		again = time.After(pause.Next())
 	}
 }
@@ -87,6 +92,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	for _, f := range recorded {
 		id := f.Ownership.PartitionID
 		j.log.Error("part failed permanently", zap.String("partition", id), zap.String("error", f.Control.Error))
@@ -94,5 +100,6 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 			delete(j.exhaustedParts, id)
 		}
 	}
+
 	return err
 }

@@ -28,6 +28,7 @@ func (p Part) Logger() *zap.Logger {
 	if p.log == nil {
 		return zap.NewNop()
 	}
+
 	return p.log
 }
 
@@ -51,6 +52,7 @@ func Whole(do func(ctx context.Context, part Part) error) Handler {
 	if do == nil {
 		return Handler{}
 	}
+
 	return Handler{step: func(ctx context.Context, part Part, _ tenure.Position) (tenure.Position, bool, error) {
 		return tenure.Position{}, true, do(ctx, part)
 	}}
@@ -71,6 +73,7 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 	if step == nil {
 		return Handler{}
 	}
+
 	return Handler{
 		cursorProblems: cursor.Check[C](),
 		step: func(ctx context.Context, part Part, from tenure.Position) (to tenure.Position, done bool, err error) {
@@ -78,11 +81,13 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 			if err != nil {
 				return to, false, tenure.Permanent(err)
 			}
+
 			// The final cursor is not stored. If the part's completion were lost, the next step would start past the
 			// end.
 			if done, err = step(ctx, part, c); done || err != nil {
 				return to, done, err
 			}
+
 			text, err := cursor.Encode(c)
 			return tenure.AtOffset(text), false, tenure.Permanent(err)
 		},
@@ -94,5 +99,6 @@ func cursorText(at tenure.Position) string {
 	if at.Offset() == "" && at.SequenceNumber() >= 0 {
 		return strconv.FormatInt(at.SequenceNumber(), 10)
 	}
+
 	return at.Offset()
 }

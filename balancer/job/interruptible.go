@@ -75,9 +75,11 @@ func (c *Call) Mark(at tenure.Position) error {
 	if c.returned.Load() {
 		return errCallReturned
 	}
+
 	if err := r.checkPosition(at); err != nil {
 		return err
 	}
+
 	if owned := r.run.Owned(); owned.Err() != nil {
 		return context.Cause(owned)
 	}
@@ -87,6 +89,7 @@ func (c *Call) Mark(at tenure.Position) error {
 		r.succeeded(at)
 		r.restartTimers()
 	}
+
 	return nil
 }
 
@@ -123,6 +126,7 @@ func (r *partRun) checkPosition(at tenure.Position) error {
 		start, _ := r.run.Start()
 		at = at.WithGeneration(start.Generation())
 	}
+
 	checkpoint := tenure.Checkpoint{
 		Group:       r.part.Group,
 		PartitionID: r.part.ID,

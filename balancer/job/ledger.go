@@ -57,10 +57,12 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 	if l.opened != nil {
 		return nil
 	}
+
 	opened, err := l.open(ctx, part)
 	if err != nil {
 		return err
 	}
+
 	if opened == nil {
 		return tenure.Permanent(errors.New("the function of WithLedger returned neither a ledger nor an error"))
 	}
@@ -68,6 +70,7 @@ func (l *lazyLedger) ensureOpen(ctx context.Context, part Part) error {
 	if own, ok := opened.(driver.Ledger); ok {
 		own.Attach(l.owner)
 	}
+
 	l.opened = opened
 	return nil
 }
@@ -77,10 +80,12 @@ func (l *lazyLedger) step(ctx context.Context, part Part, _ tenure.Position) (te
 	if err := l.ensureOpen(ctx, part); err != nil {
 		return tenure.Position{}, false, err
 	}
+
 	done, progress, err := l.opened.Step(ctx)
 	if len(progress) > maxProgress {
 		progress = progress[:maxProgress] + "…"
 	}
+
 	// Each step writes a checkpoint, even if progress is empty, because crashes are counted from the latest checkpoint.
 	return tenure.AtOffset(cmp.Or(strings.ToValidUTF8(progress, ""), "-")), done, err
 }
@@ -89,6 +94,7 @@ func (l *lazyLedger) close(log *zap.Logger) {
 	if l.opened == nil {
 		return
 	}
+
 	if err := <-goCall(l.opened.Close); err != nil {
 		log.Warn("closing the ledger failed", zap.Error(err))
 	}
@@ -102,25 +108,31 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 	if j.handler.openLedger == nil {
 		return false, nil
 	}
+
 	var undone []tenure.Checkpoint
 	for _, id := range done {
 		isDone, err := j.askLedger(ctx, id)
 		if err != nil {
 			return false, &ledgerError{id, err}
 		}
+
 		if !isDone {
 			undone = append(undone, tenure.Checkpoint{Group: j.group, PartitionID: id})
 		}
 	}
+
 	if len(undone) == 0 {
 		return false, nil
 	}
+
 	j.log.Warn("parts are done in etcd but not in their ledger, working on them again",
 		zap.Int("parts", len(undone)), zap.String("first", undone[0].PartitionID))
 	err := records.RewriteCheckpoints(ctx, group, undone, nil)
 	if errors.Is(err, tenure.ErrCheckpointConflict) {
-		err = nil // Another process was faster. The next check finds what is left.
+		// Another process was faster. The next check finds what is left.
+		err = nil
 	}
+
 	return true, err
 }
 
@@ -134,12 +146,15 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	err = <-goCall(func() (err error) {
 		if err = ledger.ensureOpen(ctx, part); err == nil {
 			done, err = ledger.opened.Done(ctx)
 		}
+
 		return err // ledgerError wraps it.
 	})
+
 	return done, err
 }
 
@@ -161,5 +176,6 @@ func (j *Job) isLastCheck(err *ledgerError) bool {
 	if class == retry.Counted {
 		j.failedChecks++
 	}
+
 	return class == retry.Permanent || j.failedChecks >= j.options.MaxAttempts
 }

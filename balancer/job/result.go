@@ -28,6 +28,7 @@ func (e *Error) Error() string {
 	for i, part := range parts {
 		parts[i] = part + " (" + strings.TrimSpace(e.Failed[part]) + ")"
 	}
+
 	return fmt.Sprintf("%d of %d parts have failed: %s", len(parts), e.Parts, someOf(parts))
 }
 
@@ -43,9 +44,11 @@ func (e *stoppedError) Error() string {
 	if len(e.left) > 0 {
 		text += fmt.Sprintf(", %d of %d parts left (%s)", len(e.left), e.parts, someOf(e.left))
 	}
+
 	if !errors.Is(e.cause, context.Canceled) {
 		text += ": " + e.cause.Error()
 	}
+
 	return text
 }
 
@@ -57,6 +60,7 @@ func someOf(texts []string) string {
 	if more := len(texts) - most; more > 0 {
 		texts = append(slices.Clip(texts[:most]), fmt.Sprintf("and %d more", more))
 	}
+
 	return strings.Join(texts, "; ")
 }
 
@@ -75,6 +79,7 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	if _, err := group.Read(ctx); err != nil {
 		return status{}, fmt.Errorf("read which parts are done: %w", err)
 	}
+
 	parts := j.addParts(group.Controls.Partitions)
 	s := status{group: group.Snapshot, parts: parts, failed: make(map[string]string)}
 	for _, id := range s.parts {
@@ -87,6 +92,7 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 			s.failed[id], _, _ = strings.Cut(control.Error, "\n")
 		}
 	}
+
 	return s, nil
 }
 
@@ -97,6 +103,7 @@ func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error
 	if err != nil {
 		return false, err
 	}
+
 	return j.conclude(ctx, records, found)
 }
 
@@ -106,27 +113,36 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 	if !open {
 		open, err = j.reopenUndone(ctx, records, found.group, found.done)
 	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if unknown, is := errors.AsType[*ledgerError](err); is && ctx.Err() == nil && j.isLastCheck(unknown) {
-		j.ended, j.result = true, err
+		j.ended = true
+		j.result = err
 		return true, nil
 	}
+
 	if err != nil {
 		return false, err
 	}
+
 	if open {
-		j.wasDone, j.failedChecks = false, 0
+		j.wasDone = false
+		j.failedChecks = 0
 		return false, nil
 	}
+
 	j.ended = true
 	if len(found.failed) > 0 {
 		j.result = &Error{Parts: len(found.parts), Failed: found.failed}
 		return true, nil
 	}
+
 	if j.wasDone {
 		j.log.Info("all parts were already done", zap.Int("parts", len(found.parts)))
 	}
+
 	j.log.Info("job done", zap.Int("parts", len(found.parts)), zap.Int("done_here", j.doneHere))
 	return true, nil
 }
@@ -134,6 +150,7 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 func (j *Job) outcome() (ended bool, result error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	return j.ended, j.result
 }
 
@@ -150,35 +167,45 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	if !joined {
 		return stopped
 	}
-	records, err := groups.Open(j.etcd, j.options.Prefix, j.options.Logger) // The member has closed its store.
+
+	// The member has closed its store.
+	records, err := groups.Open(j.etcd, j.options.Prefix, j.options.Logger)
 	if err != nil {
 		return errors.Join(stopped, err)
 	}
 	defer records.Close()
+
 	// Operators allow the drain timeout plus the TTL for a shutdown. The member may have used that up during an outage.
 	allowed := cmp.Or(j.options.DrainTimeout, defaults.DrainTimeout) +
 		cmp.Or(j.options.LeaseTTL, defaults.MinLeaseTTL)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(statusTimeout, allowed-time.Since(stoppedAt)))
 	defer cancel()
 	defer j.endings.awaitAll(ctx)
+
 	found, err := j.read(ctx, records)
 	if err == nil && len(found.open) == 0 {
 		select {
 		case err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) }):
-		case <-ctx.Done(): // The source or a ledger may ignore it.
+		case <-ctx.Done():
+			// The source or a ledger may ignore it.
 			err = ctx.Err()
 		}
 	}
+
 	if ended, result := j.outcome(); ended {
 		return result
 	}
+
 	if err != nil {
 		j.log.Warn("listing the unfinished parts failed", zap.Error(err))
 	}
-	stopped.parts, stopped.left = len(found.parts), found.open
+
+	stopped.parts = len(found.parts)
+	stopped.left = found.open
 	for _, id := range slices.Sorted(maps.Keys(found.failed)) {
 		stopped.left = append(stopped.left, id+" has failed: "+found.failed[id])
 	}
+
 	return stopped
 }
 
@@ -188,6 +215,7 @@ func (j *Job) concludeAfterStop(ctx context.Context, records *groups.Store) erro
 	if err != nil || slices.ContainsFunc(ids, isInvalidID) {
 		return err
 	}
+
 	_, err = j.exhausted(ctx, records)
 	return err
 }

@@ -26,8 +26,10 @@ import (
 func (a *app) setArguments(commands []*cobra.Command) {
 	for _, command := range commands {
 		if command.Args == nil {
-			command.Args, command.ValidArgsFunction = checkArguments, a.complete
+			command.Args = checkArguments
+			command.ValidArgsFunction = a.complete
 		}
+
 		a.setArguments(command.Commands())
 	}
 }
@@ -45,6 +47,7 @@ func checkArguments(command *cobra.Command, args []string) error {
 	if len(args) >= least && (len(args) <= len(names) || strings.Contains(all, "...")) {
 		return nil
 	}
+
 	path := command.CommandPath()
 	what := fmt.Sprintf("%s takes %s, but got %s", path, cmp.Or(all, "no arguments"),
 		screen.Count(len(args), "argument", "arguments"))
@@ -52,6 +55,7 @@ func checkArguments(command *cobra.Command, args []string) error {
 	if len(args) == 0 && names[0] == "GROUP" {
 		next = "To list the groups: tenure group list. " + next
 	}
+
 	return problem.Misuse(what, next)
 }
 
@@ -73,16 +77,22 @@ func (a *app) complete(
 	case "FILE", "DIR":
 		return nil, cobra.ShellCompDirectiveDefault
 	}
+
 	const directiveNone = cobra.ShellCompDirectiveNoFileComp
 	stderr := a.stderr
-	a.stderr = io.Discard // The shell would show messages in the middle of the command line.
+
+	// The shell would show messages in the middle of the command line.
+	a.stderr = io.Discard
 	defer func() { a.stderr = stderr }()
+
 	if namesOf == nil || a.prepare(command) != nil {
 		return nil, directiveNone
 	}
+
 	a.log = zap.NewNop()
 	ctx, cancel := context.WithTimeout(command.Context(), completeLimit)
 	defer cancel()
+
 	_ = a.withReader(ctx, func(store *groups.Store) error {
 		groups, err := store.ListGroups(ctx)
 		for _, s := range groups {
@@ -90,6 +100,7 @@ func (a *app) complete(
 				offered = append(offered, namesOf(s)...)
 			}
 		}
+
 		return err
 	})
 
@@ -107,9 +118,11 @@ func nextArgument(command *cobra.Command, given int) string {
 	if strings.Contains(command.Use, "...") {
 		given = min(given, len(names)-1)
 	}
+
 	if given >= len(names) {
 		return ""
 	}
+
 	return strings.Trim(names[given], "[].")
 }
 
@@ -171,6 +184,7 @@ func (p *problems) err() error {
 	if len(p.found) == 0 {
 		return nil
 	}
+
 	list := strings.ReplaceAll(errors.Join(p.found...).Error(), "\n", "\n  ")
 	return problem.Misuse("invalid settings:\n  "+list, "")
 }

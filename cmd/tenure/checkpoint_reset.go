@@ -60,9 +60,11 @@ func (a *app) checkpointResetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			return a.rewritePartitions(command.Context(), &f, args, to)
 		},
 	}
+
 	f.define(command.Flags())
 	f.defineAll(command.Flags())
 	command.Flags().StringVar(&f.to, "to", "",
@@ -86,6 +88,7 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 			return a.rewritePartitions(command.Context(), &f, args, azeventhubs.StartPosition{})
 		},
 	}
+
 	f.define(command.Flags())
 	f.defineAll(command.Flags())
 	return command
@@ -93,17 +96,21 @@ func (a *app) checkpointDeleteCommand() *cobra.Command {
 
 // position parses --to.
 func (f *rewriteFlags) position() (azeventhubs.StartPosition, error) {
-	if offset, ok := strings.CutPrefix(f.to, "offset:"); ok { // In other streams, an offset can be any text.
+	// In other streams, an offset can be any text.
+	if offset, ok := strings.CutPrefix(f.to, "offset:"); ok {
 		return azeventhubs.StartPosition{Offset: &offset}, nil
 	}
+
 	if f.to == "" {
 		return azeventhubs.StartPosition{}, problem.Misuse("--to is missing; specify the new position of the checkpoints",
 			"See: tenure checkpoint reset --help")
 	}
+
 	to, err := consume.ParsePosition(f.to)
 	if err != nil {
 		err = &problem.Error{Kind: problem.Usage, What: "invalid --to", Err: err, Do: "See: tenure checkpoint reset --help"}
 	}
+
 	return to, err
 }
 
@@ -116,7 +123,9 @@ func (f *rewriteFlags) checkpointsFor(
 	set := func(i int, at tenure.Position) {
 		wanted[i] = tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator(), Position: at}
 	}
-	var before time.Time // The zero time selects the last event.
+
+	// The zero time selects the last event.
+	var before time.Time
 	switch {
 	case to.SequenceNumber != nil && stream == nil && monitor.IsHub(group):
 		return nil, problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
@@ -135,20 +144,25 @@ func (f *rewriteFlags) checkpointsFor(
 		case monitor.IsHub(group):
 			at = at.WithOffset("-1") // as the SDKs write it
 		}
+
 		for i := range ids {
 			set(i, at)
 		}
+
 		return wanted, nil
 	}
+
 	if stream == nil {
 		return nil, problem.Misuse("--to "+f.to+" needs --source, to read positions from the stream",
 			"The command can read only event hubs and files. For other streams, use --to sequence:N or earliest.")
 	}
+
 	return wanted, eachPartition(ctx, ids, func(ctx context.Context, i int, id string) error {
 		found, err := stream.PositionBefore(ctx, id, before)
 		if err != nil {
 			found = tenure.Position{}
 		}
+
 		set(i, found)
 		return f.tolerate(id, err)
 	})
@@ -165,23 +179,29 @@ func (a *app) completeFrom(
 			if !f.isUnread(id) {
 				wanted[i], err = stream.Complete(ctx, wanted[i])
 			}
+
 			return f.tolerate(id, err)
 		})
+
 		if err != nil {
 			return err
 		}
 	}
+
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
 		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" &&
 			!f.isUnread(c.PartitionID)
 	})
+
 	if len(without) == 0 {
 		return nil
 	}
+
 	remedy := "--source eventhubs"
 	if stream != nil {
 		remedy = "set them to the position of an event that the event hub still retains"
 	}
+
 	a.log.Warn("checkpoints have no offset, clients in Python and JavaScript cannot claim their partitions",
 		zap.Int("partitions", len(without)), zap.String("first", without[0].PartitionID), zap.String("remedy", remedy))
 	return nil
@@ -226,6 +246,7 @@ func (f *rewriteFlags) interruptible(s *groups.Snapshot) map[string]tenure.Owner
 	if f.force && !f.dryRun {
 		return ownedByMembers(s)
 	}
+
 	return nil
 }
 
@@ -236,6 +257,7 @@ func (f *rewriteFlags) tolerate(partition string, err error) error {
 		f.unread.Store(partition, true)
 		return nil
 	}
+
 	return err
 }
 
@@ -252,6 +274,7 @@ func (a *app) rewritePartitions(
 		return problem.Misuse("specify either partitions or --all",
 			"To list the partitions: tenure partition list "+inspect.Quoted(args[0]))
 	}
+
 	return a.withGroup(ctx, args[0], func(s *session) error {
 		snapshot := s.mirror.Snapshot()
 		ids := args[1:]
@@ -266,33 +289,42 @@ func (a *app) rewritePartitions(
 				return err
 			}
 		}
+
 		stream, err := a.openStream(ctx, &f.source, snapshot.Group, f.interruptible(snapshot))
 		if err != nil {
 			return err
 		}
+
 		if stream != nil {
 			defer closeStream(stream)
 		}
+
 		wanted, err := f.checkpointsFor(ctx, stream, snapshot.Group, ids, to)
 		if err == nil {
 			err = a.completeFrom(ctx, f, stream, wanted)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		// The group may have changed while the stream was being read, so compare against a fresh snapshot.
 		since := s.mirror.Snapshot()
 		for i := range wanted {
-			if c := &wanted[i]; c.Position.Generation() == "" { // The position refers to the same generation of the hub.
+			// The position refers to the same generation of the hub.
+			if c := &wanted[i]; c.Position.Generation() == "" {
 				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
 			}
 		}
+
 		if err := continueCounts(since, wanted); err != nil {
 			return err
 		}
+
 		if err := f.requestForgetting(since, wanted); err != nil {
 			return err
 		}
+
 		return s.rewrite(f, since, wanted)
 	})
 }
@@ -325,28 +357,37 @@ func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenu
 	if f.dryRun {
 		return s.showRewrites(f, since, wanted)
 	}
+
 	changes := lists.Filter(wanted, func(c tenure.Checkpoint) bool { return !isDone(c, since) })
 	bounded, cancel := context.WithTimeout(s.ctx, readLimit)
 	defer cancel()
-	done, unchanged := "set", "unchanged"
+
+	done := "set"
+	unchanged := "unchanged"
 	if f.deletes {
-		done, unchanged = "deleted", "did not exist"
+		done = "deleted"
+		unchanged = "did not exist"
 	}
+
 	options := &groups.RewriteOptions{TakeAway: f.force, Progress: func(n int) {
 		if len(changes) > n {
 			s.notef("%d of %d checkpoints %s", n, len(changes), done)
 		}
 	}}
+
 	if err := s.store.RewriteCheckpoints(bounded, since, changes, options); err != nil {
 		return explainRewrite(err, f.force)
 	}
+
 	for _, c := range changes[:min(len(changes), maxShown)] {
-		if was, some := since.Checkpoints[c.PartitionID]; some { // The operator may want to undo the change.
+		// The operator may want to undo the change.
+		if was, some := since.Checkpoints[c.PartitionID]; some {
 			if err := s.sayf("partition %s was at %s", c.PartitionID, formatPosition(was)); err != nil {
 				return err
 			}
 		}
 	}
+
 	return s.sayf("%s %s, %d %s", screen.Count(len(changes), "checkpoint", "checkpoints"), done,
 		len(wanted)-len(changes), unchanged)
 }
@@ -366,6 +407,7 @@ func explainRewrite(err error, force bool) error {
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: "Review the checkpoints and run the command again. It only changes those that still differ."}
 	}
+
 	return err
 }
 
@@ -384,10 +426,12 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
 	var unread []string
 	for _, c := range wanted {
-		owner, action := since.Ownerships[c.PartitionID].OwnerID, "set"
+		owner := since.Ownerships[c.PartitionID].OwnerID
+		action := "set"
 		if f.deletes {
 			action = "delete"
 		}
+
 		_, isMember := since.Members[owner]
 		switch {
 		case isDone(c, since) && !f.isUnread(c.PartitionID):
@@ -399,15 +443,20 @@ func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted [
 		case owner != "":
 			action += ", and take it from its owner"
 		}
-		now, next := formatPosition(since.Checkpoints[c.PartitionID]), formatPosition(c)
+
+		now := formatPosition(since.Checkpoints[c.PartitionID])
+		next := formatPosition(c)
 		if f.isUnread(c.PartitionID) {
-			unread, next = append(unread, c.PartitionID), "unknown"
+			unread = append(unread, c.PartitionID)
+			next = "unknown"
 			if c.Position.HasSequenceNumber() {
 				next = formatPosition(c) + " offset:unknown"
 			}
 		}
+
 		t.Add(c.PartitionID, now, next, cmp.Or(owner, "unowned"), action)
 	}
+
 	return s.show(&outputFlags{}, nil, func(page *inspect.Page) {
 		page.Table(t)
 		if len(unread) > 0 {
@@ -430,14 +479,18 @@ func formatPosition(c tenure.Checkpoint) string {
 	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"
 	}
+
 	if c.Position.HasSequenceNumber() {
 		words = append(words, fmt.Sprintf("sequence:%d", c.Position.SequenceNumber()))
 	}
+
 	if c.Position.Offset() != "" {
 		words = append(words, "offset:"+c.Position.Offset())
 	}
+
 	if len(words) == 0 {
 		return "-"
 	}
+
 	return strings.Join(words, " ")
 }

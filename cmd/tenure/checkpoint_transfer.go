@@ -42,6 +42,7 @@ func (a *app) openBlobs(address string) (*transfer.Container, error) {
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "FILE is not a container", Err: err}
 	}
+
 	return container, nil
 }
 
@@ -72,21 +73,25 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 			if (dryRun || exactNames) && !isContainer(file) {
 				return problem.Misuse("--dry-run and --exact-names are only for containers", "Pass a container URL as FILE.")
 			}
+
 			return a.withGroup(command.Context(), args[0], func(s *session) error {
 				snapshot := s.mirror.Snapshot()
 				if err := checkReadable(snapshot); err != nil {
 					return err
 				}
+
 				switch {
 				case isContainer(file):
 					return s.exportToBlobs(file, snapshot, exactNames, dryRun)
 				case file == "-":
 					return transfer.WriteLines(s.stdout, snapshot)
 				}
+
 				return s.exportToFile(file, snapshot)
 			})
 		},
 	}
+
 	command.Flags().BoolVar(&exactNames, "exact-names", false,
 		"also write blobs named exactly like GROUP, for a Go client that has not used the container yet")
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes in the container without making them")
@@ -100,12 +105,14 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	if err == nil && !former.Mode().IsRegular() {
 		return problem.Misuse("FILE is not a regular file: "+name, "Use another name, or - for standard output.")
 	}
+
 	// Rename the file only once it is complete. A partial file would look like a valid export with fewer checkpoints.
 	partial := name + "." + rand.Text() + ".part"
 	file, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // The user picks the name.
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "FILE cannot be written", Err: err}
 	}
+
 	err = errors.Join(transfer.WriteLines(file, snapshot), file.Sync(), file.Close())
 	for n := 1; err == nil && former != nil; n++ {
 		kept := fmt.Sprintf("%s.%d", name, n)
@@ -114,12 +121,15 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 			former, err = nil, os.Rename(name, kept)
 		}
 	}
+
 	if err == nil {
 		err = os.Rename(file.Name(), name)
 	}
+
 	if err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", name, err), os.Remove(file.Name()))
 	}
+
 	s.notef("%s written to %s, from revision %d",
 		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"), name, snapshot.Revision)
 	return nil
@@ -134,9 +144,11 @@ func checkReadable(s *groups.Snapshot) error {
 			bad = append(bad, err)
 		}
 	}
+
 	if len(bad) == 0 {
 		return nil
 	}
+
 	return &problem.Error{
 		What: "some checkpoints cannot be read; nothing was written", Err: errors.Join(bad...),
 		Do: "Set them with tenure checkpoint reset, or delete them with tenure checkpoint delete."}
@@ -150,10 +162,12 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 			return problem.Misuse("--exact-names needs the full name of the group", "Write GROUP as namespace/hub/group.")
 		}
 	}
+
 	container, err := s.openBlobs(address)
 	if err != nil {
 		return err
 	}
+
 	wanted := sorted(snapshot.Checkpoints)
 	withoutOffset, err := transfer.CheckForContainer(wanted)
 	if err != nil {
@@ -162,6 +176,7 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 			Do: "Set them with tenure checkpoint reset --source eventhubs, or remove them with tenure checkpoint delete. " +
 				"Workers of tenure run must report both sequence_number and offset."}
 	}
+
 	if len(withoutOffset) > 0 {
 		s.log.Warn("checkpoints have no offset: Java and .NET can continue there, but Go, Python and JavaScript cannot",
 			zap.Strings("partition_ids", withoutOffset),
@@ -170,23 +185,29 @@ func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exact
 
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
+
 	if dryRun {
 		found, err := container.Read(bounded, names)
 		if err != nil {
 			return fmt.Errorf("read the checkpoints in the container: %w", err)
 		}
+
 		t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW"}}
 		for _, c := range wanted {
 			t.Add(c.PartitionID, formatPosition(found.Checkpoints[c.PartitionID]), formatPosition(c))
 		}
+
 		return s.show(&outputFlags{}, nil, func(page *inspect.Page) { page.Table(t) })
 	}
+
 	if owned := filterPartitions(snapshot, inspect.PartitionNames(snapshot), isOwned); len(owned) > 0 {
 		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
+
 	if err := container.Write(bounded, names, wanted); err != nil {
 		return fmt.Errorf("not all checkpoints were written, run the command again: %w", err)
 	}
+
 	return s.sayf("%s written, from revision %d",
 		screen.Count(len(wanted), "checkpoint", "checkpoints"), snapshot.Revision)
 }
@@ -228,6 +249,7 @@ func (a *app) checkpointImportCommand() *cobra.Command {
 			return a.importCheckpoints(command.Context(), &f, args)
 		},
 	}
+
 	f.define(command.Flags())
 	f.source.Define(command.Flags(), "", "the stream to read missing offsets from")
 	command.Flags().BoolVar(&f.anyGroup, "any-group", false, "accept a file that was exported from another group")
@@ -239,17 +261,22 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 	if err != nil {
 		return err
 	}
+
 	var wanted []tenure.Checkpoint
 	file := args[1]
 	if isContainer(file) {
 		wanted, err = a.readBlobs(ctx, file, group)
-		file = "the container" // The URL may contain a SAS token.
+
+		// The URL may contain a SAS token.
+		file = "the container"
 	} else {
 		wanted, err = readFile(file)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	called := args[0]
 	if len(wanted) > 0 && wanted[0].Group != group && !f.anyGroup {
 		called = wanted[0].Group.String()
@@ -257,8 +284,10 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
 				"Nothing was changed. To import them anyway, add --any-group.")
 		}
+
 		a.notef("using group %s of %s for %s", called, file, args[0])
 	}
+
 	if only := args[2:]; len(only) > 0 {
 		in := lists.Map(wanted, func(c tenure.Checkpoint) string { return c.PartitionID })
 		for _, id := range only {
@@ -266,12 +295,15 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 				return inspect.Unknown("partition", id, "in "+file, in, "tenure partition list "+args[0])
 			}
 		}
+
 		wanted = lists.Filter(wanted, func(c tenure.Checkpoint) bool { return slices.Contains(only, c.PartitionID) })
 	}
+
 	return a.withAnyGroup(ctx, called, func(s *session) error {
 		if !f.anyGroup {
 			return s.importAll(f, wanted)
 		}
+
 		return s.find(func(s *session) error { return s.importAll(f, wanted) }, func([]*groups.Snapshot) error {
 			s.log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
@@ -286,18 +318,25 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 	if err != nil {
 		return err
 	}
+
 	if stream != nil {
 		defer closeStream(stream)
 	}
+
 	for i := range wanted {
-		if wanted[i].Group != s.group { // Another group's ledger mark would look like a database restore.
+		// Another group's ledger mark would look like a database restore.
+		if wanted[i].Group != s.group {
 			wanted[i].Ledger = ""
 		}
-		wanted[i].Group, wanted[i].OwnerID = s.group, operator() // The partition's history shows who set the checkpoint.
+
+		// The partition's history shows who set the checkpoint.
+		wanted[i].Group, wanted[i].OwnerID = s.group, operator()
 	}
+
 	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {
 		return err
 	}
+
 	return s.rewrite(f, s.mirror.Snapshot(), wanted)
 }
 
@@ -310,12 +349,14 @@ func readFile(name string) (_ []tenure.Checkpoint, err error) {
 		}
 		defer file.Close() //nolint:errcheck // It is only read.
 	}
+
 	wanted, err := transfer.ReadLines(file)
 	if err != nil {
 		return nil, &problem.Error{
 			Kind: problem.Usage, What: name + " is not an export of checkpoints; nothing was changed", Err: err,
 		}
 	}
+
 	return wanted, nil
 }
 
@@ -325,26 +366,32 @@ func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group)
 	if err != nil {
 		return nil, err
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, blobLimit)
 	defer cancel()
+
 	found, err := container.Read(bounded, group)
 	if err != nil {
 		return nil, fmt.Errorf("read the checkpoints in the container, nothing was changed: %w", err)
 	}
+
 	if len(found.Older) > 0 {
 		a.log.Warn("partitions have only checkpoints of retired clients, which are not imported",
 			zap.Strings("partition_ids", found.Older), zap.String("remedy", "tenure checkpoint reset"))
 	}
+
 	switch {
 	case len(found.Checkpoints) == 0:
 		do := "It has no checkpoints. Check the URL."
 		if len(found.Others) > 0 {
 			do = "It has checkpoints of " + strings.Join(inspect.Sorted(found.Others), ", ") + "."
 		}
+
 		return nil, problem.Misuse("the container has no checkpoints of "+group.String(), do)
 	case len(found.Owners) > 0:
 		a.log.Warn("partitions still have owners, whose next checkpoints are not imported",
 			zap.Strings("owners", inspect.Sorted(found.Owners)), zap.Time("latest_claim", found.LatestClaim))
 	}
+
 	return sorted(found.Checkpoints), nil
 }

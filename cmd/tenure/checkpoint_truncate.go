@@ -77,7 +77,8 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 	if number := old.Position.SequenceNumber(); number > last {
 		next.Position = tenure.At(last).WithGeneration(old.Position.Generation())
 	} else {
-		handled, _, _ := seqset.Decode(old.Ahead, &number) // The record was validated.
+		// The record was validated.
+		handled, _, _ := seqset.Decode(old.Ahead, &number)
 		lost := []seqset.Run{{From: last + 1, To: math.MaxInt64 - 1}}
 		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))
 	}
@@ -93,6 +94,7 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 	if since.Controls.Has(partition, groups.Pause) && !f.dryRun {
 		return s.sayf("The partition is still paused. Next: tenure partition resume %s %s", group, inspect.Quoted(partition))
 	}
+
 	return nil
 }
 
@@ -111,10 +113,12 @@ func (f *rewriteFlags) requestForgetting(since *groups.Snapshot, wanted []tenure
 		if !f.reapply || f.isUnread(c.PartitionID) {
 			continue
 		}
+
 		if !c.Position.HasSequenceNumber() {
 			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
 				"Use --to sequence:N or --to earliest.")
 		}
+
 		if after := max(c.Position.SequenceNumber(), -1); !isPending || after < request.After {
 			wanted[i].Ledger = ledger.NewForget(after).Encode()
 		}

@@ -33,9 +33,11 @@ func (a *app) demoCommand() *cobra.Command {
 					return problem.Misuse("tenure demo starts its own etcd and does not use --"+flag, "Omit it.")
 				}
 			}
+
 			return a.demo(command.Context(), plain)
 		},
 	}
+
 	command.Flags().BoolVar(&plain, "plain", false,
 		"print lines instead of a live view (default without a terminal)")
 	return command
@@ -48,10 +50,12 @@ func (a *app) demo(ctx context.Context, plain bool) error {
 			config.Terminal = terminal
 		}
 	}
+
 	err := demo.Run(ctx, config)
 	if errors.Is(err, context.Canceled) {
 		return errStopped
 	}
+
 	return err
 }
 
@@ -60,6 +64,7 @@ func commandName(program string) string {
 	if strings.Contains(program, "go-build") {
 		return "go run ./cmd/tenure"
 	}
+
 	return program
 }
 

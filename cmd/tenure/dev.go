@@ -32,9 +32,11 @@ func (a *app) devCommand() *cobra.Command {
 				return problem.Misuse("tenure dev starts its own etcd and does not use --endpoints",
 					"Omit it. To choose the address of the etcd, use --listen.")
 			}
+
 			return a.dev(command.Context(), listen)
 		},
 	}
+
 	command.Flags().StringVar(&listen, "listen", "localhost:2379", "serve etcd on this `address`, HOST:PORT")
 	return command
 }
@@ -43,22 +45,27 @@ func (a *app) dev(ctx context.Context, listen string) error {
 	if err := a.prepareDev(); err != nil {
 		return err
 	}
+
 	_, port, err := net.SplitHostPort(listen)
 	if err != nil || port == "" {
 		return problem.Misuse(fmt.Sprintf("--listen must be an address with a port, not %q", listen),
 			"Omit it for localhost:2379.")
 	}
+
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", listen)
 	if err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "etcd cannot listen on " + listen, Err: err,
 			Do: "If etcd is already running there, use it with --endpoints " + listen +
 				". Otherwise choose another address with --listen."}
 	}
+
 	session, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
-	ready := fmt.Sprintf(devReady, version.Version, listen, a.etcd.DevDir) // The etcd works without the message.
+
+	// The etcd works without the message.
+	ready := fmt.Sprintf(devReady, version.Version, listen, a.etcd.DevDir)
 	timelimit.NewCalls(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.stdout, ready) })
 	return errors.Join(session.Forward(ctx, listener), session.Close())
 }
@@ -85,8 +92,10 @@ func (a *app) devEtcdCommand() *cobra.Command {
 		RunE: func(command *cobra.Command, args []string) error {
 			err := devetcd.Serve(command.Context(), args[0], a.devLinger)
 			if errors.Is(err, devetcd.ErrInUse) {
-				return nil // Another command won the race to start etcd.
+				// Another command won the race to start etcd.
+				return nil
 			}
+
 			return err
 		},
 	}

@@ -43,9 +43,11 @@ func (a *app) doctorCommand() *cobra.Command {
 			if err := p.err(); err != nil {
 				return err
 			}
+
 			return a.doctor(command.Context(), &f, ttl, stale)
 		},
 	}
+
 	f.define(command)
 	command.Flags().DurationVar(&ttl, "ttl", 0, "TTL of the fleet's leases"+ttlDefault)
 	command.Flags().DurationVar(&stale, "stale", groups.QuietAfter,
@@ -60,11 +62,14 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 			Client: connected.Client, Store: store, Prefix: a.etcd.Prefix, User: connect.RedactUser(a.etcd.User),
 			Own: a.etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.etcd.Check(ctx, connected.Client),
 		})
+
 		return ctx.Err()
 	})
+
 	if err != nil {
 		return err
 	}
+
 	bad := len(lists.Filter(findings, func(f inspect.Finding) bool { return f.Severity == inspect.Problem }))
 	err = a.show(f, findings, func(page *inspect.Page) {
 		page.Findings(lists.Map(findings, func(f inspect.Finding) inspect.Finding {
@@ -72,8 +77,10 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 			return f
 		}))
 	})
+
 	if err == nil && bad > 0 {
 		err = &problem.Error{What: fmt.Sprintf("%d of %d findings are problems", bad, len(findings))}
 	}
+
 	return err
 }

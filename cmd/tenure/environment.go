@@ -55,6 +55,7 @@ func (l *listValue) String() string {
 	if l.all == nil {
 		return ""
 	}
+
 	return strings.Join(*l.all, ",")
 }
 
@@ -64,6 +65,7 @@ func (l *listValue) Set(text string) error {
 	if !l.given {
 		*l.all, l.given = nil, true
 	}
+
 	*l.all = append(*l.all, connect.SplitList(text)...)
 	return nil
 }
@@ -75,17 +77,22 @@ func (a *app) trimFlags(flags *pflag.FlagSet) error {
 	flags.VisitAll(func(flag *pflag.Flag) {
 		text := flag.Value.String()
 		switch {
-		case !flag.Changed || flag.Name == "reason" || flag.Name == "user": // These may contain any character.
+		case !flag.Changed || flag.Name == "reason" || flag.Name == "user":
+			// These may contain any character.
 			return
 		case flag.Value.Type() == "string":
 			text = trim.Space(text)
-			_ = flag.Value.Set(text) // Any text is valid.
+
+			// Any text is valid.
+			_ = flag.Value.Set(text)
 		case flag.Value.Type() != "list":
 			return
 		}
+
 		p.wantf(!trim.HasQuotes(text), "%s has quotation marks around its value; remove them",
 			cmp.Or(a.variables[flag.Name], "--"+flag.Name))
 	})
+
 	return p.err()
 }
 
@@ -99,12 +106,14 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 			flags.AddFlag(command.Flags().Lookup(name))
 		}
 	}
+
 	// Only as a program's parent is serve the main process of a deployment. Otherwise the variables are its client's.
 	if command.Name() == "serve" && command.Flags().NArg() > 0 {
 		for _, name := range []string{"ttl", "drain-timeout", "metrics-addr"} {
 			flags.AddFlag(command.Flags().Lookup(name))
 		}
 	}
+
 	a.variables = make(map[string]string)
 	var p problems
 	flags.VisitAll(func(flag *pflag.Flag) {
@@ -124,5 +133,6 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 			a.variables[flag.Name] = name
 		}
 	})
+
 	return ignored, p.err()
 }

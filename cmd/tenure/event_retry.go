@@ -49,6 +49,7 @@ func (s *session) retryEvents(partition string) error {
 			delayed++
 		}
 	}
+
 	if delayed == 0 {
 		return problem.Misuse("the partition's checkpoint has no delayed events",
 			"A new delay is stored within a checkpoint interval. To see what the partition waits for: "+

@@ -33,11 +33,13 @@ func (a *app) withCluster(ctx context.Context, work func(*cluster.Cluster, *grou
 		return stopped(ctx, err)
 	}
 	defer func() { err = errors.Join(err, connected.Close()) }()
+
 	store, err := groups.Open(connected.Client, a.etcd.Prefix, a.log.Named("store"))
 	if err != nil {
 		return fmt.Errorf("create the store: %w", err)
 	}
 	defer store.Close()
+
 	return stopped(ctx, connected.Explain(work(connected, store)))
 }
 
@@ -46,6 +48,7 @@ func stopped(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return errStopped
 	}
+
 	return err
 }
 
@@ -77,10 +80,12 @@ func (s *session) find(work func(*session) error, otherwise func(all []*groups.S
 	if !s.mirror.Snapshot().IsEmpty() {
 		return work(s)
 	}
+
 	all, err := listGroups(s.ctx, s.store)
 	if err != nil {
 		return err
 	}
+
 	fitting := lists.Filter(all, func(found *groups.Snapshot) bool { return isShortFor(s.called, found.Group) })
 	switch len(fitting) {
 	case 0:
@@ -90,6 +95,7 @@ func (s *session) find(work func(*session) error, otherwise func(all []*groups.S
 		s.group = fitting[0].Group
 		return s.follow(work)
 	}
+
 	return problem.Misuse(fmt.Sprintf("there are %d groups %s", len(fitting), s.called),
 		"Use the full name: "+inspect.Some(groupNames(fitting), 8))
 }
@@ -100,6 +106,7 @@ func (a *app) withAnyGroup(ctx context.Context, text string, work func(*session)
 	if err != nil {
 		return err
 	}
+
 	return a.withReader(ctx, func(store *groups.Store) error {
 		return (&session{app: a, ctx: ctx, store: store, group: group, called: text}).follow(work)
 	})
@@ -110,14 +117,20 @@ func (s *session) follow(work func(*session) error) (err error) {
 	var cancel context.CancelFunc
 	s.bounded, cancel = context.WithTimeout(s.ctx, readLimit)
 	defer cancel()
+
 	if s.mirror, err = s.store.Watch(s.bounded, s.group, &groups.WatchOptions{Checkpoints: true}); err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
 	defer s.mirror.Close()
+
 	s.mirror.Recall(s.bounded, s.store)
 	s.pulse = s.newPulse(s.store)
-	s.pulse.Log, s.pulse.Delay = s.log, time.Second // Most commands exit sooner and report etcd's state themselves.
+
+	// Most commands exit sooner and report etcd's state themselves.
+	s.pulse.Log = s.log
+	s.pulse.Delay = time.Second
 	defer background.Start(s.ctx, s.pulse.Follow)()
+
 	return work(s)
 }
 
@@ -126,6 +139,7 @@ func isShortFor(text string, group tenure.Group) bool {
 	if strings.Count(text, "/") != 1 {
 		return false
 	}
+
 	short, err := parseGroup(group.Namespace + "/" + text)
 	return err == nil && short == group
 }
@@ -138,10 +152,12 @@ func groupNames(all []*groups.Snapshot) []string {
 func listGroups(ctx context.Context, store *groups.Store) ([]*groups.Snapshot, error) {
 	bounded, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
+
 	all, err := store.ListGroups(bounded)
 	if err != nil {
 		return nil, fmt.Errorf("list the groups: %w", err)
 	}
+
 	store.Recall(bounded, groups.QuietAfter, all...)
 	return all, nil
 }
@@ -166,6 +182,7 @@ func readGroup(text string) (tenure.Group, error) {
 			Kind: problem.Usage, What: "GROUP", Err: err, Do: "See: tenure group list" + shellExpansionHint(text),
 		}
 	}
+
 	return group, nil
 }
 
@@ -174,6 +191,7 @@ func shellExpansionHint(text string) string {
 	if strings.HasSuffix(text, "/") {
 		return ". A shell replaces $default unless the name is in single quotes: '" + text + "$default'"
 	}
+
 	return ""
 }
 
@@ -184,7 +202,9 @@ func parseGroup(text string) (tenure.Group, error) {
 	if group.Namespace != "local" {
 		group = record.FoldGroup(group)
 	}
-	return group, err // The error already describes the name.
+
+	// The error already describes the name.
+	return group, err
 }
 
 func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
@@ -192,6 +212,7 @@ func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
 	if named := lists.Filter(members, func(m inspect.Member) bool { return m.Name() == id }); len(named) == 1 {
 		return named[0], nil
 	}
+
 	return find(members, inspect.MemberNames(s), id, "member", s, "tenure member list ")
 }
 
@@ -204,6 +225,7 @@ func find[T any](all []T, names []string, name, what string, in *groups.Snapshot
 	if i := slices.Index(names, name); i >= 0 {
 		return all[i], nil
 	}
+
 	group := in.Group.String()
 	return one, inspect.Unknown(what, name, "in "+group, names, list+inspect.Quoted(group))
 }

@@ -38,6 +38,7 @@ func (a *app) groupListCommand() *cobra.Command {
 					return err
 				}
 				defer a.reportEtcd(ctx, store, all...)
+
 				views := lists.Map(all, inspect.New)
 				listed := lists.Map(views, func(v *inspect.View) inspect.Group { return v.Summary })
 				return a.show(&f, listed, func(page *inspect.Page) {
@@ -45,12 +46,14 @@ func (a *app) groupListCommand() *cobra.Command {
 						page.Linef("There are no groups under %s.", a.etcd.Prefix)
 						return
 					}
+
 					page.Table(inspect.GroupTable(listed))
 					page.Troubles(time.Now(), views...)
 				})
 			})
 		},
 	}
+
 	f.define(command)
 	return command
 }
@@ -77,6 +80,7 @@ func (v *view) group([]string) error {
 		Group: group.Summary, MemberList: group.Members, Findings: group.Findings(group, v.now),
 		PartitionList: lists.Filter(group.Partitions, func(p inspect.Partition) bool { return len(group.Of(p, v.now)) > 0 }),
 	}
+
 	return v.print(d, func(page *inspect.Page) {
 		page.Linef("group %s at revision %d", d.Group.Group, d.Revision)
 		if d.Job {
@@ -84,13 +88,16 @@ func (v *view) group([]string) error {
 		} else {
 			page.Linef("%d partitions, %d owned, %d checkpoints", d.Partitions, d.Owned, d.Checkpoints)
 		}
+
 		if planner := d.PlannerText(v.now); planner != "" {
 			page.Linef("%s", page.Names.In(planner))
 		}
+
 		if len(d.Findings) > 0 {
 			page.Linef("")
 			page.Findings(d.Findings)
 		}
+
 		if len(d.MemberList) > 0 {
 			page.Linef("")
 			page.Table(inspect.MemberTable(d.MemberList, v.now))
@@ -114,21 +121,25 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 		Use: "delete GROUP", Short: "Delete all records of a group", Long: groupDeleteHelp,
 		Example: "  tenure group delete orders/billing --dry-run\n  tenure group delete orders/billing",
 	}, func(s *operation, _ []string) error { return s.deleteGroup(dryRun) })
+
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be deleted without deleting it")
 	return command
 }
 
 func (s *operation) deleteGroup(dryRun bool) error {
-	if !sameGroup(s.called, s.group) { // A second "group delete orders/billing" must not delete a hub's group.
+	// A second "group delete orders/billing" must not delete a hub's group.
+	if !sameGroup(s.called, s.group) {
 		return problem.Misuse("the command needs the group's full name",
 			"If you mean this one: tenure group delete "+inspect.Quoted(s.group.String()))
 	}
+
 	snapshot := s.mirror.Snapshot()
 	if members := inspect.MemberNames(snapshot); len(members) > 0 {
 		return &problem.Error{What: fmt.Sprintf("%v is in use by %s", s.group, inspect.Some(members, 8)),
 			Do: "Stop them first. If a member is away, wait for its --grace. See: tenure member list " +
 				inspect.Quoted(s.group.String())}
 	}
+
 	if n := inspect.New(snapshot).Summary.Unclaimed; n > 0 {
 		return &problem.Error{
 			What: fmt.Sprintf("%v is in use: SDK clients read %s without a claim", s.group,
@@ -136,27 +147,35 @@ func (s *operation) deleteGroup(dryRun bool) error {
 			Do: "Stop them first. See: tenure partition list " + inspect.Quoted(s.group.String()),
 		}
 	}
+
 	skipped, err := s.store.ListSkipped(s.bounded, s.group)
-	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) { // ListForeign returns corrupt records.
+
+	// ListForeign returns corrupt records.
+	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) {
 		return fmt.Errorf("read the records of skipped events: %w", err)
 	}
+
 	contents := strings.Join([]string{
 		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"),
 		screen.Count(len(snapshot.Controls.Partitions), "listed partition", "listed partitions"),
 		screen.Count(len(skipped), "skipped event", "skipped events"),
 	}, ", ")
+
 	foreign, err := s.store.ListForeign(s.bounded, s.group)
 	if err != nil {
 		return fmt.Errorf("read the group's keys: %w", err)
 	}
+
 	if len(foreign) > 0 {
 		contents += fmt.Sprintf("; except for %s: %s (if nothing needs them, use etcdctl del)",
 			screen.Count(len(foreign), "key that is not a valid record", "keys that are not valid records"),
 			inspect.Some(lists.Map(foreign, strconv.Quote), 8))
 	}
+
 	if dryRun {
 		return s.sayf("%v would be deleted: %s", s.group, contents)
 	}
+
 	switch err := s.store.DeleteGroup(s.bounded, snapshot); {
 	case errors.Is(err, groups.ErrGroupInUse):
 		return &problem.Error{What: "the group has changed, and was not deleted", Err: err,
@@ -164,5 +183,6 @@ func (s *operation) deleteGroup(dryRun bool) error {
 	case err != nil:
 		return fmt.Errorf("delete the group: %w", err)
 	}
+
 	return s.sayf("%v was deleted: %s", s.group, contents)
 }

@@ -25,6 +25,7 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 	if err != nil {
 		return nil, problem.Misuse(fmt.Sprintf("--log-level must be debug, info, warn or error, not %q", level), "")
 	}
+
 	encoding := zap.NewProductionEncoderConfig()
 	encoding.EncodeTime = zapcore.RFC3339NanoTimeEncoder
 	encoding.EncodeDuration = zapcore.StringDurationEncoder
@@ -39,6 +40,7 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 		if isTerminal(w) {
 			encoding.EncodeLevel = zapcore.CapitalColorLevelEncoder
 		}
+
 		encoder = zapcore.NewConsoleEncoder(encoding)
 	default:
 		return nil, problem.Misuse(fmt.Sprintf("--log-format must be console or json, not %q", format), "")
@@ -60,6 +62,7 @@ func (s sanitizer) Write(line []byte) (int, error) {
 	if _, err := io.WriteString(s.Writer, s.hide(string(line))); err != nil {
 		return 0, err //nolint:wrapcheck // It is an io.Writer.
 	}
+
 	return len(line), nil
 }
 
@@ -75,5 +78,6 @@ func widthOf(w io.Writer) int {
 			return width
 		}
 	}
+
 	return 0
 }

@@ -35,7 +35,9 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == guardName {
 		os.Exit(guard.Main(os.Args[2:], os.Stderr))
 	}
+
 	closeInheritedOnExec()
+
 	// gRPC writes its errors directly to standard error. If that is a full pipe, the connection would hang.
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	os.Exit(run(os.Args[1:], blockingFile{os.Stdout}, blockingFile{os.Stderr}, os.LookupEnv))
@@ -44,7 +46,8 @@ func main() {
 // closeInheritedOnExec marks inherited file descriptors close-on-exec. The etcd started by --dev outlives this process,
 // and would otherwise keep a script's lock or pipe open.
 func closeInheritedOnExec() {
-	open, _ := os.ReadDir("/dev/fd") // Without this directory, children inherit the descriptors.
+	// Without this directory, children inherit the descriptors.
+	open, _ := os.ReadDir("/dev/fd")
 	for _, entry := range open {
 		if fd, err := strconv.Atoi(entry.Name()); err == nil && fd > int(os.Stderr.Fd()) {
 			syscall.CloseOnExec(fd)
@@ -56,6 +59,7 @@ func closeInheritedOnExec() {
 func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
+
 	a := &app{stdout: stdout, stderr: stderr, lookup: lookup, log: zap.NewNop()}
 	a.etcd.AuthFailures = &a.authFailures
 	root := a.rootCommand()
@@ -69,11 +73,14 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 	case errors.Is(err, syscall.EPIPE):
 		return exitBrokenPipe
 	}
+
 	if a.serves {
-		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) }) // The pipe may no longer be read.
+		// The pipe may no longer be read.
+		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) })
 	} else {
 		a.report(err)
 	}
+
 	return int(problem.KindOf(err))
 }
 
@@ -84,7 +91,9 @@ func (a *app) report(err error) {
 		a.log.Error("failed", zap.String("error", text))
 		return
 	}
-	text = strings.NewReplacer("\r\n", "\n", "\t", "  ").Replace(text) // Servers' errors contain these.
+
+	// Servers' errors contain these.
+	text = strings.NewReplacer("\r\n", "\n", "\t", "  ").Replace(text)
 	for line := range strings.SplitSeq("tenure: "+text, "\n") {
 		_, _ = fmt.Fprintln(a.stderr, screen.Printable(line))
 	}
@@ -104,13 +113,18 @@ func stopSignals() []os.Signal {
 		syscall.SIGUSR1, syscall.SIGUSR2, // haproxy
 		systemdHalt,
 	}
+
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		signals = append(signals, syscall.SIGHUP)
 	}
+
 	terminal, err := os.Open("/dev/tty")
-	if err != nil { // With a terminal, SIGWINCH means that it was resized.
+
+	// With a terminal, SIGWINCH means that it was resized.
+	if err != nil {
 		return append(signals, syscall.SIGWINCH) // httpd
 	}
+
 	_ = terminal.Close()
 	return signals
 }
@@ -121,6 +135,7 @@ func untilSignal(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, stopSignals()...)
+
 	// With a SIGPIPE handler, writing to a closed pipe returns EPIPE instead of killing the process. Ignoring the
 	// signal would do the same, but child processes would inherit that.
 	pipes := make(chan os.Signal, 1)
@@ -141,6 +156,7 @@ func untilSignal(parent context.Context) (ctx context.Context, stop func()) {
 			}
 		}
 	})
+
 	return ctx, func() {
 		signal.Stop(signals)
 		signal.Stop(pipes)

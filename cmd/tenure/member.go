@@ -52,6 +52,7 @@ func (v *view) member(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	owns := func(p inspect.Partition) bool { return p.OwnerID == found.OwnerID }
 	d := memberDetails{Member: found, Owns: lists.Filter(inspect.Partitions(v.snapshot), owns)}
 	return v.print(d, func(page *inspect.Page) {
@@ -60,14 +61,17 @@ func (v *view) member(args []string) error {
 			page.Linef("")
 			page.Linef("Its owner ID is %s.", found.OwnerID)
 		}
+
 		if process := found.Process(); process != "" {
 			page.Linef("")
 			page.Linef("It runs as: %s.", process)
 		}
+
 		for _, c := range found.Controls {
 			page.Linef("")
 			page.Linef("It is %s.", c.Words(v.now))
 		}
+
 		page.Linef("")
 		page.Table(inspect.New(v.snapshot).PartitionTable(d.Owns, false, v.now))
 	})

@@ -42,6 +42,7 @@ func (a *app) memberDrainCommand() *cobra.Command {
 		sets: true, until: "they own no partitions", doing: "draining",
 		late: "To cancel the drain: tenure member uncordon",
 	}
+
 	return a.operatorCommand(&f, &cobra.Command{
 		Use: "drain GROUP MEMBER...", SuggestFor: []string{"evict", "stop", "remove", "delete"},
 		Short: "Move all partitions off members", Long: drainHelp,
@@ -54,6 +55,7 @@ func (s *operation) drain(members []string) error {
 	if s.flags.timeout == 0 {
 		done = "is draining"
 	}
+
 	owned := func(_ string, now tenure.Ownership) bool { return slices.Contains(members, now.OwnerID) }
 	return s.change(members, owned, done, "")
 }

@@ -22,11 +22,13 @@ type memberFlags struct {
 }
 
 func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeout time.Duration, drainUsage string) {
-	_, version := lookup.find("program-version") // An image can set it.
+	// An image can set it.
+	_, version := lookup.find("program-version")
 	flags.StringVar(&f.groupText, "group", "", groupUsage)
 	flags.StringVar(&f.OwnerID, "owner-id", "",
 		"unique `name` of this process in the group; an in-place restart with the same name need not wait for --ttl "+
 			"(default: the host name and a random suffix)")
+
 	flags.DurationVar(&f.LeaseTTL, "ttl", 0,
 		"time until other processes claim the partitions of a dead process, in whole seconds"+ttlDefault)
 	f.statusFlags.define(flags, "",
@@ -39,6 +41,7 @@ func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeou
 	flags.DurationVar(&f.Grace, "grace", 0,
 		"reserve the partitions of this process while it restarts, for at most --ttl plus this long; "+
 			"no other process handles them in the meantime")
+
 	flags.DurationVar(&f.DrainTimeout, "drain-timeout", drainTimeout, drainUsage)
 }
 
@@ -68,6 +71,7 @@ func (f *memberFlags) owner() string {
 	if f.OwnerID == "" {
 		f.OwnerID = identity.NewOwnerID()
 	}
+
 	return f.OwnerID
 }
 

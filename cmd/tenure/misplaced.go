@@ -22,26 +22,32 @@ func fileVariables() []string {
 
 // findMisplaced records the path settings whose file does not exist. It recognizes path flags by their usage text.
 func (a *app) findMisplaced(flags *pflag.FlagSet) {
-	const least = 6 // Shorter values could occur in other words.
+	// Shorter values could occur in other words.
+	const least = 6
 	add := func(name, value string) {
 		if _, err := os.Stat(value); err == nil {
 			return
 		}
-		for _, line := range append(strings.Split(value, "\n"), value) { // Logs and screens break lines.
+
+		// Logs and screens break lines.
+		for _, line := range append(strings.Split(value, "\n"), value) {
 			if line = strings.TrimSpace(line); len(line) >= least {
 				a.misplaced = append(a.misplaced, misplaced{name, line})
 			}
 		}
 	}
+
 	flags.VisitAll(func(flag *pflag.Flag) {
 		kind, _ := pflag.UnquoteUsage(flag)
 		if (kind == "file" || kind == "directory") && flag.Name != "dev-dir" { // --dev creates that directory.
 			add(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
 		}
 	})
+
 	for _, name := range fileVariables() {
 		add(name, a.lookup.get(name))
 	}
+
 	slices.SortStableFunc(a.misplaced, func(x, y misplaced) int { return len(y.value) - len(x.value) })
 }
 
@@ -50,6 +56,7 @@ func (a *app) hide(text string) string {
 	for _, m := range a.misplaced {
 		text = strings.ReplaceAll(text, m.value, m.name)
 	}
+
 	return redact.Text(text)
 }
 
@@ -62,5 +69,6 @@ func (a *app) explainMisplaced(text string) string {
 			return hidden + "\n  " + m.name + " must be the path of a file. Its value is not shown, because it may be a secret."
 		}
 	}
+
 	return hidden
 }

@@ -65,6 +65,7 @@ func (a *app) monitorCommand() *cobra.Command {
 			return a.monitor(command.Context(), f, command.Flags().Changed)
 		},
 	}
+
 	flags := command.Flags()
 	f.define(flags, "localhost:9090",
 		"serve the page, /metrics, /replicas, /healthz and /readyz on this `address`")
@@ -91,11 +92,13 @@ func (f *monitorFlags) protect(
 	p.wantf(!hasLogins || f.files.Cert != "" || isLoopback(f.metricsAddr),
 		"authentication needs TLS on a non-loopback address; set --tls-cert and --tls-key, "+
 			"or --metrics-addr localhost:9090")
+
 	secure, err = f.files.TLS(tls.VerifyClientCertIfGiven, log)
 	p.wantf(err == nil, "TLS cannot be used: %w", err)
 	if hasLogins {
 		logins = &monitor.Logins{Tokens: tokens, TLS: secure, Log: log.Named("logins")}
 	}
+
 	return secure, logins, p.err()
 }
 
@@ -111,16 +114,19 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 	if f.secrets.Hub, err = hubconn.FindCredentials("", a.lookup.get, a.log); err != nil {
 		return err
 	}
+
 	secure, logins, err := f.protect(given, a.log)
 	if err != nil {
 		return err
 	}
+
 	// The server listens before the monitor has connected to etcd.
 	served, err := a.serveStatus(ctx, f.statusFlags, secure)
 	if err != nil {
 		return err
 	}
 	defer served.Close()
+
 	return a.withReader(ctx, func(store *groups.Store) error {
 		return unlessEnded(ctx, a.monitorGroups(ctx, f, served, logins, store))
 	})
@@ -133,26 +139,33 @@ func (a *app) monitorGroups(
 	if logins != nil || f.publicErrors {
 		groups.KeepErrors()
 	}
+
 	pulse := a.newPulse(store)
 	pulse.Log = a.log
 	hubs := monitor.NewHubs(ctx, f.secrets, groups, a.log.Named("hubs"))
 	defer hubs.Close()
 	defer background.Start(ctx, pulse.Follow)()
+
 	if f.secrets.Any() {
 		hubs.Start()
 	}
+
 	page := monitor.Page{
 		Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup,
 		Logins: logins, AllowChanges: f.allowChanges, PublicErrors: f.publicErrors,
 	}
-	quota, stopQuota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}, func() {}
+
+	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}
+	stopQuota := func() {}
 	defer func() { stopQuota() }()
+
 	return groups.Follow(ctx, store, func() {
 		stopQuota = background.Start(ctx, quota.Follow)
 		served.SetSource(status.Source{
 			Metrics: &monitor.Metrics{Groups: groups, Pulse: pulse, Hubs: hubs, Quota: quota},
 			Ready:   pulse.Err, Page: page.Handler(),
 		})
+
 		a.log.Info("serving page", zap.String("url", served.URL()))
 	})
 }

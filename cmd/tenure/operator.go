@@ -41,9 +41,11 @@ func (f *operatorFlags) define(command *cobra.Command) {
 		flags.StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
 		flags.DurationVar(&f.lasts, "for", 0, "undo this automatically after this long; 0 means never")
 	}
+
 	if f.until != "" {
 		flags.DurationVar(&f.timeout, "timeout", 2*time.Minute, "how long to wait until "+f.until+"; 0 does not wait")
 	}
+
 	command.PreRunE = f.check
 }
 
@@ -60,9 +62,11 @@ func operator() string {
 	if u, err := user.Current(); err == nil {
 		name = u.Username
 	}
+
 	if host, err := os.Hostname(); err == nil {
 		name += "@" + host
 	}
+
 	return name
 }
 
@@ -86,6 +90,7 @@ func (a *app) operatorCommand(
 			return work(&operation{s, f, command.Name(), what}, slices.Compact(args[1:]))
 		})
 	}
+
 	return command
 }
 
@@ -95,9 +100,11 @@ func (s *operation) apply(now *groups.Snapshot, names []string) error {
 		Action: s.action, Names: names, Force: s.flags.force,
 		Control: groups.Control{Reason: s.flags.reason, SetBy: operator(), OwnerID: s.flags.to},
 	}
+
 	if s.flags.lasts > 0 {
 		change.ExpiresAt = time.Now().Add(s.flags.lasts)
 	}
+
 	return change.Apply(s.bounded, s.store, now)
 }
 
@@ -108,13 +115,16 @@ func (s *operation) change(names []string, left remaining, result, otherwise str
 	if err := s.apply(before, names); err != nil {
 		return err
 	}
+
 	if err := s.await(names, left); err != nil {
 		return err
 	}
+
 	return s.sayEach(names, func(name string) string {
 		if otherwise == "" || before.Controls.Has(name, control.Kinds(s.action)...) {
 			return result
 		}
+
 		return otherwise
 	})
 }
@@ -128,6 +138,7 @@ func (s *operation) await(names []string, left remaining) error {
 	if s.flags.timeout == 0 {
 		return nil
 	}
+
 	timeout := time.After(s.flags.timeout)
 	printed := -1
 	for {
@@ -135,16 +146,19 @@ func (s *operation) await(names []string, left remaining) error {
 		if s.what == "member" {
 			names = inspect.PartitionNames(snapshot)
 		}
+
 		now := filterPartitions(snapshot, names, left)
 		if len(now) == 0 {
 			return nil
 		}
+
 		if len(now) != printed {
 			printed = len(now)
 			if err := s.sayf("%s: %d left (%s)", s.flags.doing, printed, inspect.Some(now, 8)); err != nil {
 				return err
 			}
 		}
+
 		select {
 		case <-s.ctx.Done():
 			return context.Cause(s.ctx)
@@ -152,6 +166,7 @@ func (s *operation) await(names []string, left remaining) error {
 			if err := s.pulse.Err(); err != nil {
 				return err
 			}
+
 			return &problem.Error{
 				What: fmt.Sprintf("after %v, the command is still %s: %s", s.flags.timeout, s.flags.doing, inspect.Some(now, 8)),
 				Do: "The change continues. To see the reasons: tenure partition list " + inspect.Quoted(s.group.String()) +
@@ -177,6 +192,7 @@ func (s *operation) sayEach(names []string, result func(name string) string) err
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -37,6 +37,7 @@ func (f *outputFlags) define(command *cobra.Command) {
 	if f.changes != nil {
 		command.Flags().BoolVarP(&f.watch, "watch", "w", false, "print a line for each change until you press Ctrl-C")
 	}
+
 	command.PreRunE = f.check
 }
 
@@ -44,6 +45,7 @@ func (f *outputFlags) formats() string {
 	if f.wide {
 		return "table, wide or json"
 	}
+
 	return "table or json"
 }
 
@@ -51,6 +53,7 @@ func (f *outputFlags) check(*cobra.Command, []string) error {
 	if f.output == outputTable || f.output == outputJSON || f.wide && f.output == outputWide {
 		return nil
 	}
+
 	return problem.Misuse(fmt.Sprintf("--output is %q", f.output), "Use "+f.formats()+".")
 }
 
@@ -73,10 +76,13 @@ func (a *app) viewCommand(
 			if f.watch {
 				return s.showChanges(f)
 			}
+
 			defer s.reportEtcd(s.ctx, s.store, s.mirror.Snapshot())
+
 			return work(&view{s, f, s.mirror.Snapshot(), time.Now()}, args)
 		})
 	}
+
 	return command
 }
 
@@ -97,12 +103,14 @@ func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 		if !f.watch { // --watch prints one object per line.
 			encoder.SetIndent("", "  ")
 		}
+
 		if err := encoder.Encode(value); err != nil {
 			return fmt.Errorf("encode: %w", err)
 		}
 	} else {
 		write(&page)
 	}
+
 	return a.print(page.String())
 }
 
@@ -110,6 +118,7 @@ func (a *app) print(text string) error {
 	if _, err := io.WriteString(screen.Escaping(a.stdout), text); err != nil {
 		return fmt.Errorf("write to standard output: %w", err)
 	}
+
 	return nil
 }
 
@@ -127,18 +136,22 @@ func (s *session) showChanges(f *outputFlags) error {
 			return nil
 		case <-before.Changed():
 		}
+
 		if err := s.mirror.Err(); err != nil {
 			return fmt.Errorf("follow the group: %w", err)
 		}
+
 		after := s.mirror.Snapshot()
 		names := sync.OnceValue(func() inspect.Names {
 			return (&inspect.Page{Width: widthOf(s.stdout)}).NamesOf(before, after)
 		})
+
 		for _, change := range f.changes(before, after, time.Now()) {
 			if err := s.show(f, change, func(page *inspect.Page) { page.Linef("%v", names().Change(change)) }); err != nil {
 				return err
 			}
 		}
+
 		before = after
 	}
 }

@@ -42,6 +42,7 @@ func (a *app) partitionListCommand() *cobra.Command {
 		Example: "  tenure partition list orders/billing\n  tenure partition list orders/billing --watch\n" +
 			"  tenure partition list orders/billing --source files:./orders",
 	}, func(v *view, _ []string) error { return v.partitions(&source) })
+
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
 	return command
 }
@@ -51,30 +52,39 @@ func (v *view) partitions(source *consume.Flags) error {
 	if err != nil {
 		return err
 	}
-	if stream != nil { // Opening it may have taken seconds, so refresh the checkpoints.
-		v.snapshot, v.now = v.mirror.Snapshot(), time.Now()
+
+	// Opening it may have taken seconds, so refresh the checkpoints.
+	if stream != nil {
+		v.snapshot = v.mirror.Snapshot()
+		v.now = time.Now()
 	}
+
 	group := inspect.New(v.snapshot)
 	if stream != nil {
 		defer closeStream(stream)
+
 		lags, err := lagsOf(v.ctx, stream, v.snapshot)
 		if err != nil && len(lags) == 0 {
 			return err
 		}
+
 		if err != nil {
 			v.log.Warn("lag of some partitions unknown",
 				zap.Int("partitions", len(group.Partitions)-len(lags)), zap.Error(err))
 		}
+
 		group = group.Measure(lags, nil)
 	} else {
 		group = group.Measure(v.snapshot.Lags(), nil)
 	}
+
 	return v.print(group.Partitions, func(page *inspect.Page) {
 		page.Table(group.PartitionTable(group.Partitions, v.output == outputWide, v.now))
 		if group.Summary.Job {
 			page.Linef("")
 			page.Linef("%s", group.Summary.Progress())
 		}
+
 		page.Troubles(v.now, group)
 	})
 }
@@ -101,10 +111,12 @@ func (v *view) partition(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	moves, since, err := v.store.ListMoves(v.bounded, v.snapshot.Group, found.ID)
 	if err != nil {
 		return fmt.Errorf("read the partition's history: %w", err)
 	}
+
 	d := partitionDetails{Partition: found, Moves: inspect.Moves(moves), RemembersFrom: since}
 	return v.print(d, func(page *inspect.Page) {
 		page.Partition(inspect.New(v.snapshot), found, v.now)
@@ -131,6 +143,7 @@ func (s *operation) removePartitions(partitions []string) error {
 	if err := control.Check(s.mirror.Snapshot(), "partition", partitions...); err != nil {
 		return err
 	}
+
 	switch err := s.store.RemovePartitions(s.bounded, s.group, partitions); {
 	case errors.Is(err, groups.ErrOwned):
 		return &problem.Error{What: "nothing was changed", Err: err, Do: "Pause them first: tenure partition pause " +
@@ -138,17 +151,22 @@ func (s *operation) removePartitions(partitions []string) error {
 	case err != nil:
 		return fmt.Errorf("remove partitions: %w", err)
 	}
-	err := s.store.RemoveControl(s.bounded, s.group, groups.Pause, partitions...) // They may come back.
+
+	// They may come back.
+	err := s.store.RemoveControl(s.bounded, s.group, groups.Pause, partitions...)
 	if err != nil {
 		return fmt.Errorf("resume the partitions: %w", err)
 	}
+
 	if err := s.sayEach(partitions, func(string) string { return "is removed from the group" }); err != nil {
 		return err
 	}
+
 	checkpoints := s.mirror.Snapshot().Checkpoints
 	if kept := lists.Filter(partitions, func(id string) bool { return checkpoints[id].PartitionID != "" }); len(kept) > 0 {
 		return s.sayf("Tables show partitions while they have checkpoints. To delete these: tenure checkpoint delete %v %s",
 			s.group, strings.Join(kept, " "))
 	}
+
 	return nil
 }

@@ -19,11 +19,13 @@ func (a *app) partitionPinCommand() *cobra.Command {
 		sets: true, until: "it owns them", doing: "pinning",
 		late: "A member gets no partitions while it is full, cordoned or draining. See: tenure member show",
 	}
+
 	command := a.operatorCommand(&f, &cobra.Command{
 		Use: "pin GROUP PARTITION... --to MEMBER", SuggestFor: []string{"move", "assign"},
 		Short: "Move partitions to a member and keep them there", Long: pinHelp,
 		Example: "  tenure partition pin orders/billing 7 12 --to pod-3 --for 1h",
 	}, (*operation).pin)
+
 	command.Flags().StringVar(&f.to, "to", "", "owner ID of the `member`")
 	return command
 }
@@ -33,6 +35,7 @@ func (s *operation) pin(partitions []string) error {
 		return problem.Misuse("--to is missing: specify the member that should own the partitions",
 			"See: tenure member list "+inspect.Quoted(s.group.String()))
 	}
+
 	return s.change(partitions, func(_ string, now tenure.Ownership) bool { return now.OwnerID != s.flags.to },
 		"is pinned to "+s.flags.to, "")
 }
@@ -84,6 +87,7 @@ func (a *app) partitionReleaseCommand() *cobra.Command {
 		Short: "Move partitions away from their owners", Long: releaseHelp,
 		Example: "  tenure partition release orders/billing 7\n  tenure partition release orders/billing 7 --force",
 	}, (*operation).release)
+
 	command.Flags().StringVar(&f.reason, "reason", "", "reason to record; other commands display it")
 	command.Flags().BoolVar(&f.force, "force", false,
 		"delete the ownership immediately; the old and new handlers may overlap briefly")
@@ -96,16 +100,20 @@ func (s *operation) release(partitions []string) error {
 	if err := s.apply(snapshot, partitions); err != nil {
 		return err
 	}
+
 	err := s.await(owned, func(id string, now tenure.Ownership) bool {
 		before := snapshot.Ownerships[id]
 		return now.OwnerID == "" || now.ETag == before.ETag || !s.flags.force && now.OwnerID == before.OwnerID
 	})
+
 	if err != nil {
 		return err
 	}
+
 	after := s.mirror.Snapshot()
 	for _, id := range partitions {
-		from, to := ownerLabel(snapshot.Ownerships[id].OwnerID), ownerLabel(after.Ownerships[id].OwnerID)
+		from := ownerLabel(snapshot.Ownerships[id].OwnerID)
+		to := ownerLabel(after.Ownerships[id].OwnerID)
 		text := from + " -> " + to
 		switch {
 		case !slices.Contains(owned, id):
@@ -115,12 +123,15 @@ func (s *operation) release(partitions []string) error {
 			if s.flags.force {
 				text = "the ownership of " + from + " was deleted"
 			}
-		case from == to: // The others are excluded, too, or do not accept partitions.
+		case from == to:
+			// The others are excluded, too, or do not accept partitions.
 			text = to + " owns it again"
 		}
+
 		if err := s.sayf("partition %s: %s", id, text); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -52,6 +52,7 @@ func (s *operation) retry(parts []string) error {
 	if len(snapshot.Members) == 0 {
 		result = "is retried by the next run of the job"
 	}
+
 	if err := s.sayEach(retried, func(string) string { return result }); err != nil || len(others) == 0 {
 		return err
 	}

@@ -41,5 +41,6 @@ func (f *partitionFlags) ids() []string {
 	for i := range f.partitions {
 		ids = append(ids, strconv.Itoa(i))
 	}
+
 	return ids
 }

@@ -55,9 +55,11 @@ func (a *app) peekCommand() *cobra.Command {
 			if err := f.check(command.Flags().Changed); err != nil {
 				return err
 			}
+
 			return a.peek(command.Context(), f)
 		},
 	}
+
 	f.define(command.Flags())
 	return command
 }
@@ -66,14 +68,17 @@ func (a *app) peek(ctx context.Context, f peekFlags) error {
 	stream, err := f.source.Open(consume.Request{
 		Group: f.group, OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
 	})
+
 	if err != nil {
 		return err
 	}
 	defer closeStream(stream)
+
 	err = stream.Peek(ctx, a.stdout, f.window)
 	if f.window.Follow {
 		return unlessEnded(ctx, err)
 	}
+
 	return stopped(ctx, err)
 }
 
@@ -109,6 +114,7 @@ func (f *peekFlags) check(given func(flag string) bool) error {
 		p.wantf(err == nil, "--group must be hub/group or namespace/hub/group, such as orders/support, not %q%s",
 			f.groupText, shellExpansionHint(f.groupText))
 	}
+
 	f.position, err = consume.ParsePosition(f.from)
 	p.wantf(err == nil, "--from: %w", err)
 	p.wantf(!given("from") || !given("last"), "--from and --last are mutually exclusive")

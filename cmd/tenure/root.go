@@ -110,11 +110,13 @@ func (a *app) rootCommand() *cobra.Command {
 					a.logLevel = "info"
 				}
 			}
+
 			err := a.prepare(command)
 			a.etcd.Wait = a.serves && !flags.Changed("dial-timeout")
 			return err
 		},
 	}
+
 	root.SetVersionTemplate(versionText())
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.SetOut(a.stdout)
@@ -122,14 +124,17 @@ func (a *app) rootCommand() *cobra.Command {
 	root.SetFlagErrorFunc(func(command *cobra.Command, err error) error {
 		return problem.Misuse(err.Error(), "See: "+command.CommandPath()+" --help")
 	})
+
 	a.addFlags(root.PersistentFlags())
 	add := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, command := range commands {
 			command.GroupID = title
 		}
+
 		root.AddCommand(commands...)
 	}
+
 	add("Try Tenure and develop with it:", a.demoCommand(), a.devCommand())
 	add("Handle events:", a.runCommand(), a.consumeCommand(), a.serveCommand())
 	add("Find problems:", a.peekCommand(), a.doctorCommand(), a.topCommand(), a.monitorCommand())
@@ -146,6 +151,7 @@ func commands(use, short, long string, of ...*cobra.Command) *cobra.Command {
 		Use: use, Short: short, Long: long, Args: noCommand,
 		RunE: func(command *cobra.Command, _ []string) error { return command.Help() },
 	}
+
 	parent.AddCommand(of...)
 	return parent
 }
@@ -156,11 +162,13 @@ func noCommand(command *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
+
 	path := command.CommandPath()
 	do := "See: " + path + " --help"
 	if meant := suggestions(command, args[0]); len(meant) > 0 {
 		do = "Did you mean " + strings.Join(meant, " or ") + "?"
 	}
+
 	_, name, _ := strings.Cut(path+" "+args[0], " ")
 	return problem.Misuse(fmt.Sprintf("there is no command %q", name), do)
 }
@@ -173,9 +181,11 @@ func suggestions(command *cobra.Command, word string) (meant []string) {
 			meant = append(meant, c.Name())
 		}
 	}
+
 	if len(meant) > 0 {
 		return meant
 	}
+
 	command.SuggestionsMinimumDistance = 2 // as cobra itself does
 	return slices.DeleteFunc(command.SuggestionsFor(word), func(name string) bool {
 		return slices.Contains([]string{"delete", "remove", "forget"}, name)
@@ -203,6 +213,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&a.logLevel, "log-level", "",
 		"debug, info, warn or error (default: info for serve and monitor, and for run and consume unless they log to a "+
 			"terminal; otherwise warn)")
+
 	flags.StringVar(&a.logFormat, "log-format", formatConsole, "console or json")
 	flags.Lookup("dev-linger").Hidden = true
 }
@@ -218,44 +229,56 @@ func (a *app) prepare(command *cobra.Command) error {
 	if err == nil {
 		err = a.trimFlags(command.Flags())
 	}
+
 	if err != nil {
 		return err
 	}
+
 	a.findMisplaced(command.Flags())
 	log, err := newLogger(a.stderr, a.logFormat, a.logLevel, a.hide)
 	if err != nil {
-		a.logFormat = formatConsole // There is no log yet, so report prints text.
+		// There is no log yet, so report prints text.
+		a.logFormat = formatConsole
 		return err
 	}
+
 	a.log = log
 	if len(ignored) > 0 {
 		a.log.Info("environment variables ignored", zap.Strings("variables", ignored), zap.String("because_of", "--dev"))
 	}
+
 	for flag, variable := range a.variables {
 		a.log.Info("environment variable used", zap.String("flag", "--"+flag), zap.String("variable", variable))
 	}
+
 	if variable, _ := a.lookup.find("dev"); variable != "" && !a.etcd.Dev {
 		a.log.Warn("environment variable ignored, give --dev as a flag", zap.String("variable", variable))
 	}
+
 	prefix := strings.TrimRight(a.etcd.Prefix, "/")
 	if prefix == "" {
 		return problem.Misuse(fmt.Sprintf("--prefix must not be %q", a.etcd.Prefix),
 			"Use a prefix such as "+defaultPrefix+", or omit --prefix.")
 	}
+
 	a.etcd.Prefix = prefix
 	if a.etcd.Dev {
 		if err := a.prepareDev(); err != nil {
 			return err
 		}
+
 		if dryRun, _ := command.Flags().GetBool("dry-run"); dryRun && !devetcd.Exists(a.etcd.DevDir) {
 			return problem.Misuse("there is no --dev etcd in "+a.etcd.DevDir+", and --dry-run does not create one",
 				"Check --dev-dir. To create an empty one: tenure group list --dev")
 		}
+
 		return nil
 	}
+
 	if a.etcd.FindPassword(connect.Environment(a.lookup)) && a.variables["user"] == "" {
 		a.log.Warn("other users of this machine can see the password in --user; use TENURE_PASSWORD or --password-file")
 	}
+
 	return nil
 }
 
@@ -266,12 +289,15 @@ func (a *app) prepareDev() error {
 			return &problem.Error{Kind: problem.Usage, What: "--dev found no cache directory for its data",
 				Do: "Specify a directory with --dev-dir.", Err: err}
 		}
+
 		a.etcd.DevDir = filepath.Join(cache, "tenure", "dev")
 	}
+
 	dir, err := filepath.Abs(a.etcd.DevDir)
 	if err != nil {
 		return fmt.Errorf("find the directory of --dev-dir: %w", err)
 	}
+
 	a.etcd.DevDir = dir
 	a.etcd.DevCommand = []string{thisProgram(), devEtcdName, dir, "--dev-linger", a.devLinger.String()}
 	return nil

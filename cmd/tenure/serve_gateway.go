@@ -72,15 +72,18 @@ func (f *gatewayFlags) check(p *problems) {
 	if len(f.program) == 0 {
 		p.only("for a program", "storage-env")
 	}
+
 	if !f.isUsed() {
 		p.only("for a program or --blob-listen", "drain-timeout")
 	}
+
 	if f.listen == "" {
 		p.only("for --blob-listen", "account-key-file")
 	} else {
 		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
 		p.wantf(f.keyFile != "", "--blob-listen needs --account-key-file; to create one: openssl rand -base64 32 > key")
 	}
+
 	f.checkVariables(p)
 	p.wantf(f.drainTimeout >= 0, "--drain-timeout must not be negative, but is %v", f.drainTimeout)
 }
@@ -96,6 +99,7 @@ func (f *gatewayFlags) checkVariables(p *problems) {
 		p.wantf(name != "" && slices.Contains(values, value),
 			"--storage-env must be the name of an environment variable, alone or followed by one of =%s",
 			strings.Join(values, ", ="))
+
 		p.wantf(!seen[name], "--storage-env names %q twice; give each variable once", name)
 		seen[name] = true
 	}
@@ -122,9 +126,11 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 	default:
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if f.listener, err = serve.ListenLoopback(ctx, cmp.Or(f.listen, "127.0.0.1:0")); err != nil {
 		return &problem.Error{Kind: problem.Usage, What: "cannot start the Blob gateway", Err: err,
 			Do: "Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000."}
@@ -140,7 +146,8 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 
 func (f *gatewayFlags) close() {
 	if f.listener != nil {
-		_ = f.listener.Close() // The gateway may have closed it.
+		// The gateway may have closed it.
+		_ = f.listener.Close()
 	}
 }
 
@@ -149,11 +156,13 @@ func readAccountKey(file string) ([]byte, error) {
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--account-key-file cannot be read", Err: err}
 	}
+
 	key, err := base64.StdEncoding.DecodeString(trim.Space(string(text)))
 	if err != nil || len(key) < minKeyBytes {
 		return nil, problem.Misuse(fmt.Sprintf("--account-key-file must contain at least %d bytes in base64", minKeyBytes),
 			"To create a key: openssl rand -base64 32 > key")
 	}
+
 	return key, nil
 }
 
@@ -162,20 +171,24 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 	supervisor := guard.New(guardPath(), slices.Concat([]string{"tenure", guardName, f.path}, f.program),
 		f.environment(os.Environ()), nil)
 	defer supervisor.Close()
+
 	process, err := startProgram(supervisor)
 	if err != nil {
 		return &problem.Error{Kind: problem.NotExecutable, What: "cannot start " + f.program[0], Err: err}
 	}
+
 	a.log.Info("program started", zap.Int("pid", process.Pid()), zap.Stringer("address", f.listener.Addr()))
 
 	// The gateway outlives ctx, because the program still has its last checkpoints to write.
 	ctx, stopProgram := context.WithCancel(ctx)
 	defer stopProgram()
+
 	var served error
 	stopGateway := background.Start(context.WithoutCancel(ctx), func(ctx context.Context) {
 		served = server.ServeBlobs(ctx, f.listener, serve.GatewayOptions{Key: f.key, ProcessID: process.Pid()})
 		stopProgram()
 	})
+
 	wasKilled := false
 	select {
 	case <-process.Done():
@@ -191,15 +204,20 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 			<-process.Done()
 		}
 	}
+
 	wasStopped := ctx.Err() != nil
 	stopGateway()
-	if wasKilled { // A wrapper script may have exited cleanly before its children were killed.
+
+	// A wrapper script may have exited cleanly before its children were killed.
+	if wasKilled {
 		return errors.Join(&problem.Error{Kind: problem.Kind(exitBySignal + int(syscall.SIGKILL)),
 			What: "the program did not exit within --drain-timeout, and was killed"}, served)
 	}
+
 	if process.Err() == nil || wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM) {
 		return served
 	}
+
 	return errors.Join(
 		&problem.Error{Kind: problem.Kind(process.ExitCode()), What: "the program failed", Err: process.Err()}, served)
 }
@@ -213,6 +231,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 		return nil, err //nolint:wrapcheck // It names the file.
 	}
 	defer func() { _ = unused.Close() }()
+
 	var remaining atomic.Int64
 	remaining.Store(int64(time.Minute)) // applies if this process dies before the call of Drain
 	process, err := supervisor.Start(nil, [...]*os.File{os.Stdout, os.Stderr, unused, unused},
@@ -220,6 +239,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	select {
 	case <-process.Started():
 	case <-process.Done():
@@ -227,6 +247,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 			return nil, process.Err()
 		}
 	}
+
 	process.Drain()
 	remaining.Store(int64(100 * 365 * 24 * time.Hour))
 	return process, nil
@@ -244,13 +265,18 @@ func (f *gatewayFlags) environment(inherited []string) []string {
 			exempt[name] = value
 			return true
 		}
+
 		return slices.ContainsFunc(storage, func(set string) bool { return strings.HasPrefix(set, name+"=") })
 	})
+
 	for _, name := range []string{"NO_PROXY", "no_proxy"} {
 		hosts := cmp.Or(exempt[name], exempt["NO_PROXY"], exempt["no_proxy"])
-		if hosts != "*" { // It matches everything only if it is the whole value.
+
+		// It matches everything only if it is the whole value.
+		if hosts != "*" {
 			hosts = strings.TrimPrefix(hosts+",127.0.0.1", ",")
 		}
+
 		variables = append(variables, name+"="+hosts)
 	}
 

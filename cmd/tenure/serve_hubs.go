@@ -33,8 +33,10 @@ func (h *hubClients) client(group tenure.Group) *hubconn.Client {
 	if h.from.ConnectionString == "" {
 		return nil
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	hub := tenure.Group{Namespace: group.Namespace, Stream: group.Stream}
 	client, found := h.clients[hub]
 	if !found {
@@ -43,11 +45,14 @@ func (h *hubClients) client(group tenure.Group) *hubconn.Client {
 			h.log.Warn("connection string is for another event hub, checkpoints will lack the hub's creation time",
 				zap.String("namespace", group.Namespace), zap.String("event_hub", group.Stream))
 		}
+
 		if h.clients == nil {
 			h.clients = make(map[tenure.Group]*hubconn.Client)
 		}
+
 		h.clients[hub] = client
 	}
+
 	return client
 }
 
@@ -57,13 +62,16 @@ func (h *hubClients) partitions(ctx context.Context, group tenure.Group) []strin
 	if client == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	properties, err := client.GetEventHubProperties(ctx, nil)
 	if err != nil {
 		h.log.Warn("reading the properties of an event hub failed (will retry)",
 			zap.String("event_hub", group.Stream), zap.Error(err))
 	}
+
 	return properties.PartitionIDs
 }
 
@@ -74,7 +82,9 @@ func (h *hubClients) generation(ctx context.Context, group tenure.Group) string 
 	if client == nil {
 		return ""
 	}
-	h.partitions(ctx, group) // The same query refreshes the generation.
+
+	// The same query refreshes the generation.
+	h.partitions(ctx, group)
 	return client.Generation()
 }
 
@@ -82,13 +92,16 @@ func (h *hubClients) generation(ctx context.Context, group tenure.Group) string 
 func latestPosition(ctx context.Context, client *hubconn.Client, id string) (tenure.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	end, err := client.GetPartitionProperties(ctx, id, nil)
 	if err != nil {
 		return tenure.Position{}, fmt.Errorf("get the partition's last event: %w", err)
 	}
+
 	at := tenure.At(end.LastEnqueuedSequenceNumber).WithOffset(end.LastEnqueuedOffset)
 	if end.IsEmpty && (at.SequenceNumber() < 0 || at.Offset() == "") {
 		at = record.BeforeFirst()
 	}
+
 	return at.WithGeneration(client.Generation()), nil
 }

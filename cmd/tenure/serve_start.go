@@ -63,6 +63,7 @@ func (s latestStart) listIfNew(ctx context.Context, group tenure.Group, existing
 		return nil, err
 	}
 	defer mirror.Close()
+
 	seen := mirror.Snapshot()
 
 	// A group with checkpoints but no list was imported, or has run without the flag. It is not new, and any of its

@@ -19,6 +19,7 @@ func (s blockingFile) Write(p []byte) (written int, err error) {
 		if !errors.Is(err, unix.EAGAIN) {
 			return written, err //nolint:wrapcheck // It is an io.Writer.
 		}
+
 		ready := []unix.PollFd{{Fd: int32(s.Fd()), Events: unix.POLLOUT}} //nolint:gosec // Descriptors are small.
 		if _, err := unix.Poll(ready, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return written, err //nolint:wrapcheck // Likewise.

@@ -31,9 +31,11 @@ func eachPartition(ctx context.Context, ids []string, do func(ctx context.Contex
 			if err := do(ctx, i, id); err != nil {
 				return fmt.Errorf("partition %s: %w", id, err)
 			}
+
 			return nil
 		})
 	}
+
 	return requests.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
@@ -45,14 +47,17 @@ func (a *app) openStream( //nolint:ireturn // --source selects the type.
 	if !f.Given() {
 		return nil, nil //nolint:nilnil // The stream is optional.
 	}
+
 	stream, err := f.Open(a.request(group, owners))
 	if err != nil {
 		return nil, err
 	}
+
 	if err := stream.Check(ctx); err != nil {
 		closeStream(stream)
 		return nil, err
 	}
+
 	return stream, nil
 }
 
@@ -70,6 +75,7 @@ func ownedByMembers(s *groups.Snapshot) map[string]tenure.Ownership {
 			owned[id] = o
 		}
 	}
+
 	return owned
 }
 
@@ -81,24 +87,31 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	lags := make(map[string]*int64)
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
 		c := s.Checkpoints[id]
-		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position)) // The record was validated.
+
+		// The record was validated.
+		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag, err := from.Lag(ctx, id, c.Position, processed)
 		mu.Lock()
 		defer mu.Unlock()
+
 		if err == nil {
 			lags[id] = &lag
 		} else if failure == nil {
 			failure = fmt.Errorf("partition %s: %w", id, err)
 		}
+
 		return nil
 	})
+
 	return lags, failure
 }
 
 func closeStream(stream consume.Stream) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveLimit)
 	defer cancel()
-	_ = stream.Close(ctx) // It was only read.
+
+	// It was only read.
+	_ = stream.Close(ctx)
 }
 
 // noteOmitted names the group's partitions that --all does not select, because the stream no longer lists them.

@@ -44,6 +44,7 @@ func (a *app) topCommand() *cobra.Command {
 			return a.top(command.Context(), &source, args)
 		},
 	}
+
 	source.Define(command.Flags(), "", "the stream to read each partition's lag from")
 	return command
 }
@@ -54,41 +55,53 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 		return problem.Misuse("tenure top needs a terminal, and standard output is not one",
 			"For scripts: tenure partition list GROUP -o json, and --watch for changes.")
 	}
+
 	kind, _ := a.lookup("TERM")
 	plain, _ := a.lookup("NO_COLOR")
 	logged := zap.NewAtomicLevelAt(a.log.Level())
 	a.log = a.log.WithOptions(zap.IncreaseLevel(logged))
 	show := func(s *session) error {
 		if isTerminal(a.stderr) {
-			logged.SetLevel(zap.FatalLevel) // Logs would garble the view, which shows errors itself.
+			// Logs would garble the view, which shows errors itself.
+			logged.SetLevel(zap.FatalLevel)
 		}
+
 		config := top.Config{
 			Terminal: terminal, Colours: kind != "dumb" && plain == "", Title: func() string { return "tenure top" },
 			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State,
 		}
+
 		stream, err := a.openStream(ctx, source, s.group, nil)
 		if err != nil {
 			return err
 		}
+
 		if stream != nil {
 			defer closeStream(stream)
+
 			config.Lags = func(ctx context.Context, s *groups.Snapshot) (map[string]*int64, error) {
 				lags, err := lagsOf(ctx, stream, s)
 				if len(lags) > 0 {
-					return lags, nil // The lag of the other partitions is shown as unknown.
+					// The lag of the other partitions is shown as unknown.
+					return lags, nil
 				}
+
 				return lags, err
 			}
 		}
+
 		return unlessEnded(ctx, top.Run(ctx, config))
 	}
+
 	if len(args) == 0 {
 		group, err := a.chooseGroup(ctx, terminal)
 		if group == "" || err != nil {
 			return err
 		}
+
 		args = []string{group}
 	}
+
 	return a.withGroup(ctx, args[0], show)
 }
 
@@ -106,11 +119,14 @@ func (a *app) chooseGroup(ctx context.Context, terminal screen.Terminal) (group 
 			group = all[0].Group.String()
 			return nil
 		}
+
 		group, err = top.Choose(ctx, terminal, func(ctx context.Context) ([]inspect.Group, error) {
 			all, err := listGroups(ctx, store)
 			return lists.Map(all, func(s *groups.Snapshot) inspect.Group { return inspect.New(s).Summary }), err
 		})
+
 		return unlessEnded(ctx, err)
 	})
+
 	return group, err
 }

@@ -32,6 +32,7 @@ func versionText() string {
 			}
 		}
 	}
+
 	return fmt.Sprintf("tenure %s\n%setcd %s\n%s %s/%s\n",
 		ownVersion(), commit, etcdversion.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
@@ -46,13 +47,17 @@ func (a *app) manCommand() *cobra.Command {
 			if err := os.MkdirAll(args[0], 0o755); err != nil { //nolint:gosec // Man pages are public.
 				return fmt.Errorf("create the directory: %w", err)
 			}
+
 			root := command.Root()
-			root.DisableAutoGenTag = true // It contains a date, and builds must be reproducible.
+
+			// It contains a date, and builds must be reproducible.
+			root.DisableAutoGenTag = true
 			keepLayout(root)
 			header := doc.GenManHeader{Section: "1", Source: "Tenure " + ownVersion(), Manual: "Tenure"}
 			if err := doc.GenManTree(root, &header, args[0]); err != nil {
 				return fmt.Errorf("write the man pages: %w", err)
 			}
+
 			return nil
 		},
 	}
@@ -64,6 +69,7 @@ func keepLayout(command *cobra.Command) {
 	if command.Long != "" {
 		command.Long = "    " + strings.ReplaceAll(command.Long, "\n", "\n    ")
 	}
+
 	for _, child := range command.Commands() {
 		keepLayout(child)
 	}

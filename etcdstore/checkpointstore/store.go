@@ -56,11 +56,13 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Check
 	if options == nil {
 		options = &Options{}
 	}
+
 	store, err := etcdstore.New(ctx, client,
 		&etcdstore.Options{Prefix: options.Prefix, LeaseTTL: options.LeaseTTL, Logger: options.Logger})
 	if err != nil {
 		return nil, err
 	}
+
 	return newStore(store, options), nil
 }
 
@@ -97,14 +99,18 @@ func (c *CheckpointStore) ClaimOwnership(
 		if o.ETag != nil {
 			claims[i].ETag = string(*o.ETag)
 		}
+
 		asked[partition{group, o.PartitionID}] = o
 	}
+
 	won, err := c.processor.ClaimOwnership(ctx, claims)
 	claimed := make([]azeventhubs.Ownership, len(won))
 	for i, o := range won {
 		claimed[i] = asked[partition{o.Group, o.PartitionID}]
-		claimed[i].ETag, claimed[i].LastModifiedTime = new(azcore.ETag(o.ETag)), o.LastModifiedTime
+		claimed[i].ETag = new(azcore.ETag(o.ETag))
+		claimed[i].LastModifiedTime = o.LastModifiedTime
 	}
+
 	return claimed, err
 }
 
@@ -122,6 +128,7 @@ func (c *CheckpointStore) ListOwnership(
 	if err != nil {
 		return nil, err
 	}
+
 	ownerships := make([]azeventhubs.Ownership, len(listed))
 	for i, o := range listed {
 		ownerships[i] = azeventhubs.Ownership{
@@ -134,6 +141,7 @@ func (c *CheckpointStore) ListOwnership(
 			ETag:                    new(azcore.ETag(o.ETag)),
 		}
 	}
+
 	return ownerships, nil
 }
 
@@ -149,6 +157,7 @@ func (c *CheckpointStore) ListCheckpoints(
 	if err != nil {
 		return nil, err
 	}
+
 	checkpoints := make([]azeventhubs.Checkpoint, len(listed))
 	for i, cp := range listed {
 		checkpoints[i] = azeventhubs.Checkpoint{
@@ -160,6 +169,7 @@ func (c *CheckpointStore) ListCheckpoints(
 			SequenceNumber:          record.NullableNumber(cp.Position),
 		}
 	}
+
 	return checkpoints, nil
 }
 

@@ -40,6 +40,7 @@ func (e *environment) connection() connect.Settings {
 		InsecureSkipVerify: e.bool("insecure-skip-tls-verify"),
 		DialTimeout:        cmp.Or(timeout, attemptTimeout), Wait: timeout == 0, FromVariables: true,
 	}
+
 	e.problems.At("TENURE_ENDPOINTS").Check(len(s.Endpoints) > 0, "", e.lookup.Get("TENURE_ENDPOINTS"), "HOST:PORT")
 	_, s.User = e.lookup.Find("user")
 	s.FindPassword(e.lookup)
@@ -57,6 +58,7 @@ func (e *environment) deployment() defaults.Deployment {
 	if host, port, err := net.SplitHostPort(address); err == nil && net.ParseIP(host) != nil {
 		address = net.JoinHostPort(host, port)
 	}
+
 	return defaults.Deployment{
 		Prefix: keys.Prefix, OwnerID: e.text("owner-id"), Address: address, LeaseTTL: ttl,
 		DrainTimeout: e.duration("drain-timeout"),
@@ -67,25 +69,32 @@ func (e *environment) deployment() defaults.Deployment {
 func (e *environment) text(flag string) string {
 	name, value := e.lookup.Find(flag)
 	e.problems.At(name)
-	if trim.HasQuotes(value) { // A shell strips them, but a manifest or an env file may not.
+
+	// A shell strips them, but a manifest or an env file may not.
+	if trim.HasQuotes(value) {
 		e.problems.Add("", hidden, "a value without quotation marks around it")
 		return ""
 	}
+
 	return value
 }
 
 func (e *environment) file(flag string) string {
 	path := e.text(flag)
 	if path != "" {
-		_, err := os.Stat(path) // Its error would quote the value.
+		// Its error would quote the value.
+		_, err := os.Stat(path)
 		e.problems.Check(err == nil, "", hidden, "the path of an existing file")
 	}
+
 	return path
 }
 
 func (e *environment) duration(flag string) time.Duration {
 	text := e.text(flag)
-	d, _ := time.ParseDuration(text) // It returns 0 with an error.
+
+	// It returns 0 with an error.
+	d, _ := time.ParseDuration(text)
 	e.problems.Check(text == "" || d > 0, "", text, "a duration above 0, such as 15s")
 	return max(d, 0)
 }

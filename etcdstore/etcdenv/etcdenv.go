@@ -45,27 +45,33 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 	if options != nil {
 		filled = *options
 	}
+
 	if filled.LookupEnv == nil {
 		filled.LookupEnv = os.LookupEnv
 	}
+
 	env := &environment{lookup: filled.LookupEnv}
 	deployment := env.deployment()
 	settings := env.connection()
 	if err := env.problems.Err(); err != nil {
 		return nil, fmt.Errorf("etcdenv: %w", err)
 	}
+
 	settings.Prefix = deployment.Prefix
 	settings.Values = defaults.ForClient(context.Background(), deployment)
 	connection, err := connect.Open(ctx, settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
 	}
+
 	if _, explained := errors.AsType[*connect.Error](err); !explained {
 		err = fmt.Errorf("%w at %s", tenure.ErrUnreachable, strings.Join(settings.Endpoints, ", "))
 	}
+
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("etcdenv: %w: %w", ctx.Err(), err)
 	}
+
 	return nil, fmt.Errorf("etcdenv: %w", err)
 }
 

@@ -37,15 +37,19 @@ type refusals struct {
 func (l *Log) Refused(what string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	now := time.Now()
 	r, ok := l.refusals[what]
 	if !ok {
 		r.first = now
 	}
-	r.latest, r.latestErr = now, err
+
+	r.latest = now
+	r.latestErr = err
 	if l.refusals == nil {
 		l.refusals = make(map[string]refusals)
 	}
+
 	l.refusals[what] = r
 }
 
@@ -53,6 +57,7 @@ func (l *Log) Refused(what string, err error) {
 func (l *Log) Accepted(what string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	delete(l.refusals, what)
 }
 
@@ -60,12 +65,14 @@ func (l *Log) Accepted(what string) {
 func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var errs []error
 	for _, what := range slices.Sorted(maps.Keys(l.refusals)) {
 		if r := l.refusals[what]; r.latest.Sub(r.first) >= Limit {
 			errs = append(errs, fmt.Errorf("%s has been refused since %s: %w", what, r.first.Format(time.RFC3339), r.latestErr))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -80,5 +87,6 @@ func ClientErr(client *clientv3.Client) error {
 	if reporter, ok := client.Auth.(Reporter); ok {
 		return reporter.AuthFailures().Err()
 	}
+
 	return nil
 }

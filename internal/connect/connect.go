@@ -64,6 +64,7 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 	if err := settings.check(); err != nil {
 		return nil, err
 	}
+
 	settings.AuthFailures = cmp.Or(settings.AuthFailures, new(authfail.Log))
 
 	for {
@@ -72,9 +73,12 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 		if err == nil {
 			return c, nil
 		}
+
 		if c.Client != nil {
-			_ = c.Client.Close() // It has only read.
+			// It has only read.
+			_ = c.Client.Close()
 		}
+
 		if !settings.Wait || !errors.Is(err, tenure.ErrUnreachable) || !pause(ctx, retryDelay) {
 			return nil, err
 		}
@@ -83,31 +87,39 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 
 func (c *Connection) connect(ctx context.Context) (err error) {
 	c.tls = func() *tls.Config { return nil }
+
 	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
 	options := append(lease.DialOptions(), grpc.WithNoProxy())
 	if c.settings.usesTLS() {
 		if c.tls, err = reload.Files(c.log, c.settings.tlsConfig); err != nil {
 			return err
 		}
-		if !strings.HasPrefix(c.settings.Endpoints[0], "http://") { // The client's scheme is that of its first endpoint.
+
+		// The client's scheme is that of its first endpoint.
+		if !strings.HasPrefix(c.settings.Endpoints[0], "http://") {
 			options = append(options, grpc.WithTransportCredentials(reloadingCredentials{credentials.NewTLS(c.tls()), c.tls}))
 		}
 	}
+
 	password, err := reload.Files(c.log, c.settings.password)
 	if err != nil {
 		return err
 	}
+
 	timeout := c.settings.DialTimeout
 	if c.settings.Wait && c.settings.User != "" {
 		timeout = max(timeout, authTimeout)
 	}
+
 	pingTimeout := keepAliveTimeout
 	if c.settings.User != "" {
 		pingTimeout = authKeepAliveTimeout
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer c.warnIfSlow(bounded)()
+
 	// The client keeps its context until it is closed. New also authenticates with it, which our context must bound.
 	lifetime, end := context.WithCancel(cmp.Or(c.settings.Values, context.Background()))
 	stop := context.AfterFunc(bounded, end)
@@ -124,6 +136,7 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 		// The client would log every retry of every request. The callers log what matters.
 		Logger: zap.NewNop(),
 	})
+
 	stop()
 	if err == nil {
 		c.Client.Auth = &authenticator{Auth: c.Client.Auth, password: password, failures: c.settings.AuthFailures}
@@ -131,14 +144,17 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 	} else {
 		end()
 	}
+
 	if err != nil && ctx.Err() == nil {
 		return c.explain(ctx, err)
 	}
+
 	if err == nil && !c.settings.Unmonitored {
 		m := nodes{Connection: c}
 		m.list(bounded)
 		c.Client.Lease = closeHook{c.Client.Lease, start(context.WithoutCancel(ctx), m.monitor)}
 	}
+
 	return err
 }
 
@@ -196,6 +212,7 @@ func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
 		if !pause(ctx, warnDelay) {
 			return
 		}
+
 		if reasons, rejected := c.diagnose(ctx, nil); ctx.Err() == nil {
 			c.log.Warn("etcd does not answer yet (will retry)", zap.Strings("reasons", reasons), zap.Error(rejected))
 		}
@@ -208,30 +225,38 @@ func (c *Connection) verify(ctx context.Context) error {
 	answers := c.ask(asking, c.Client.Endpoints())
 	defer func() {
 		stop()
-		for range answers { // Wait for the other requests.
+
+		// Wait for the other requests.
+		for range answers {
 		}
 	}()
+
 	var failures []error
 	for first := range answers {
 		if first.err != nil {
 			failures = append(failures, first.err)
 			continue
 		}
+
 		advice, err := CheckVersion(first.endpoint, first.status.Version)
 		if err != nil {
 			return err
 		}
+
 		if advice != "" {
 			c.log.Warn(advice)
 		}
+
 		c.Revision = first.status.Header.Revision
 		if err := c.read(ctx); err != nil {
 			return err
 		}
+
 		c.log.Info("connected to etcd", zap.Strings("endpoints", c.settings.Endpoints),
 			zap.String("version", first.status.Version), zap.String("prefix", c.settings.Prefix))
 		return nil
 	}
+
 	return errors.Join(failures...)
 }
 
@@ -242,6 +267,7 @@ func (c *Connection) read(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", prefix, err)
 	}
+
 	return nil
 }
 
@@ -271,13 +297,16 @@ func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer 
 					"List voting etcd nodes in --endpoints (see etcdctl member list), or promote this one: "+
 						"etcdctl member promote ID")
 			}
+
 			answers <- answer{endpoint, status, err}
 		})
 	}
+
 	go func() {
 		requests.Wait()
 		close(answers)
 	}()
+
 	return answers
 }
 

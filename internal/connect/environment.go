@@ -13,10 +13,13 @@ type Environment func(name string) (string, bool)
 // Variables returns the environment variables that can set a flag. The first one that is set wins.
 func Variables(flag string) []string {
 	suffix := strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-	switch flag { // These flags are shared with etcdctl.
+
+	// These flags are shared with etcdctl.
+	switch flag {
 	case "endpoints", "cacert", "cert", "key", "user", "password", "insecure-skip-tls-verify", "dial-timeout":
 		return []string{"TENURE_" + suffix, "ETCDCTL_" + suffix}
 	}
+
 	return []string{"TENURE_" + suffix}
 }
 
@@ -24,8 +27,10 @@ func Variables(flag string) []string {
 func (lookup Environment) Get(name string) string {
 	value, _ := lookup(name)
 	if slices.Contains(slices.Concat(Variables("password"), Variables("user")), name) {
-		return strings.Trim(value, "\r\n") // A password may begin or end with a space.
+		// A password may begin or end with a space.
+		return strings.Trim(value, "\r\n")
 	}
+
 	return trim.Space(value)
 }
 
@@ -36,6 +41,7 @@ func (lookup Environment) Find(flag string) (name, value string) {
 			return name, value
 		}
 	}
+
 	return "", ""
 }
 
@@ -44,6 +50,7 @@ func SplitList(text string) (values []string) {
 	for value := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(",\r\n", r) }) {
 		values = append(values, trim.Space(value))
 	}
+
 	return values
 }
 
@@ -54,9 +61,11 @@ func (s *Settings) FindPassword(lookup Environment) (wasInUser bool) {
 	if s.PasswordFile != "" || s.User == "" {
 		return false
 	}
+
 	if _, s.Password = lookup.Find("password"); s.Password != "" {
 		return false
 	}
+
 	s.User, s.Password, _ = strings.Cut(s.User, ":")
 	return s.Password != ""
 }

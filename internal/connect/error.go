@@ -24,9 +24,11 @@ func (e *Error) Error() string {
 	if e.Err != nil {
 		message += ": " + e.Err.Error()
 	}
+
 	if e.Do != "" {
 		message += "\n  " + e.Do
 	}
+
 	return message
 }
 
@@ -43,9 +45,11 @@ func (s Settings) problem(class error, what, do string) *Error {
 		for _, flag := range flags {
 			names = append(names, "--"+flag, Variables(flag)[0])
 		}
+
 		asVariables := strings.NewReplacer(names...)
 		what, do = asVariables.Replace(what), asVariables.Replace(do)
 	}
+
 	return &Error{Class: class, What: what, Do: do}
 }
 

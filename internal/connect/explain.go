@@ -28,10 +28,12 @@ func (c *Connection) explain(ctx context.Context, err error) error {
 	if known, ok := errors.AsType[*Error](err); ok {
 		return known
 	}
+
 	reasons, rejected := c.diagnose(ctx, err)
 	if rejected != nil {
 		return rejected
 	}
+
 	return c.settings.problem(tenure.ErrUnreachable,
 		fmt.Sprintf("etcd cannot be reached (tried for %v): %s", c.settings.DialTimeout, strings.Join(reasons, "; ")),
 		"Check --endpoints, the network, the disks, and that etcd runs and has a leader: etcdctl endpoint status --cluster")
@@ -43,13 +45,16 @@ func (c *Connection) diagnose(ctx context.Context, err error) (reasons []string,
 	if rejected := c.settings.Rejection(err); rejected != nil {
 		return nil, rejected
 	}
+
 	for _, endpoint := range c.settings.Endpoints {
 		reason, do := probe(ctx, endpoint, c.tls())
 		if do != "" {
 			return nil, c.settings.problem(tenure.ErrPermissionDenied, reason, do)
 		}
+
 		reasons = append(reasons, reason)
 	}
+
 	return reasons, nil
 }
 
@@ -62,9 +67,11 @@ func (s Settings) Rejection(err error) error {
 		if password, _ := s.password(); !trim.IsClean(password) {
 			what += " (the password begins or ends with a space or a quotation mark)"
 		}
+
 		if s.PasswordFile != "" {
 			return denied(what, "Check --user, and write the password into --password-file "+s.PasswordFile+".")
 		}
+
 		return denied(what,
 			"Check --user and TENURE_PASSWORD (or --password-file). If one of these two is given, --user is only the name.")
 	case errors.Is(err, rpctypes.ErrUserEmpty):
@@ -76,11 +83,13 @@ func (s Settings) Rejection(err error) error {
 		if s.User == "" {
 			user = "the user of the client certificate"
 		}
+
 		// etcd's own error names neither the user nor the keys.
 		return denied(fmt.Sprintf("etcd denies %s permission to read and write %s/", user, s.Prefix),
 			fmt.Sprintf("As root: etcdctl role grant-permission ROLE readwrite --prefix=true %s/ (read is enough for a "+
 				"monitor, and for read-only users)", s.Prefix))
 	}
+
 	return nil
 }
 
@@ -89,30 +98,37 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 	if strings.HasPrefix(endpoint, "unix") {
 		return endpoint + " does not answer", ""
 	}
+
 	address := endpoint
 	if parsed, err := url.Parse(endpoint); err == nil && parsed.Host != "" {
 		address = parsed.Host
 	}
+
 	accepts := address + " accepts connections but does not answer"
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	isPlain := config == nil || strings.HasPrefix(endpoint, "http://")
 	if isPlain {
 		config = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // This only checks whether the server speaks TLS.
 	}
+
 	config = config.Clone()
 	config.NextProtos = []string{"h2"} // etcd completes the handshake only with gRPC's protocol.
 	connection, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	if err == nil {
 		defer connection.Close() //nolint:errcheck // It was opened only to probe the server.
+
 		if !isPlain {
 			// With TLS 1.3, a server rejects the client's certificate only after the handshake.
-			_ = connection.SetReadDeadline(time.Now().Add(probeTimeout)) // Otherwise Read fails, too.
+			// Otherwise Read fails, too.
+			_ = connection.SetReadDeadline(time.Now().Add(probeTimeout))
 			if _, err = connection.Read(make([]byte, 1)); operationOf(err) != rejected {
 				return accepts, ""
 			}
 		}
 	}
+
 	operation := operationOf(err)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -141,6 +157,7 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 		return fmt.Sprintf("%s rejects this client's certificate, or requires one: %v", address, err),
 			"Give one that etcd trusts with --cert and --key."
 	}
+
 	return fmt.Sprintf("%s: %v", address, err), ""
 }
 
@@ -151,5 +168,6 @@ func operationOf(err error) string {
 	if failed, ok := errors.AsType[*net.OpError](err); ok {
 		return failed.Op
 	}
+
 	return ""
 }

@@ -38,10 +38,12 @@ func (m *nodes) monitor(ctx context.Context) {
 		if isLost || time.Since(m.askedAt) > endpointInterval || m.list(ctx) {
 			m.chooseEndpoints(ctx)
 		}
+
 		m.checkRefusal(ctx)
 		if isLost {
 			pause(ctx, recheckInterval)
 		}
+
 		waiting, cancel := context.WithTimeout(ctx, checkInterval)
 		isLost = m.Client.ActiveConnection().WaitForStateChange(waiting, connectivity.Ready)
 		cancel()
@@ -52,11 +54,13 @@ func (m *nodes) monitor(ctx context.Context) {
 func (m *nodes) checkRefusal(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	err := m.read(bounded)
 	if err == nil {
 		m.settings.AuthFailures.Accepted(refusalSubject)
 		return
 	}
+
 	if _, refused := m.diagnose(ctx, err); refused != nil && ctx.Err() == nil {
 		m.settings.AuthFailures.Refused(refusalSubject, refused)
 		m.log.Warn("etcd refuses this process (will retry)", zap.Error(refused))
@@ -67,20 +71,25 @@ func (m *nodes) checkRefusal(ctx context.Context) {
 func (m *nodes) list(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	listed, err := m.Client.MemberList(ctx)
 	if err != nil || listed.Header.GetClusterId() == 0 {
 		return false
 	}
+
 	if id := listed.Header.GetClusterId(); m.clusterID == 0 {
 		m.clusterID = id
 	} else if id != m.clusterID {
-		return true // At least one endpoint belongs to another cluster.
+		// At least one endpoint belongs to another cluster.
+		return true
 	}
+
 	previous := m.advertised
 	m.advertised = nil
 	for _, member := range listed.Members {
 		m.advertised = append(m.advertised, member.GetClientURLs()...)
 	}
+
 	slices.Sort(m.advertised)
 	return !slices.Equal(m.advertised, previous)
 }
@@ -90,6 +99,7 @@ func (m *nodes) chooseEndpoints(ctx context.Context) {
 	m.askedAt = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	configured := m.settings.Endpoints
 	clusters := make(map[string]uint64) // by endpoint that answers
 	var failures []error
@@ -100,26 +110,34 @@ func (m *nodes) chooseEndpoints(ctx context.Context) {
 			failures = append(failures, a.err)
 		}
 	}
+
 	if ctx.Err() != nil || len(clusters) == 0 {
 		return
 	}
+
 	if len(failures) > 0 {
 		m.log.Warn("some etcd endpoints cannot be used, continuing with the others", zap.Errors("errors", failures),
 			zap.Strings("advertised", m.advertised))
 	}
-	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) { // The cluster was replaced.
-		m.clusterID, m.advertised = 0, nil
+
+	// The cluster was replaced.
+	if !slices.Contains(slices.Collect(maps.Values(clusters)), m.clusterID) {
+		m.clusterID = 0
+		m.advertised = nil
 		clear(clusters)
 	}
+
 	inUse := slices.DeleteFunc(slices.Clone(configured), func(endpoint string) bool {
 		id, answers := clusters[endpoint]
 		return answers && id != m.clusterID
 	})
+
 	if slices.ContainsFunc(configured, func(endpoint string) bool { return clusters[endpoint] != m.clusterID }) {
 		inUse = append(inUse, slices.DeleteFunc(slices.Clone(m.advertised), func(address string) bool {
 			return clusters[address] != m.clusterID || slices.Contains(configured, address)
 		})...)
 	}
+
 	if !slices.Equal(inUse, m.Client.Endpoints()) {
 		m.log.Info("etcd endpoints changed", zap.Strings("in_use", inUse))
 		m.Client.SetEndpoints(inUse...)

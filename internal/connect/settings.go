@@ -62,21 +62,25 @@ func (s Settings) check() error {
 	case s.User == "" && (s.Password != "" || s.PasswordFile != ""):
 		return s.misuse("there is a password but no user", "Give the user with --user or TENURE_USER.")
 	}
+
 	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool {
 		return strings.Contains(endpoint, "@") && !strings.HasPrefix(endpoint, "unix")
 	}) { // Check this before quoting any endpoint: a comma in a password splits the endpoint.
 		return s.misuse("--endpoints contain a user or a password (not shown here)",
 			"Write them as HOST:PORT. Give the user with --user, and its password in TENURE_PASSWORD or --password-file.")
 	}
+
 	for _, endpoint := range s.Endpoints {
 		if wrong := endpointProblem(endpoint); wrong != "" {
 			return s.misuse(fmt.Sprintf("--endpoints: %q %s", endpoint, wrong),
 				"Write them as HOST:PORT, separated by commas.")
 		}
 	}
+
 	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool { return isTLS(endpoint) != isTLS(s.Endpoints[0]) }) {
 		return s.misuse("the endpoints mix http:// and https://", "Use TLS for all of them or for none.")
 	}
+
 	return nil
 }
 
@@ -87,11 +91,14 @@ func endpointProblem(endpoint string) string {
 		if path = strings.TrimPrefix(path, "//"); path == "" || path[0] == '@' {
 			return "names no file; every user of this machine could listen there and get the password"
 		}
+
 		return ""
 	}
+
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "http://" + endpoint
 	}
+
 	address, err := url.Parse(endpoint)
 	switch {
 	case err != nil || strings.Count(address.Host, ":") > 1 && address.Host[0] != '[':
@@ -103,6 +110,7 @@ func endpointProblem(endpoint string) string {
 	case address.Port() == "":
 		return "has no port; etcd's is usually 2379"
 	}
+
 	return ""
 }
 
@@ -111,6 +119,7 @@ func RedactUser(user string) string {
 	if name, _, found := strings.Cut(user, ":"); found {
 		return name + ":…"
 	}
+
 	return user
 }
 
@@ -129,14 +138,17 @@ func (s Settings) password() (string, error) {
 	if s.PasswordFile == "" {
 		return s.Password, nil
 	}
+
 	raw, err := os.ReadFile(s.PasswordFile)
 	if err != nil {
 		return "", s.unusable("--password-file cannot be read", err)
 	}
+
 	password := strings.Trim(string(raw), "\r\n")
 	if password == "" && s.User != "" {
 		return "", s.misuse("--password-file "+s.PasswordFile+" is empty", "Write the password of --user into it.")
 	}
+
 	return password, nil
 }
 
@@ -151,23 +163,28 @@ func (s Settings) tlsConfig() (*tls.Config, error) {
 		MinVersion:         tls.VersionTLS12,
 		InsecureSkipVerify: s.InsecureSkipVerify, //nolint:gosec // The user requested it with a flag.
 	}
+
 	if s.CACert != "" {
 		pem, err := os.ReadFile(s.CACert)
 		if err != nil {
 			return nil, s.unusable("--cacert cannot be read", err)
 		}
+
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, s.unusable("--cacert "+s.CACert+" contains no PEM certificate", nil)
 		}
 	}
+
 	if s.Cert != "" {
 		pair, err := tls.LoadX509KeyPair(s.Cert, s.Key)
 		if err != nil {
 			return nil, s.unusable("--cert and --key cannot be used", err)
 		}
+
 		// Send the certificate even if etcd lists other CAs, so that etcd reports why it rejects the certificate.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
+
 	return config, nil
 }

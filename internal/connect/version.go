@@ -26,17 +26,20 @@ func CheckVersion(endpoint, version string) (advice string, err error) {
 		return "", &Error{Class: tenure.ErrUnsupported, What: fmt.Sprintf("%s reports the version %q", endpoint, version),
 			Do: "Check that the endpoint is an etcd, version 3.5.0 or newer.", Err: err}
 	}
+
 	if v.LessThan(minVersion) {
 		return "", &Error{
 			Class: tenure.ErrUnsupported, What: fmt.Sprintf("the etcd at %s is version %s, which is too old", endpoint, v),
 			Do: "Tenure needs 3.5.0 or newer; 3.5.33, 3.6.14, 3.7.1 or newer is recommended. Upgrade etcd.",
 		}
 	}
+
 	first, known := fixedIn[v.Minor]
 	if v.Major == minVersion.Major && known && v.LessThan(first) {
 		return fmt.Sprintf("the etcd at %s is version %s: upgrade to %s or newer, which fixes a bypass of permissions by "+
 			"nested transactions (CVE-2026-33343), renewals that succeed on revoked leases, and stale reads after a pause",
 			endpoint, v, first), nil
 	}
+
 	return "", nil
 }

@@ -29,6 +29,7 @@ func OfClient(client *clientv3.Client) Deployment {
 	if client == nil || client.Ctx() == nil {
 		return Deployment{}
 	}
+
 	values, _ := client.Ctx().Value(key{}).(Deployment)
 	return values
 }

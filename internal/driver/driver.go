@@ -63,5 +63,6 @@ func (c *Config) Copy() *Config {
 	if c == nil {
 		return new(Config)
 	}
+
 	return new(*c)
 }

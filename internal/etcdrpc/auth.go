@@ -72,34 +72,43 @@ func (l *Interceptor) InterceptRequest(
 		if TokenRefused(err) {
 			l.expire(number)
 		}
+
 		return err
 	}
+
 	user := account{conn.Target(), asked.GetName(), asked.GetPassword()}
+
 	// The authentication outlives ctx, because other callers may be waiting for it. It does not use the caller's options,
 	// which point to the caller's variables.
 	running := l.running.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
 		if earlier := l.recall(user); earlier != nil {
 			return earlier.answer, earlier.err
 		}
+
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
 		defer cancel()
+
 		received := &pb.AuthenticateResponse{}
 		for pause := retry.NewBackoff(minRetryDelay, maxRetryDelay); ; {
 			err := invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, received, conn)
+
 			// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time.
 			if errors.Is(Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {
 				continue
 			}
+
 			l.remember(user, received, err)
 			return received, err
 		}
 	})
+
 	select {
 	case done := <-running:
 		received, _ := done.Val.(*pb.AuthenticateResponse)
 		if into, ok := answer.(*pb.AuthenticateResponse); ok && done.Err == nil {
 			into.Header, into.Token = received.GetHeader(), received.GetToken()
 		}
+
 		return done.Err
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
@@ -120,6 +129,7 @@ func (l *Interceptor) InterceptStream(
 	if err != nil {
 		return nil, err
 	}
+
 	return &observedStream{ClientStream: opened, onReceive: func(message any, err error) {
 		answer, isWatch := message.(*pb.WatchResponse)
 		lost := err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil &&
@@ -147,6 +157,7 @@ func (s *observedStream) RecvMsg(message any) error {
 func (l *Interceptor) current() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	return l.latest.number
 }
 
@@ -154,6 +165,7 @@ func (l *Interceptor) current() int {
 func (l *Interceptor) expire(number int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.latest.number == number && l.latest.err == nil {
 		l.latest.expired = true
 	}
@@ -163,13 +175,16 @@ func (l *Interceptor) expire(number int) {
 func (l *Interceptor) recall(user account) *authResult {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	valid := TokenReuse
 	if l.latest.err != nil {
 		valid = refusalReuse
 	}
+
 	if l.latest.account != user || l.latest.expired || time.Since(l.latest.at) > valid {
 		return nil
 	}
+
 	latest := l.latest
 	return &latest
 }
@@ -179,7 +194,9 @@ func (l *Interceptor) remember(user account, answer *pb.AuthenticateResponse, er
 	if err != nil && !PasswordRefused(err) {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.latest = authResult{number: l.latest.number + 1, account: user, at: time.Now(), answer: answer, err: err}
 }

@@ -29,6 +29,7 @@ func ConnectionOf(client *clientv3.Client) grpc.ClientConnInterface { //nolint:i
 	if !HasPassword(client) {
 		return client.ActiveConnection()
 	}
+
 	return &Connection{ClientConnInterface: client.ActiveConnection()}
 }
 
@@ -38,6 +39,7 @@ func KV(client *clientv3.Client, connection grpc.ClientConnInterface) clientv3.K
 	if !HasPassword(client) || reflect.TypeOf(client.KV) != reflect.TypeOf(clientv3.NewKV(client)) {
 		return client.KV
 	}
+
 	return clientv3.NewKVFromKVClient(pb.NewKVClient(connection), client)
 }
 
@@ -62,8 +64,10 @@ func (c *Connection) try(
 	if err != nil {
 		return false, err
 	}
+
 	var authenticating, tooLate atomic.Bool
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
+
 	// gRPC calls this function before the client authenticates.
 	refused := grpc.OnFinish(func(err error) {
 		switch {
@@ -76,7 +80,9 @@ func (c *Connection) try(
 			cancel() // so that the client does not authenticate
 		}
 	})
+
 	end := sync.OnceFunc(c.end)
+
 	// gRPC calls this function each time it sends the request, so the second call follows the authentication. Other
 	// requests need not wait for etcd's response.
 	sent := grpc.PerRPCCredentials(onSend(func() {
@@ -85,25 +91,31 @@ func (c *Connection) try(
 			context.AfterFunc(ctx, cancel)
 		}
 	}))
+
 	all := append([]grpc.CallOption{refused, sent}, options...)
 	result := make(chan error, 1)
 	go func() {
 		defer cancel()
+
 		err := c.ClientConnInterface.Invoke(sending, method, request, answer, all...)
 		if authenticating.Load() {
 			end()
 		}
+
 		result <- err
 	}()
+
 	select {
 	case err = <-result:
 	case <-ctx.Done():
 		if authenticating.Load() {
 			return false, status.FromContextError(ctx.Err()).Err()
 		}
+
 		cancel()
 		err = <-result
 	}
+
 	return tooLate.Load() && ctx.Err() == nil, err
 }
 
@@ -123,11 +135,13 @@ func (onSend) RequireTransportSecurity() bool { return false }
 func (c *Connection) await(ctx context.Context) (ended int, err error) {
 	for {
 		c.mu.Lock()
-		running, ended := c.running, c.ended
+		running := c.running
+		ended := c.ended
 		c.mu.Unlock()
 		if running == nil {
 			return ended, nil
 		}
+
 		select {
 		case <-running:
 		case <-ctx.Done():
@@ -140,9 +154,11 @@ func (c *Connection) await(ctx context.Context) (ended int, err error) {
 func (c *Connection) begin(ended int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.running != nil || c.ended != ended {
 		return false
 	}
+
 	c.running = make(chan struct{})
 	return true
 }
@@ -150,6 +166,8 @@ func (c *Connection) begin(ended int) bool {
 func (c *Connection) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	close(c.running)
-	c.running, c.ended = nil, c.ended+1
+	c.running = nil
+	c.ended = c.ended + 1
 }

@@ -33,6 +33,7 @@ func Classify(err error) error {
 	if sentinel == nil {
 		return err
 	}
+
 	return fmt.Errorf("%w: %w", sentinel, err)
 }
 
@@ -41,6 +42,7 @@ func sentinelOf(err error) error {
 	if err == nil || IsClassified(err) {
 		return nil
 	}
+
 	code, text := describe(err)
 	switch {
 	case is(text, rpctypes.ErrGRPCLeaseNotFound):
@@ -62,6 +64,7 @@ func sentinelOf(err error) error {
 		errors.Is(err, io.EOF), errors.Is(err, clientv3.ErrNoAvailableEndpoints):
 		return tenure.ErrUnreachable
 	}
+
 	return nil
 }
 
@@ -70,6 +73,7 @@ func IsClassified(err error) bool {
 	sentinels := []error{
 		tenure.ErrNoLeader, tenure.ErrUnreachable, tenure.ErrNoSpace, tenure.ErrPermissionDenied, tenure.ErrLeaseGone,
 	}
+
 	return slices.ContainsFunc(sentinels, func(sentinel error) bool { return errors.Is(err, sentinel) })
 }
 
@@ -82,6 +86,7 @@ func IsTransient(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	code, text := describe(err)
 	if is(text, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCAuthFailed,
 		rpctypes.ErrGRPCRequestTooManyRequests,
@@ -89,11 +94,13 @@ func IsTransient(err error) bool {
 		rpctypes.ErrGRPCNotSupportedForLearner, rpctypes.ErrGRPCNotCapable) {
 		return true
 	}
+
 	if code == codes.Canceled {
 		// A stopping server cancels its gRPC streams. If the caller canceled or the client is closed, the error is
 		// permanent.
 		return !errors.Is(err, context.Canceled) && text != textConnClosing
 	}
+
 	err = Classify(err)
 	return errors.Is(err, tenure.ErrNoLeader) || errors.Is(err, tenure.ErrUnreachable) || errors.Is(err, tenure.ErrNoSpace)
 }
@@ -103,6 +110,7 @@ func PasswordRefused(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	_, text := describe(err)
 	return is(text, rpctypes.ErrGRPCAuthFailed)
 }
@@ -113,6 +121,7 @@ func TokenRefused(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	_, text := describe(err)
 	_, reason, _ := strings.Cut(text, "desc = ")
 	known := []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty}
@@ -129,10 +138,12 @@ func NotApplied(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	code, text := describe(err)
 	if code == codes.ResourceExhausted && strings.HasPrefix(text, textSendTooLarge) {
 		return true // the client's own limit
 	}
+
 	return is(text,
 		rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrGRPCRequestTooLarge,
 		rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCAuthFailed, rpctypes.ErrGRPCUserEmpty,
@@ -150,6 +161,7 @@ func TooLarge(err error) bool {
 	if err == nil {
 		return false
 	}
+
 	code, text := describe(err)
 	return is(text, rpctypes.ErrGRPCRequestTooLarge) || code == codes.ResourceExhausted &&
 		(strings.HasPrefix(text, textSendTooLarge) || strings.HasPrefix(text, textReceivedTooLarge))
@@ -160,16 +172,19 @@ func describe(err error) (codes.Code, string) {
 	if etcdErr, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return etcdErr.Code(), etcdErr.Error()
 	}
+
 	var grpcErr interface{ GRPCStatus() *status.Status }
 	if errors.As(err, &grpcErr) && grpcErr.GRPCStatus() != nil {
 		return grpcErr.GRPCStatus().Code(), grpcErr.GRPCStatus().Message()
 	}
+
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return codes.DeadlineExceeded, err.Error()
 	case errors.Is(err, context.Canceled):
 		return codes.Canceled, err.Error()
 	}
+
 	return codes.Unknown, err.Error()
 }
 
@@ -181,5 +196,6 @@ func is(text string, known ...error) bool {
 			return true
 		}
 	}
+
 	return false
 }

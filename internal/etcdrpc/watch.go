@@ -52,6 +52,7 @@ func streamFor(ctx context.Context, client *clientv3.Client, attempt int) contex
 	if !HasPassword(client) {
 		return ctx
 	}
+
 	period := time.Now().UnixNano() / int64(streamPeriod)
 	return metadata.AppendToOutgoingContext(ctx, "tenure", fmt.Sprint(period%streamNames, ".", attempt))
 }
@@ -63,18 +64,22 @@ func watchOn(
 ) (rejected bool) {
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
+
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(creationTimeout, cancel) })
 	responses := client.Watch(watching, key, options...)
 	stop()
 	defer context.AfterFunc(ctx, cancel)()
+
 	first := true
 	for response := range responses {
 		if first && HasPassword(client) && TokenRefused(response.Err()) {
 			return true
 		}
+
 		if first = false; !yield(response) {
 			break
 		}
 	}
+
 	return false
 }

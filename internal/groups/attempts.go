@@ -62,6 +62,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 		Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(begun)))},
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(checkpoint)} },
 	})
+
 	if err != nil || result.Succeeded {
 		return begun, err
 	}
@@ -77,12 +78,14 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	if decoded, err := record.Decode[Attempts](stored.GetValue()); err == nil {
 		found = decoded
 	}
+
 	found.revision = stored.GetModRevision()
 
 	switch found.Running {
 	case "":
 		return found, nil
-	case begun.Running: // An earlier copy of the request succeeded, and its response was lost.
+	case begun.Running:
+		// An earlier copy of the request succeeded, and its response was lost.
 		return begun, nil
 	}
 
@@ -91,6 +94,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	if result.Record(1).GetModRevision() > stored.ModRevision {
 		found = Attempts{Count: 1, OwnerID: found.OwnerID, revision: found.revision}
 	}
+
 	found.Crashes++
 	found.Running = ""
 	return found, nil
@@ -115,8 +119,10 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 		If:   []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", string(record.Encode(begun)))},
 		Then: []clientv3.Op{end},
 	})
+
 	if err != nil || !result.Succeeded || end.IsDelete() {
-		return Attempts{}, err // If there is a record, the next BeginAttempt reads it.
+		// If there is a record, the next BeginAttempt reads it.
+		return Attempts{}, err
 	}
 
 	ended.revision = result.Revision
@@ -140,10 +146,12 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 		return false, err
 	}
 
-	attempts, _ := record.Decode[Attempts](stored.GetValue()) // A record that is missing or corrupt has no delay.
+	// A record that is missing or corrupt has no delay.
+	attempts, _ := record.Decode[Attempts](stored.GetValue())
 	if attempts.RetryAt.IsZero() {
 		return false, nil
 	}
+
 	attempts.RetryAt = time.Time{}
 	attempts.Parked = false
 
@@ -153,11 +161,14 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 		clientv3.OpPut(key, string(record.Encode(attempts))),
 		clientv3.OpDelete(s.Keys.Key(since.Group, record.KindOwnership, part)),
 	}
+
 	_, err = s.commitOne(ctx, txn.Cond{
 		If:   []clientv3.Cmp{txn.Unchanged(key, stored.ModRevision)},
 		Then: append(ops, s.alertOwners([]tenure.Ownership{since.Ownerships[part]})...),
 	})
-	return err == nil, err // If the record has changed, an attempt has begun.
+
+	// If the record has changed, an attempt has begun.
+	return err == nil, err
 }
 
 // commitOne commits a condition. With an error, the result is zero.
@@ -166,5 +177,6 @@ func (s *Store) commitOne(ctx context.Context, cond txn.Cond) (txn.Result, error
 	if err != nil {
 		return txn.Result{}, err
 	}
+
 	return results[0], nil
 }

@@ -92,5 +92,6 @@ func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string,
 		onLease(s.Keys.Key(group, record.KindMember, ownerID), term.ID()),
 		clientv3.Compare(clientv3.ModRevision(key), "=", found.GetModRevision()),
 	}, []clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(term.ID()))}, nil)
+
 	return err
 }

@@ -31,6 +31,7 @@ const revokeTimeout = 5 * time.Second
 func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMember) {
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
+
 	s.Log.Info("process is dead, releasing its partitions", zap.String("owner", dead.OwnerID),
 		zap.Time("started_at", dead.StartedAt))
 	replaced, _ := strconv.ParseInt(dead.Replaced, 16, 64) // etcd has no lease 0.
@@ -38,12 +39,14 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 		_, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 			return s.Client.Revoke(ctx, id)
 		})
+
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			s.Log.Warn("lease of a dead process not revoked, partitions stay owned until it expires",
 				zap.String("lease", fmt.Sprintf("%x", int64(id))), zap.Error(err))
 			return
 		}
 	}
+
 	s.revokeDeadPlanner(ctx, group, dead.OwnerID)
 	identity.ForgetLock(dead.Lock)
 }
@@ -55,12 +58,15 @@ func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, owner
 	if err != nil {
 		return
 	}
+
 	planner, err := record.Decode[PlannerRecord](found.GetValue())
 	if err != nil || planner.OwnerID != ownerID || !identity.IsDead(planner.Lock) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()
+
 	if _, err := s.Client.Revoke(ctx, clientv3.LeaseID(found.Lease)); err != nil {
 		s.Log.Debug("lease of a dead planner not revoked", zap.Error(err))
 	}

@@ -33,30 +33,37 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		return err
 	}
 	defer leave()
+
 	if since.isInUse() {
 		return fmt.Errorf("%w: it has members or owners, or partitions are reserved for one", ErrGroupInUse)
 	}
+
 	prefix := s.Keys.Group(since.Group)
 	found, err := s.Txn.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		return err
 	}
+
 	deletions := s.deletionsOfRecords(found.Kvs)
 	switch tally, err := s.Txn.Record(ctx, s.Keys.Tally(since.Group)); {
-	case errors.Is(err, tenure.ErrPermissionDenied): // The group's planners could probably not write one either.
+	case errors.Is(err, tenure.ErrPermissionDenied):
+		// The group's planners could probably not write one either.
 	case err != nil:
 		return err
 	case isTally(tally):
 		deletions = append(deletions, clientv3.OpDelete(string(tally.Key)))
 	}
+
 	// The compare fails if a key was put into one of the ranges after the read.
 	answer, err := s.Txn.Commit(ctx,
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(prefix), "<", since.Revision+1).WithPrefix()},
 		s.Txn.Limits.Nest(deletions),
 		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())})
+
 	if err != nil || answer.Succeeded {
 		return err
 	}
+
 	count := answer.Responses[0].GetResponseRange().GetCount()
 	return txn.UnknownIf(answer.Repeated, fmt.Errorf("%w: it has %d records, some of them newer than revision %d",
 		ErrGroupInUse, count, since.Revision))
@@ -70,12 +77,15 @@ func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3
 		for n < len(kvs) && isRecord(s.Keys, kvs[n]) {
 			n++
 		}
+
 		if n > 0 {
 			deletions = append(deletions,
 				clientv3.OpDelete(string(kvs[0].Key), clientv3.WithRange(string(kvs[n-1].Key)+"\x00")))
 		}
+
 		kvs = kvs[min(n+1, len(kvs)):]
 	}
+
 	return deletions
 }
 
@@ -86,11 +96,13 @@ func (s *Snapshot) isInUse() bool {
 			return true
 		}
 	}
+
 	for _, p := range s.Processors {
 		if len(p.Unclaimed) > 0 {
 			return true
 		}
 	}
+
 	return len(s.Members)+len(s.Graces) > 0
 }
 
@@ -104,6 +116,7 @@ func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Owner
 		return err
 	}
 	defer leave()
+
 	for len(ownerships) > 0 {
 		n, _, err := s.Txn.CommitSome(ctx, len(ownerships), func(n int) txn.Cond {
 			ops := s.alertOwners(ownerships[:n])
@@ -111,12 +124,16 @@ func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Owner
 				deletion := clientv3.OpDelete(s.Keys.Key(o.Group, record.KindOwnership, o.PartitionID))
 				ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{s.Fence(o)}, []clientv3.Op{deletion}, nil))
 			}
+
 			return txn.Cond{Then: ops}
 		})
+
 		if err != nil {
 			return fmt.Errorf("%d ownerships were not deleted: %w", len(ownerships), err)
 		}
+
 		ownerships = ownerships[n:]
 	}
+
 	return nil
 }

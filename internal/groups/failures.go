@@ -73,18 +73,22 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Text("Error", f.Error)
 		p.Text("Key", f.Key)
 	}
+
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	term, err := s.Term(ctx)
 	if err != nil {
 		return err
 	}
+
 	if err := s.inheritSince(ctx, group, failures); err != nil {
 		return err
 	}
+
 	conds := make([]txn.Cond, 0, len(failures)+len(cleared))
 	for _, f := range failures {
 		key := s.Keys.Key(group, record.KindCondition, f.PartitionID)
@@ -93,6 +97,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 			Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(f)), clientv3.WithLease(term.ID()))},
 		})
 	}
+
 	for _, id := range cleared {
 		key := s.Keys.Key(group, record.KindCondition, id)
 		conds = append(conds, txn.Cond{
@@ -100,6 +105,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 			Then: []clientv3.Op{clientv3.OpDelete(key)},
 		})
 	}
+
 	_, err = s.CommitEach(ctx, "failures", conds)
 	return err
 }
@@ -111,13 +117,16 @@ func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures [
 	for i := range failures {
 		if f := &failures[i]; !f.Replaces {
 			key := s.Keys.Key(group, record.KindCondition, f.PartitionID)
-			reads, read = append(reads, txn.Cond{Then: []clientv3.Op{clientv3.OpGet(key)}}), append(read, f)
+			reads = append(reads, txn.Cond{Then: []clientv3.Op{clientv3.OpGet(key)}})
+			read = append(read, f)
 		}
 	}
+
 	known, err := s.CommitEach(ctx, "failures", reads)
 	if err != nil {
 		return err
 	}
+
 	for i, f := range read {
 		if kv := known[i].Record(0); kv.GetLease() != 0 {
 			if before, err := decodeFailure(kv.Value); err == nil {
@@ -125,6 +134,7 @@ func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures [
 			}
 		}
 	}
+
 	return nil
 }
 

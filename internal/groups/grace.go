@@ -32,45 +32,55 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	if grace < time.Second || grace%time.Second != 0 {
 		p.At("grace").Add("", grace.String(), "whole seconds, at least 1 s")
 	}
+
 	entered, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	term, err := s.Term(entered)
 	if err != nil {
 		return err
 	}
+
 	r := &graceRecord{
 		store: s, key: s.Keys.Key(group, record.KindGrace, member.OwnerID), command: member.Command,
 		seconds: int64((term.TTL() + grace) / time.Second), // The grace starts when the member's lease expires.
 	}
+
 	err = r.put(entered)
 	for errors.Is(err, tenure.ErrLeaseGone) { // etcd was unavailable for longer than the new lease's TTL.
 		err = r.put(entered)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	interval := term.TTL() / graceRenewalsPerTTL
 	s.Go(func() {
 		ctx, stop := context.WithCancel(ctx)
 		defer stop()
 		defer context.AfterFunc(s.Context(), stop)()
+
 		for {
 			select {
 			case <-ctx.Done():
 				return
 			case <-time.After(interval):
 			}
+
 			if r.renew(ctx) {
 				continue
 			}
+
 			if err := r.put(ctx); err != nil && ctx.Err() == nil {
 				s.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
 			}
 		}
 	})
+
 	return nil
 }
 
@@ -97,6 +107,7 @@ func (r *graceRecord) put(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	put := clientv3.OpPut(r.key, string(record.Encode(graceValue{r.seconds, r.command})), clientv3.WithLease(granted))
 	last := &mvccpb.KeyValue{ModRevision: r.revision, Lease: int64(r.lease)}
 	r.revision, err = s.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
@@ -104,12 +115,15 @@ func (r *graceRecord) put(ctx context.Context) error {
 		if on := clientv3.LeaseID(found.GetLease()); r.lease != 0 && on != 0 && on != r.lease && on != granted {
 			return nil, errGraceReplaced
 		}
+
 		s.logReplacing(found)
 		return []clientv3.Op{put}, nil
 	})
+
 	if err == nil {
 		r.lease = granted
 	}
+
 	return err
 }
 
@@ -121,10 +135,12 @@ func (r *graceRecord) put(ctx context.Context) error {
 func (r *graceRecord) renew(ctx context.Context) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	answers, err := r.store.Client.KeepAlive(ctx, r.lease)
 	if err != nil {
 		return false
 	}
+
 	_, renewed := <-answers
 	return renewed
 }

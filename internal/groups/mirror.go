@@ -56,12 +56,14 @@ func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOpt
 		return nil, err
 	}
 	defer leave()
+
 	m := newMirror(s.Keys, group)
 	m.all[group] = newRecords(s.Keys, group)
 	from := s.Keys.Key(group, record.KindControl, "") // kinds are sorted, see record.Kind
 	if options != nil && options.Checkpoints {
 		from = s.Keys.Group(group)
 	}
+
 	return m, s.follow(ctx, m, from, clientv3.GetPrefixRangeEnd(s.Keys.Group(group)))
 }
 
@@ -73,6 +75,7 @@ func (s *Store) follow(ctx context.Context, m *Mirror, from, to string) error {
 	var once sync.Once
 	started := s.Go(func() {
 		defer close(m.stopped)
+
 		m.stop(s.Follow(lives, session.Feed{
 			From: from, To: to, Apply: m.apply,
 			Reset: func(kvs []*mvccpb.KeyValue, revision int64) {
@@ -80,12 +83,15 @@ func (s *Store) follow(ctx context.Context, m *Mirror, from, to string) error {
 				once.Do(func() { close(listed) })
 			},
 		}))
+
 		s.Log.Debug("mirror stopped", zap.Stringer("group", m.group), zap.Error(m.Err()))
 	})
+
 	if !started {
 		end(tenure.ErrClosed)
 		return tenure.ErrClosed
 	}
+
 	select {
 	case <-listed:
 		return nil
@@ -101,10 +107,14 @@ func (s *Store) follow(ctx context.Context, m *Mirror, from, to string) error {
 func (m *Mirror) Snapshot() *Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := m.all[m.group].snapshot()
-	if s.changed == nil { // Both are replaced together.
+
+	// Both are replaced together.
+	if s.changed == nil {
 		s.changed = m.changed
 	}
+
 	return s
 }
 
@@ -112,14 +122,18 @@ func (m *Mirror) Snapshot() *Snapshot {
 func (m *Mirror) reset(kvs []*mvccpb.KeyValue, revision int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, r := range m.all { // A group that was deleted stays, without records.
+
+	// A group that was deleted stays, without records.
+	for _, r := range m.all {
 		clear(r.all)
 		clear(r.gone)
 		r.advance(revision)
 	}
+
 	for _, kv := range kvs {
 		m.put(string(kv.Key), kv, revision)
 	}
+
 	m.publish()
 }
 
@@ -127,6 +141,7 @@ func (m *Mirror) reset(kvs []*mvccpb.KeyValue, revision int64) {
 func (m *Mirror) apply(events []*clientv3.Event, revision int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for _, e := range events {
 		if e.Type == clientv3.EventTypeDelete {
 			m.put(string(e.Kv.Key), nil, revision)
@@ -134,9 +149,11 @@ func (m *Mirror) apply(events []*clientv3.Event, revision int64) {
 			m.put(string(e.Kv.Key), e.Kv, revision)
 		}
 	}
+
 	if r := m.all[m.group]; r != nil {
 		r.advance(revision) // even if none of the keys is a record
 	}
+
 	m.publish()
 }
 
@@ -146,9 +163,11 @@ func (m *Mirror) put(key string, kv *mvccpb.KeyValue, revision int64) {
 	if !ok {
 		return
 	}
+
 	if m.all[group] == nil {
 		m.all[group] = newRecords(m.keys, group)
 	}
+
 	m.all[group].apply(key, kv)
 	m.all[group].advance(revision)
 }
@@ -163,6 +182,7 @@ func (m *Mirror) publish() {
 func (m *Mirror) Err() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	return m.err
 }
 
@@ -176,8 +196,11 @@ func (m *Mirror) stop(err error) {
 	m.end(err)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.err = err
-	close(m.changed) // It is not replaced, so that callers no longer wait.
+
+	// It is not replaced, so that callers no longer wait.
+	close(m.changed)
 }
 
 // ListGroups returns a snapshot of each group under the store's prefix, including checkpoints and sorted by name. It
@@ -190,10 +213,12 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 		return nil, err
 	}
 	defer leave()
+
 	resp, err := s.Txn.Get(ctx, s.Keys.Prefix+"/", clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
+
 	m := newMirror(s.Keys, tenure.Group{})
 	m.reset(resp.Kvs, resp.Header.Revision)
 	all := make([]*Snapshot, 0, len(m.all))
@@ -202,6 +227,7 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 			all = append(all, s)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b *Snapshot) int { return strings.Compare(a.Group.String(), b.Group.String()) })
 	return all, nil
 }
@@ -225,11 +251,14 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 		return err
 	}
 	defer leave()
-	prefix, m := s.Keys.Prefix+"/", newMirror(s.Keys, tenure.Group{})
+
+	prefix := s.Keys.Prefix + "/"
+	m := newMirror(s.Keys, tenure.Group{})
 	if err := s.follow(ctx, m, prefix, clientv3.GetPrefixRangeEnd(prefix)); err != nil {
 		return err
 	}
 	defer m.Close()
+
 	reported := make(map[tenure.Group]*Snapshot)
 	for {
 		began := time.Now()
@@ -241,11 +270,13 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 				reported[group] = r.snapshot()
 				news = append(news, r.snapshot())
 			}
+
 			if len(r.all) == 0 {
 				delete(m.all, group)
 				delete(reported, group)
 			}
 		}
+
 		m.mu.Unlock()
 		changed(news)
 		select {
@@ -253,11 +284,13 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		select {
 		case <-next:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		if err := m.Err(); err != nil {
 			return err
 		}

@@ -47,18 +47,22 @@ func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, e
 		listKey: s.Keys.Control(group, controlPartitions), plannerKey: s.Keys.Key(group, record.KindPlanner, plannerName),
 		changed: make(chan struct{}),
 	}
+
 	first := o.changed
 	if !s.Go(o.follow) {
 		return nil, tenure.ErrClosed
 	}
+
 	select {
 	case <-first:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+
 	if err := o.Lookup("").Err; err != nil {
 		return nil, err
 	}
+
 	s.Go(o.verify)
 	return o, nil
 }
@@ -69,9 +73,11 @@ func (o *Owners) follow() {
 		From: o.listKey, To: o.plannerKey + "\x00", // Kinds are sorted: the range covers ownerships, not checkpoints.
 		Reset: o.reset, Apply: o.apply,
 	})
+
 	if ctx.Err() != nil {
 		err = tenure.ErrClosed
 	}
+
 	var wasListed bool
 	o.change(func() { wasListed, o.owners, o.err = o.owners != nil, nil, err })
 	if wasListed && ctx.Err() == nil {
@@ -81,7 +87,8 @@ func (o *Owners) follow() {
 
 func (o *Owners) reset(kvs []*mvccpb.KeyValue, _ int64) {
 	o.change(func() {
-		o.owners, o.listed = make(map[string]Owner, len(kvs)), nil
+		o.owners = make(map[string]Owner, len(kvs))
+		o.listed = nil
 		o.revisions = make(map[string]int64, len(kvs))
 		for _, kv := range kvs {
 			o.put(string(kv.Key), kv)
@@ -104,6 +111,7 @@ func (o *Owners) apply(events []*clientv3.Event, _ int64) {
 func (o *Owners) change(apply func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	apply()
 	close(o.changed)
 	o.changed = make(chan struct{})
@@ -116,22 +124,28 @@ func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
 	} else {
 		o.revisions[key] = kv.ModRevision
 	}
+
 	if key == o.listKey {
 		o.listed, _ = readPartitions(kv)
 	}
+
 	segment, isOwnership := strings.CutPrefix(key, o.ownershipPrefix)
 	if !isOwnership {
 		return
 	}
+
 	partition, err := record.UnescapeSegment(segment)
 	if err != nil {
 		return
 	}
+
 	delete(o.owners, partition)
 	if kv == nil {
 		return
 	}
-	if found, _ := record.ReadOwnership(tenure.Group{}, partition, kv); found.OwnerID != "" { // Corrupt is unowned.
+
+	// Corrupt is unowned.
+	if found, _ := record.ReadOwnership(tenure.Group{}, partition, kv); found.OwnerID != "" {
 		o.owners[partition] = Owner{found.OwnerID, found.Address, kv.ModRevision}
 	}
 }
@@ -151,10 +165,12 @@ type Lookup struct {
 func (o *Owners) Lookup(partition string) Lookup {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
+
 	l := Lookup{Owner: o.owners[partition], Changed: o.changed, Err: o.err}
 	if l.Owner.ID == "" {
 		l.HasList = len(o.listed) > 0
 		_, l.Listed = slices.BinarySearch(o.listed, partition)
 	}
+
 	return l
 }

@@ -42,9 +42,11 @@ type suspects struct {
 func (s *suspects) add(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.keys == nil {
 		s.keys = make(map[string]bool)
 	}
+
 	if len(s.keys) < maxSuspects {
 		s.keys[key] = true
 	}
@@ -54,6 +56,7 @@ func (s *suspects) take() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer clear(s.keys)
+
 	return slices.Collect(maps.Keys(s.keys))
 }
 
@@ -75,21 +78,27 @@ func (o *Owners) verify() {
 			outdated = nil
 			continue
 		}
+
 		outdated = nil
 		if keys := o.suspects.take(); len(keys) > 0 || time.Since(readAt) >= verifyIntervalAtRest {
-			outdated, readAt = o.findOutdated(ctx, append(keys, o.plannerKey)), time.Now()
+			outdated = o.findOutdated(ctx, append(keys, o.plannerKey))
+			readAt = time.Now()
 		}
 	}
 }
 
 // findOutdated returns the local revisions of the keys whose revision in etcd differs.
 func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int64 {
-	local, reads := make(map[string]int64, len(keys)), make([]txn.Cond, len(keys))
+	local := make(map[string]int64, len(keys))
+	reads := make([]txn.Cond, len(keys))
 	o.mu.RLock()
-	for i, key := range keys { // Before the read, because the watch may overtake it.
+
+	// Before the read, because the watch may overtake it.
+	for i, key := range keys {
 		local[key] = o.revisions[key]
 		reads[i].Then = []clientv3.Op{clientv3.OpGet(key, clientv3.WithKeysOnly())}
 	}
+
 	o.mu.RUnlock()
 	results := o.store.Txn.CommitAll(ctx, reads)
 	for i, key := range keys {
@@ -97,6 +106,7 @@ func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int
 			delete(local, key)
 		}
 	}
+
 	return local
 }
 
@@ -104,10 +114,12 @@ func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int
 func (o *Owners) hasAny(revisions map[string]int64) bool {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
+
 	for key, revision := range revisions {
 		if o.revisions[key] == revision {
 			return true
 		}
 	}
+
 	return false
 }

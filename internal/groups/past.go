@@ -37,9 +37,11 @@ func (r *pastTracker) add(revision int64, now time.Time) {
 	if n := len(r.seen); n == 0 || now.Sub(r.seen[n-1].at) >= QuietAfter/6 {
 		r.seen = append(r.seen, revisionSample{now, revision})
 	}
+
 	for len(r.seen) > 1 && now.Sub(r.seen[1].at) >= QuietAfter {
 		r.seen = r.seen[1:]
 	}
+
 	if now.Sub(r.seen[0].at) >= QuietAfter {
 		r.Past = Past{r.seen[0].revision, QuietAfter}
 	}
@@ -54,27 +56,33 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 	for _, snapshot := range all {
 		snapshot.Past.Age = age
 		for id, written := range snapshot.Written {
-			c, owner := snapshot.Checkpoints[id], snapshot.Ownerships[id].OwnerID
+			c := snapshot.Checkpoints[id]
+			owner := snapshot.Ownerships[id].OwnerID
 			if written > revision && owner != "" && c.OwnerID == owner {
-				latest, revision = c, written
+				latest = c
+				revision = written
 			}
 		}
 	}
+
 	key := s.Keys.Key(latest.Group, record.KindCheckpoint, latest.PartitionID)
 	for step := int64(1); step < revision; step *= 2 {
 		found, err := s.Txn.Get(ctx, key, clientv3.WithRev(revision-step))
 		if err != nil || len(found.Kvs) == 0 {
 			return
 		}
+
 		c, err := record.ReadCheckpoint(latest.Group, latest.PartitionID, found.Kvs[0])
 		if err != nil || c.OwnerID != latest.OwnerID {
 			return
 		}
+
 		revision = found.Kvs[0].ModRevision
 		if latest.LastModifiedTime.Sub(c.LastModifiedTime) >= age {
 			for _, snapshot := range all {
 				snapshot.Past.Revision = revision
 			}
+
 			return
 		}
 	}
@@ -86,7 +94,9 @@ func (m *Mirror) Recall(ctx context.Context, s *Store) {
 	s.Recall(ctx, QuietAfter, &now)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if r := m.all[m.group]; r.past.Revision == 0 {
-		r.past.Past, r.view = now.Past, nil
+		r.past.Past = now.Past
+		r.view = nil
 	}
 }

@@ -24,9 +24,11 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 	paused, err = s.putIfOwned(ctx, paused, func(o tenure.Ownership, control Control) clientv3.Op {
 		return clientv3.OpPut(s.Keys.Control(o.Group, string(Pause), o.PartitionID), string(record.Encode(control)))
 	})
+
 	if err == nil && len(paused) == 0 {
 		return tenure.ErrOwnershipLost
 	}
+
 	return err
 }
 

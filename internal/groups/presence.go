@@ -76,22 +76,27 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*P
 		return nil, err
 	}
 	defer leave()
+
 	p := &Presence{
 		store: s, group: group, key: s.Keys.Key(group, record.KindMember, member.OwnerID),
 		changing: semaphore.NewWeighted(1), member: member, ownerID: member.OwnerID, process: member.Process,
 	}
+
 	var first leaseSample
 	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
 		err := p.onTerm(ctx, p.tryJoin)
 		if err == nil {
 			return p, nil
 		}
+
 		if other, inUse := errors.AsType[*OwnerInUseError](err); inUse {
 			err = s.checkExpiry(ctx, other, &first)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		if pause.Wait(ctx) != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -104,6 +109,7 @@ func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 	if err != nil {
 		p.store.Detach(p)
 	}
+
 	p.joined = p.revision
 	return err
 }
@@ -119,16 +125,21 @@ func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *le
 			return err
 		}
 		defer release()
+
 		if p.changing.Acquire(ctx, 1) != nil {
 			return context.Cause(ctx)
 		}
+
 		defer p.changing.Release(1)
+
 		return request(ctx, term)
 	}
+
 	for {
 		if err := once(); term == nil || !errors.Is(err, tenure.ErrLeaseGone) {
 			return err
 		}
+
 		term.ReportGone()
 	}
 }
@@ -145,29 +156,36 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 		stored, err := decodeMember(found.GetValue())
 		id := clientv3.LeaseID(found.GetLease())
 		switch {
-		case err != nil || id == 0: // Missing, corrupt, or without a lease as in a mirrored or restored etcd.
+		case err != nil || id == 0:
+			// Missing, corrupt, or without a lease as in a mirrored or restored etcd.
 			p.store.logReplacing(found)
 		// Another instance on the same lease is left over from an interrupted Join or Leave of this process.
 		case stored.Instance != p.member.Instance && id != term.ID():
 			if !identity.IsDead(stored.Lock) {
 				return nil, &OwnerInUseError{stored, id}
 			}
+
 			dead = deadMember{stored, id}
 			p.member.Replaced = strconv.FormatInt(int64(id), 16)
 			value = string(record.Encode(p.member))
-		case string(found.Value) == value && id == term.ID(): // An earlier copy of the request has succeeded.
+		case string(found.Value) == value && id == term.ID():
+			// An earlier copy of the request has succeeded.
 			p.revision = found.ModRevision
 			return nil, nil
 		}
+
 		put := clientv3.OpPut(p.key, value, clientv3.WithLease(term.ID()))
 		return []clientv3.Op{put}, nil
 	})
+
 	if revision != 0 {
 		p.revision = revision
 	}
+
 	if err == nil && dead.lease != 0 {
 		p.store.revokeDead(ctx, p.group, dead)
 	}
+
 	return err
 }
 
@@ -182,11 +200,13 @@ func (p *Presence) Update(ctx context.Context, change func(*Member)) error {
 		return err
 	}
 	defer leave()
+
 	var changed sync.Once
 	return p.onTerm(ctx, func(ctx context.Context, term *lease.Term) error {
 		if p.left {
 			return nil
 		}
+
 		changed.Do(func() { change(&p.member) })
 		return p.put(ctx, term)
 	})
@@ -202,13 +222,17 @@ func (p *Presence) Leave(ctx context.Context) error {
 		return err
 	}
 	defer leave()
+
 	if p.changing.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+
 	defer p.changing.Release(1)
+
 	if p.left {
 		return nil
 	}
+
 	p.left = true
 	p.store.Detach(p)
 	last := &mvccpb.KeyValue{ModRevision: p.revision, Value: record.Encode(p.member)}
@@ -217,8 +241,10 @@ func (p *Presence) Leave(ctx context.Context) error {
 		if err != nil || stored.Instance != p.member.Instance {
 			return nil, nil //nolint:nilerr // The record is deleted, or belongs to another process.
 		}
+
 		return []clientv3.Op{clientv3.OpDelete(p.key)}, nil
 	})
+
 	return err
 }
 
@@ -228,7 +254,9 @@ func (p *Presence) IsIntact(found *mvccpb.KeyValue) bool {
 	if !p.changing.TryAcquire(1) {
 		return true
 	}
+
 	defer p.changing.Release(1)
+
 	return p.left || found.GetModRevision() == p.revision
 }
 
@@ -243,19 +271,27 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 	if p.changing.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+
 	defer p.changing.Release(1)
+
 	if p.left {
 		return nil
 	}
+
 	if errors.Is(cause, lease.ErrClusterChanged) {
-		p.revision = 0 // It is meaningless in another cluster.
+		// It is meaningless in another cluster.
+		p.revision = 0
 	}
+
 	err := p.put(ctx, term)
 	if errors.Is(err, ErrOwnerInUse) {
 		p.store.Log.Error("another process has joined with the same owner id while this one had no lease",
 			zap.Stringer("group", p.group), zap.String("owner", p.member.OwnerID), zap.Error(err))
-		return nil // Claims decide which process owns which partition.
+
+		// Claims decide which process owns which partition.
+		return nil
 	}
+
 	return err
 }
 
@@ -284,6 +320,7 @@ func (s *leaseSample) renewed(ttl int64, asked time.Time) bool {
 	if ttl == 0 {
 		atLeast = -1
 	}
+
 	return ttl >= 0 && float64(atLeast) >= float64(s.ttl+1)-passed
 }
 
@@ -293,10 +330,12 @@ func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *
 		s.Log.Info("owner id in use; waiting to see whether its process is alive",
 			zap.String("owner", other.Member.OwnerID), zap.Time("started_at", other.Member.StartedAt))
 	}
+
 	renewed, err := s.isRenewed(ctx, other.lease, first)
 	if renewed {
 		return other
 	}
+
 	return err
 }
 
@@ -306,13 +345,16 @@ func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *lease
 	answer, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return s.Client.TimeToLive(ctx, id)
 	})
+
 	if err != nil {
 		return false, err
 	}
+
 	// A new etcd leader resets all leases to their full TTL.
 	if raftTerm := answer.GetRaftTerm(); first.lease != id || first.raftTerm != raftTerm {
 		*first = leaseSample{lease: id, raftTerm: raftTerm, ttl: answer.TTL, at: time.Now()}
 		return false, nil
 	}
+
 	return first.renewed(answer.TTL, asked), nil
 }

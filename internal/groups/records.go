@@ -41,10 +41,12 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 		r.all[key] = kv
 		return
 	}
+
 	_, kind, name, _ := r.keys.Parse(key)
 	if m, err := decodeMember(r.all[key].GetValue()); kind == record.KindMember && err == nil {
 		r.gone[name] = m
 	}
+
 	delete(r.all, key)
 }
 
@@ -57,10 +59,14 @@ func (r *records) snapshot() *Snapshot {
 			r.view.set(r.keys, kv)
 		}
 	}
+
 	if r.view.Revision != r.revision {
 		later := *r.view
-		later.Revision, later.Past, later.changed = r.revision, r.past.Past, nil
+		later.Revision = r.revision
+		later.Past = r.past.Past
+		later.changed = nil
 		r.view = &later
 	}
+
 	return r.view
 }

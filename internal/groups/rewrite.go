@@ -29,9 +29,11 @@ func (e *OwnedError) Error() string {
 	for _, o := range e.Ownerships {
 		all = append(all, fmt.Sprintf("%.128q by %.128q", o.PartitionID, o.OwnerID))
 	}
+
 	if len(all) > maxListed {
 		all = append(all[:maxListed], fmt.Sprintf("and %d more", len(all)-maxListed))
 	}
+
 	return ErrOwned.Error() + ": " + strings.Join(all, ", ")
 }
 
@@ -71,57 +73,70 @@ func (s *Store) RewriteCheckpoints(
 	if options == nil {
 		options = &RewriteOptions{}
 	}
+
 	ctx, leave, err := s.Enter(ctx, s.validateRewrites(since, checkpoints, options))
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	// A transaction alerts each owner whose partitions it takes, so group the checkpoints by owner.
 	checkpoints = slices.SortedStableFunc(slices.Values(checkpoints), func(a, b tenure.Checkpoint) int {
 		return strings.Compare(since.Ownerships[a.PartitionID].OwnerID, since.Ownerships[b.PartitionID].OwnerID)
 	})
+
 	for done := 0; done < len(checkpoints); {
 		ops := options.Ops
 		if done > 0 {
 			ops = nil
 		}
+
 		n, err := s.rewriteSome(ctx, since, checkpoints[done:], ops)
 		if err != nil {
 			return fmt.Errorf("%d of %d checkpoints were rewritten: %w", done, len(checkpoints), err)
 		}
+
 		done += n
 		if options.Progress != nil {
 			options.Progress(done)
 		}
 	}
+
 	return nil
 }
 
 func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoint, options *RewriteOptions) error {
-	p, owned := new(validate.Problems), &OwnedError{}
+	p := new(validate.Problems)
+	owned := &OwnedError{}
 	seen := make(map[string]bool, len(checkpoints))
 	for i, c := range checkpoints {
 		p.Element("checkpoints", i)
 		if c.Group != since.Group {
 			p.Add("Group", c.Group.String(), since.Group.String()+", the snapshot's")
 		}
+
 		s.Keys.CheckCheckpoint(p, c)
 		if seen[c.PartitionID] {
 			p.Add("PartitionID", c.PartitionID, "each partition once")
 		}
+
 		seen[c.PartitionID] = true
+
 		// Only members stop when they lose a partition. An SDK Processor would claim it again.
 		o := since.Ownerships[c.PartitionID]
 		if _, member := since.Members[o.OwnerID]; o.OwnerID != "" && (!options.TakeAway || !member) {
 			owned.Ownerships = append(owned.Ownerships, o)
 		}
 	}
+
 	if err := p.Err(); err != nil {
 		return err
 	}
+
 	if len(owned.Ownerships) > 0 {
 		return owned
 	}
+
 	return nil
 }
 
@@ -137,6 +152,7 @@ func (s *Store) rewriteSome(
 			checkpoint: s.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
 		}
 	}
+
 	n, answer, err := s.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
 		var read []clientv3.Op
 		var taken []tenure.Ownership
@@ -147,25 +163,32 @@ func (s *Store) rewriteSome(
 			cond.Then = append(cond.Then, s.rewriteOps(since, r)...)
 			read = append(read, clientv3.OpGet(r.ownership), clientv3.OpGet(r.checkpoint))
 		}
+
 		cond.Then = append(cond.Then, s.alertOwners(taken)...)
 		return cond
 	})
+
 	if err != nil || answer.Succeeded {
 		return n, err
 	}
+
 	// An earlier copy of the request may have been applied, and its response lost. Transactions are atomic, so finding
 	// one of its records proves that. If it only deletes records, all of them must be missing.
 	deleted := answer.Repeated
 	for i, r := range all[:n] {
-		ownership, checkpoint := answer.Record(2*i), answer.Record(2*i+1)
+		ownership := answer.Record(2 * i)
+		checkpoint := answer.Record(2*i + 1)
 		if record.WriteID(checkpoint) == r.id {
 			return n, nil
 		}
+
 		deleted = deleted && r.deletes() && ownership == nil && checkpoint == nil
 	}
+
 	if deleted {
 		return n, nil
 	}
+
 	// After a retry, the outcome is unknown: an earlier copy may have been applied, and then overwritten by others.
 	return 0, txn.UnknownIf(answer.Repeated, conflictIn(answer, since, all[:n]))
 }
@@ -188,6 +211,7 @@ func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 		// which fences the owner's later writes and delayed copies of the transaction.
 		return []clientv3.Cmp{s.Fence(r.owner)}
 	}
+
 	// A record may have been deleted since, which changes nothing for an unowned partition. So do not compare for
 	// equality.
 	return []clientv3.Cmp{
@@ -203,44 +227,57 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 		ops = append(ops, clientv3.OpDelete(r.checkpoint))
 	} else {
 		r.LastModifiedTime = time.Now()
-		r.Arrivals = since.Checkpoints[r.PartitionID].Arrivals // The planner still balances by it.
+
+		// The planner still balances by it.
+		r.Arrivals = since.Checkpoints[r.PartitionID].Arrivals
 		ops = append(ops, clientv3.OpPut(r.checkpoint, string(record.EncodeCheckpoint(r.Checkpoint, r.id))))
 	}
+
 	// A part of a job starts from the new checkpoint with fresh attempts. A running part may have got its record since
 	// the snapshot.
 	if _, attempted := since.Controls.Attempted[r.PartitionID]; attempted || since.IsJob() {
 		ops = append(ops, clientv3.OpDelete(s.Keys.Control(r.Group, record.ControlAttempts, r.PartitionID)))
 	}
+
 	// The planner does not read checkpoints. A control tells it which partitions are finished.
 	finished := s.Keys.Control(r.Group, string(Finished), r.PartitionID)
 	control, was := since.Controls.Finished[r.PartitionID]
 	switch {
-	case r.Finished && (!was || control.Failed): // A part that had failed counts as done from now on.
+	case r.Finished && (!was || control.Failed):
+		// A part that had failed counts as done from now on.
 		ops = append(ops, clientv3.OpPut(finished, "{}"))
 	case !r.Finished && was:
 		ops = append(ops, clientv3.OpDelete(finished))
 	}
+
 	return ops
 }
 
 // conflictIn returns an error that describes the change since the snapshot.
 func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
 	for i, r := range rewrites {
-		ownership, checkpoint := answer.Record(2*i), answer.Record(2*i+1)
+		ownership := answer.Record(2 * i)
+		checkpoint := answer.Record(2*i + 1)
 		var change string
 		var revision int64
 		switch owned := r.owner.OwnerID != ""; {
 		case ownership.GetModRevision() > since.Revision:
-			change, revision = "was claimed", ownership.ModRevision
+			change = "was claimed"
+			revision = ownership.ModRevision
 		case owned && ownership == nil:
-			change, revision = "no longer has its owner", answer.Revision
+			change = "no longer has its owner"
+			revision = answer.Revision
 		case !owned && checkpoint.GetModRevision() > since.Revision:
-			change, revision = "has another checkpoint", checkpoint.ModRevision
+			change = "has another checkpoint"
+			revision = checkpoint.ModRevision
 		default:
 			continue
 		}
+
 		return fmt.Errorf("%w: partition %.128q %s at revision %d", tenure.ErrCheckpointConflict, r.PartitionID, change,
 			revision)
 	}
-	return tenure.ErrCheckpointConflict // The conflicting records have since been deleted.
+
+	// The conflicting records have since been deleted.
+	return tenure.ErrCheckpointConflict
 }

@@ -35,6 +35,7 @@ func (s *Store) SetControl(
 	} else if control.OwnerID != "" {
 		p.Add("OwnerID", control.OwnerID, "none for a "+string(kind))
 	}
+
 	validateReason(p, control)
 	ttl := time.Until(control.ExpiresAt)
 	if control.ExpiresAt.IsZero() {
@@ -42,30 +43,37 @@ func (s *Store) SetControl(
 	} else if ttl <= 0 {
 		p.Add("ExpiresAt", control.ExpiresAt.Format(time.RFC3339), "a time in the future, or none")
 	}
+
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	var options []clientv3.OpOption
 	if ttl > 0 {
 		granted, err := s.Txn.Grant(ctx, int64(math.Ceil(ttl.Seconds())))
 		if err != nil {
 			return err
 		}
+
 		options = append(options, clientv3.WithLease(granted))
 	}
+
 	control.SetAt = time.Now()
 	excluded := control.OwnerID
 	if kind == Exclude {
-		control.OwnerID = "" // It is in the key.
+		// It is in the key.
+		control.OwnerID = ""
 	}
+
 	value := string(record.Encode(control))
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
 		key := s.Keys.Control(group, string(kind), name)
 		if kind == Exclude {
 			key = s.Keys.Control(group, string(kind), name, excluded)
 		}
+
 		return clientv3.OpPut(key, value, options...)
 	})
 }
@@ -79,11 +87,13 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 	if kind == Exclude {
 		p.At("kind").Add("", string(kind), "another kind: Readmit removes exclusions")
 	}
+
 	ctx, leave, err := s.Enter(ctx, p.Err())
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
 		return clientv3.OpDelete(s.Keys.Control(group, string(kind), name))
 	})
@@ -112,7 +122,9 @@ func validateReason(p *validate.Problems, control Control) {
 	p.Text("SetBy", control.SetBy)
 	p.Text("Error", control.Error)
 	size := len(control.Reason) + len(control.SetBy) + len(control.Error)
-	if size > record.MaxBytes/2 { // The names need space, too.
+
+	// The names need space, too.
+	if size > record.MaxBytes/2 {
 		p.Add("Reason", strconv.Itoa(size)+" bytes with SetBy and Error", strconv.Itoa(record.MaxBytes/2)+" bytes at most")
 	}
 }
@@ -127,6 +139,7 @@ func validateControl(group tenure.Group, kind ControlKind, names []string) *vali
 	default:
 		p.At("kind").Add("", string(kind), "cordon, drain, pin, pause or exclude")
 	}
+
 	p.Names("names", field, names)
 	return p
 }
@@ -142,6 +155,7 @@ func (s *Store) changeControls(
 	if err != nil {
 		return err
 	}
+
 	return s.changeControlsSince(ctx, key, latest.GetModRevision(), names, op)
 }
 
@@ -149,7 +163,8 @@ func (s *Store) changeControls(
 func (s *Store) changeControlsSince(
 	ctx context.Context, key string, revision int64, names []string, op func(name string) clientv3.Op,
 ) error {
-	names = slices.Compact(slices.Sorted(slices.Values(names))) // A transaction must not put a key twice.
+	// A transaction must not put a key twice.
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	for pause := txn.NewBackoff(); len(names) > 0; {
 		id := s.NewID()
 		n, answer, err := s.Txn.CommitSome(ctx, len(names), func(n int) txn.Cond {
@@ -158,28 +173,38 @@ func (s *Store) changeControlsSince(
 				Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(change{id})))},
 				Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key)} },
 			}
+
 			for _, name := range names[:n] {
 				cond.Then = append(cond.Then, op(name))
 			}
+
 			return cond
 		})
+
 		if err != nil {
 			return err
 		}
+
 		if answer.Succeeded {
-			revision, names = answer.Revision, names[n:]
+			revision = answer.Revision
+			names = names[n:]
 			continue
 		}
+
 		found := answer.Record(0)
 		revision = found.GetModRevision()
 		if latest, _ := record.Decode[change](found.GetValue()); latest.ID == id {
-			names = names[n:] // An earlier copy of the request has succeeded.
+			// An earlier copy of the request has succeeded.
+			names = names[n:]
 			continue
 		}
-		if pause.Wait(ctx) != nil { // Another client has changed controls.
+
+		// Another client has changed controls.
+		if pause.Wait(ctx) != nil {
 			return context.Cause(ctx)
 		}
 	}
+
 	return nil
 }
 

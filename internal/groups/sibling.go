@@ -30,16 +30,19 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 		return err
 	}
 	defer leave()
+
 	samples := make(map[clientv3.LeaseID]*leaseSample)
 	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
 		siblings, err := p.siblings(ctx, defaultPrefix)
 		if err != nil || len(siblings) == 0 {
 			return err
 		}
+
 		for lease, ownerID := range siblings {
 			if samples[lease] == nil {
 				samples[lease] = new(leaseSample)
 			}
+
 			switch renewed, err := p.store.isRenewed(ctx, lease, samples[lease]); {
 			case err != nil:
 				return err
@@ -49,6 +52,7 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 					ErrAlreadyMember, ownerID)
 			}
 		}
+
 		if pause.Wait(ctx) != nil {
 			return context.Cause(ctx)
 		}
@@ -57,14 +61,17 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 
 // siblings returns the owner ids of the records that CheckSiblings looks for, by lease.
 func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clientv3.LeaseID]string, error) {
-	among := defaultPrefix // A member with an explicit id need not read the records of the whole group.
+	// A member with an explicit id need not read the records of the whole group.
+	among := defaultPrefix
 	if strings.HasPrefix(p.ownerID, defaultPrefix) {
 		among = ""
 	}
+
 	found, err := p.store.Txn.Get(ctx, p.store.Keys.Key(p.group, record.KindMember, among), clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
+
 	isEarlier := func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < p.joined && string(kv.Key) != p.key }
 	siblings := make(map[clientv3.LeaseID]string)
 	for _, kv := range found.Kvs {
@@ -73,5 +80,6 @@ func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clie
 			siblings[clientv3.LeaseID(kv.Lease)] = m.OwnerID
 		}
 	}
+
 	return siblings, nil
 }

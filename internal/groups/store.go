@@ -33,6 +33,7 @@ func Open(client *clientv3.Client, prefix string, log *zap.Logger) (*Store, erro
 	if err != nil {
 		return nil, err
 	}
+
 	return New(session.New(client, nil, keys, loglimit.New(log))), nil
 }
 

@@ -21,10 +21,12 @@ type Timeline struct {
 func (t *Timeline) observe(revision int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	now := time.Now()
 	if n := len(t.seen); n == 0 || revision > t.seen[n-1].revision {
 		t.seen = append(t.seen, revisionSample{now, revision})
 	}
+
 	for len(t.seen) > 1 && now.Sub(t.seen[1].at) >= timelineLength {
 		t.seen = t.seen[1:]
 	}
@@ -33,6 +35,7 @@ func (t *Timeline) observe(revision int64) {
 func (t *Timeline) reset() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.seen = nil
 }
 
@@ -41,11 +44,14 @@ func (t *Timeline) reset() {
 func (t *Timeline) Age(revision int64) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	i, _ := slices.BinarySearchFunc(t.seen, revision, func(m revisionSample, r int64) int {
 		return cmp.Compare(m.revision, r)
 	})
+
 	if i == len(t.seen) {
 		return 0
 	}
+
 	return time.Since(t.seen[i].at)
 }

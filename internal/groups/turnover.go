@@ -34,8 +34,10 @@ func (p *Planner) Turnover(ctx context.Context) (Turnover, error) {
 	if err != nil {
 		return Turnover{}, err
 	}
+
 	if t, err := decodeTurnover(found.GetValue()); err == nil && max(t.Established, t.Replaced) < found.ModRevision {
 		return t, nil
 	}
+
 	return Turnover{}, nil
 }

@@ -58,6 +58,7 @@ func NewClient(
 	if err != nil {
 		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
 	}
+
 	return newClient(client, to, eventHub, consumerGroup), nil
 }
 
@@ -73,21 +74,26 @@ func NewClientFromConnectionString(
 	switch {
 	case trim.HasQuotes(connectionString):
 		return nil, errors.New("the connection string is in quotation marks: remove them")
-	case err != nil: // The SDK's error may contain the key.
+	case err != nil:
+		// The SDK's error may contain the key.
 		return nil, errors.New("the connection string is not valid: it must have the parts Endpoint=sb://..., " +
 			"SharedAccessKeyName=... and SharedAccessKey=..., with semicolons between them")
 	}
+
 	to := newTransport(options, parsed.FullyQualifiedNamespace, parsed.Emulator, wantsWebSockets(connectionString))
 	client, err := azeventhubs.NewConsumerClientFromConnectionString(
 		connectionString, eventHub, consumerGroup, &to.options)
 	if err != nil {
 		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
 	}
+
 	if parsed.EntityPath != nil {
 		eventHub = *parsed.EntityPath
 	}
+
 	c := newClient(client, to, eventHub, consumerGroup)
-	c.secret, c.credentials = connectionString, "the connection string"
+	c.secret = connectionString
+	c.credentials = "the connection string"
 	return c, nil
 }
 
@@ -101,11 +107,14 @@ func NewClientFromFile(
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := NewClientFromConnectionString(text, eventHub, consumerGroup, options)
 	if err != nil {
 		return nil, err
 	}
-	c.file, c.credentials = name, "the connection string in "+name
+
+	c.file = name
+	c.credentials = "the connection string in " + name
 	return c, nil
 }
 
@@ -113,10 +122,13 @@ func readSecret(name string) (string, error) {
 	text, err := os.ReadFile(name) //nolint:gosec // The program chooses the file.
 	if err != nil {
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			err = failed.Err // The name may be the connection string itself, by mistake.
+			// The name may be the connection string itself, by mistake.
+			err = failed.Err
 		}
+
 		return "", fmt.Errorf("read the file with the connection string: %w", err)
 	}
+
 	return trim.Space(string(text)), nil
 }
 
@@ -127,6 +139,7 @@ func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, cons
 		credentials:  "the Azure identity",
 		AuthFailures: new(authfail.Log),
 	}
+
 	c.current.Store(client)
 	return c
 }
@@ -160,9 +173,11 @@ func (c *Client) GetEventHubProperties(
 		properties, err = client.GetEventHubProperties(ctx, options)
 		return err //nolint:wrapcheck // Same errors as the SDK.
 	})
+
 	if err == nil {
 		c.cache.generation.Store(GenerationOf(properties))
 	}
+
 	return properties, err
 }
 
@@ -174,6 +189,7 @@ func (c *Client) GetPartitionProperties(
 		properties, err = client.GetPartitionProperties(ctx, partition, options)
 		return err //nolint:wrapcheck // Same errors as the SDK.
 	})
+
 	return properties, err
 }
 
@@ -181,5 +197,6 @@ func (c *Client) GetPartitionProperties(
 func (c *Client) Close(ctx context.Context) error {
 	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
+
 	return c.SDK().Close(ctx) //nolint:wrapcheck // Same errors as the SDK.
 }

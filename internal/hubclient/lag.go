@@ -22,14 +22,17 @@ func (c *Client) Lag(
 	if err != nil || properties.IsEmpty {
 		return 0, err
 	}
+
 	generation := ""
 	if after.HasSequenceNumber() {
 		hub, err := c.HubProperties(ctx, time.Now().Add(-lagHubAge))
 		if err != nil {
 			return 0, err
 		}
+
 		generation = GenerationOf(hub)
 	}
+
 	return LagAfter(properties, generation, after, processed), nil
 }
 
@@ -44,10 +47,13 @@ func LagAfter(
 	if partition.IsEmpty {
 		return 0
 	}
-	before, last := partition.BeginningSequenceNumber-1, partition.LastEnqueuedSequenceNumber
+
+	before := partition.BeginningSequenceNumber - 1
+	last := partition.LastEnqueuedSequenceNumber
 	if !after.HasSequenceNumber() || IsOfEarlierHub(partition, generation, after) {
 		return max(0, last-before)
 	}
+
 	before = max(before, after.SequenceNumber())
 	return max(0, last-before-seqset.Count(processed, before, last))
 }
@@ -58,5 +64,6 @@ func IsOfEarlierHub(partition azeventhubs.PartitionProperties, generation string
 	if at.Generation() != "" {
 		return at.Generation() != generation
 	}
+
 	return at.SequenceNumber() > partition.LastEnqueuedSequenceNumber
 }

@@ -26,16 +26,21 @@ func (c *Client) HubProperties(ctx context.Context, since time.Time) (azeventhub
 	if c.cache.querying.Acquire(ctx, 1) != nil {
 		return azeventhubs.EventHubProperties{}, context.Cause(ctx)
 	}
+
 	defer c.cache.querying.Release(1)
+
 	if c.cache.queried.After(since) {
 		return c.cache.properties, nil
 	}
+
 	queried := time.Now()
 	properties, err := c.GetEventHubProperties(ctx, nil)
 	if err != nil {
 		return properties, fmt.Errorf("get the properties of event hub %s: %w", c.group.Stream, err)
 	}
-	c.cache.queried, c.cache.properties = queried, properties
+
+	c.cache.queried = queried
+	c.cache.properties = properties
 	return properties, nil
 }
 
@@ -53,11 +58,13 @@ func (c *Client) PartitionProperties(
 	if last, found := known.(cachedPartition); found && last.queried.After(since) {
 		return last.properties, nil
 	}
+
 	queried := time.Now()
 	properties, err := c.GetPartitionProperties(ctx, id, nil)
 	if err != nil {
 		return properties, fmt.Errorf("get the properties of partition %s: %w", id, err)
 	}
+
 	c.cache.partitions.Store(id, cachedPartition{queried, properties})
 	return properties, nil
 }
@@ -68,6 +75,7 @@ func GenerationOf(properties azeventhubs.EventHubProperties) string {
 	if properties.CreatedOn.IsZero() {
 		return ""
 	}
+
 	return properties.CreatedOn.UTC().Format(time.RFC3339Nano)
 }
 

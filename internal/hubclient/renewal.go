@@ -41,6 +41,7 @@ func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerCl
 			c.AuthFailures.Accepted(what)
 			return nil
 		}
+
 		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
 			return err
 		}
@@ -53,17 +54,24 @@ func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerCl
 func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
+
 	if c.SDK() == used {
 		if !isUnauthorized(err) {
 			return err
 		}
+
 		if fileErr := c.reloadClient(); fileErr != nil {
 			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
-			c.AuthFailures.Refused(what, remedy) // Health checks are public, so they do not quote Event Hubs.
+
+			// Health checks are public, so they do not quote Event Hubs.
+			c.AuthFailures.Refused(what, remedy)
 			return fmt.Errorf("%w: %w", remedy, err)
 		}
-		_ = used.Close(context.WithoutCancel(ctx)) // Other users of the client continue with the new one.
+
+		// Other users of the client continue with the new one.
+		_ = used.Close(context.WithoutCancel(ctx))
 	}
+
 	c.AuthFailures.Accepted(what)
 	return ErrRenewed
 }
@@ -74,6 +82,7 @@ func (c *Client) reloadClient() error {
 	if c.file == "" {
 		return errors.New("it needs the Listen right, or, for an identity, the role Azure Event Hubs Data Receiver")
 	}
+
 	text, err := readSecret(c.file)
 	switch {
 	case err != nil:
@@ -81,24 +90,30 @@ func (c *Client) reloadClient() error {
 	case text == c.secret:
 		return errors.New("write a connection string with the Listen right to the file")
 	}
+
 	parsed, err := azeventhubs.ParseConnectionString(text)
 	if err != nil {
-		return errors.New("the file has no valid connection string") // The SDK's error may contain a key.
+		// The SDK's error may contain a key.
+		return errors.New("the file has no valid connection string")
 	}
+
 	hub := ""
 	if parsed.EntityPath == nil {
 		hub = c.group.Stream
 	}
+
 	if !strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.namespace) ||
 		hub == "" && !strings.EqualFold(*parsed.EntityPath, c.group.Stream) {
 		return errors.New("the file now has the connection string of another event hub: restart the process to use it")
 	}
+
 	options := c.transport.options
 	options.InstanceID = c.InstanceID()
 	client, err := azeventhubs.NewConsumerClientFromConnectionString(text, hub, c.group.Name, &options)
 	if err != nil {
 		return errors.New("the connection string in the file cannot be used")
 	}
+
 	c.secret = text
 	c.current.Store(client)
 	return nil

@@ -47,14 +47,19 @@ func newTransport(
 	if options != nil {
 		t.options = *options
 	}
+
 	if t.options.RetryOptions == (azeventhubs.RetryOptions{}) {
 		t.options.RetryOptions = azeventhubs.RetryOptions{RetryDelay: retryDelay, MaxRetryDelay: maxRetryDelay}
 	}
+
 	t.options.InstanceID = cmp.Or(t.options.InstanceID, identity.NewOwnerID())
-	open, port := t.dialTLS, portTLS
+	open := t.dialTLS
+	port := portTLS
 	if emulator {
-		open, port = t.dialPlain, portPlain
+		open = t.dialPlain
+		port = portPlain
 	}
+
 	switch own := t.options.NewWebSocketConn; {
 	case own != nil:
 		open = own
@@ -63,14 +68,17 @@ func newTransport(
 	default:
 		t.address = withPort(cmp.Or(t.options.CustomEndpoint, namespace), port)
 	}
+
 	t.options.NewWebSocketConn = func(ctx context.Context, to azeventhubs.WebSocketConnParams) (net.Conn, error) {
 		conn, err := open(ctx, to)
 		if err != nil {
 			return nil, err
 		}
+
 		t.dialed.Store(new(time.Now()))
 		return amqpcompat.Wrap(conn), nil
 	}
+
 	return t
 }
 
@@ -83,9 +91,11 @@ func (t *transport) dialTLS(ctx context.Context, _ azeventhubs.WebSocketConnPara
 	if t.options.TLSConfig != nil {
 		config = t.options.TLSConfig.Clone()
 	}
+
 	if config.ServerName == "" && !config.InsecureSkipVerify {
 		config.ServerName, _, _ = net.SplitHostPort(withPort(t.namespace, portTLS))
 	}
+
 	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", t.address) //nolint:wrapcheck // As above.
 }
 
@@ -94,5 +104,6 @@ func withPort(host, port string) string {
 	if _, _, err := net.SplitHostPort(host); err == nil {
 		return host
 	}
+
 	return net.JoinHostPort(strings.Trim(host, "[]"), port)
 }

@@ -24,6 +24,7 @@ func wantsWebSockets(connectionString string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -41,6 +42,7 @@ func webSockets(config *tls.Config, emulator bool) dial {
 		if emulator {
 			address = strings.Replace(address, "wss://", "ws://", 1)
 		}
+
 		return dialWebSocket(ctx, address, http.ProxyFromEnvironment, config)
 	}
 }
@@ -53,12 +55,14 @@ func dialWebSocket(
 	if response != nil && response.Body != nil {
 		defer response.Body.Close() //nolint:errcheck // The body was only read.
 	}
+
 	switch {
 	case err != nil && response != nil:
 		return nil, fmt.Errorf("open a WebSocket to %s: %s: %w", address, response.Status, err)
 	case err != nil:
 		return nil, fmt.Errorf("open a WebSocket to %s: %w", address, err)
 	}
+
 	return &webSocket{conn, websocket.JoinMessages(conn, "")}, nil
 }
 
@@ -74,6 +78,7 @@ func (s *webSocket) Read(to []byte) (int, error) {
 	if closed := (*websocket.CloseError)(nil); errors.As(err, &closed) {
 		return n, io.EOF
 	}
+
 	return n, err //nolint:wrapcheck // Returned as a net.Conn would.
 }
 
@@ -81,6 +86,7 @@ func (s *webSocket) Write(from []byte) (int, error) {
 	if err := s.WriteMessage(websocket.BinaryMessage, from); err != nil {
 		return 0, err //nolint:wrapcheck // As above.
 	}
+
 	return len(from), nil
 }
 

@@ -27,6 +27,7 @@ func (l *Lock) Name() string {
 	if l == nil {
 		return ""
 	}
+
 	return l.name
 }
 
@@ -35,6 +36,7 @@ func (l *Lock) File() *os.File {
 	if l == nil {
 		return nil
 	}
+
 	return l.file
 }
 
@@ -42,7 +44,9 @@ func (l *Lock) File() *os.File {
 func (l *Lock) Release() {
 	if file := l.File(); file != nil {
 		ForgetLock(l.name)
-		_ = file.Close() // Nothing was written.
+
+		// Nothing was written.
+		_ = file.Close()
 	}
 }
 
@@ -53,5 +57,6 @@ func AcquireLock() (*Lock, error) {
 	if err != nil {
 		return new(Lock), err
 	}
+
 	return lock, nil
 }

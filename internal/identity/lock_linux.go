@@ -41,22 +41,27 @@ const (
 
 func acquire() (*Lock, error) {
 	var system unix.Statfs_t
+
 	// On a folder that a virtual machine shares with its host, locks are not visible across the boundary.
 	if unix.Statfs(folder, &system) != nil || system.Type != unix.TMPFS_MAGIC {
 		return nil, fmt.Errorf("liveness: %s is not in memory: %w", folder, errors.ErrUnsupported)
 	}
+
 	if mathrand.IntN(startsForEachCleanup) == 0 {
 		deleteStale(filesForEachCleanup)
 	}
+
 	nonce := rand.Text()
 	file, err := os.OpenFile(path(nonce), os.O_CREATE|os.O_EXCL|os.O_RDONLY, made)
 	if err != nil {
 		return nil, fmt.Errorf("liveness: %w", err)
 	}
+
 	name, err := lockAndName(file, nonce)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("liveness: %w", err), os.Remove(path(nonce)), file.Close())
 	}
+
 	return &Lock{file, name}, nil
 }
 
@@ -66,18 +71,22 @@ func lockAndName(file *os.File, nonce string) (string, error) {
 	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return "", fmt.Errorf("lock a file: %w", err)
 	}
+
 	info, err := file.Stat()
 	if err != nil {
 		return "", fmt.Errorf("identify a file: %w", err)
 	}
+
 	boot, err := os.ReadFile(bootID)
 	if err != nil {
 		return "", fmt.Errorf("identify the machine: %w", err)
 	}
+
 	name := nameOf(nonce, boot, info)
 	if err := os.Rename(path(nonce), path(name)); err != nil {
 		return "", fmt.Errorf("name a file: %w", err)
 	}
+
 	return name, nil
 }
 
@@ -97,16 +106,19 @@ func find(name string) os.FileInfo {
 	if strings.ContainsRune(name, '/') {
 		return nil
 	}
+
 	info, err := os.Lstat(path(name))
 	if err != nil {
 		return nil
 	}
+
 	nonce, _, _ := strings.Cut(name, "-")
 	boot, err := os.ReadFile(bootID)
 	stat, _ := info.Sys().(*syscall.Stat_t)
 	if err != nil || int(stat.Uid) != os.Geteuid() || nameOf(nonce, boot, info) != name {
 		return nil
 	}
+
 	return info
 }
 
@@ -116,14 +128,18 @@ func open(name string) *os.File {
 	if found == nil {
 		return nil
 	}
+
 	file, err := os.OpenFile(path(name), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil
 	}
+
 	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, found) {
-		_ = file.Close() // Nothing was written.
+		// Nothing was written.
+		_ = file.Close()
 		return nil
 	}
+
 	return file
 }
 
@@ -134,7 +150,9 @@ func IsDead(name string) bool {
 	if file == nil {
 		return false
 	}
+
 	defer file.Close() //nolint:errcheck // Nothing was written.
+
 	// The lock is shared, because others may be checking concurrently. If the file is gone by then, a live process has
 	// released it.
 	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
@@ -144,7 +162,8 @@ func IsDead(name string) bool {
 // alone.
 func ForgetLock(name string) {
 	if find(name) != nil {
-		_ = os.Remove(path(name)) // Another process may have deleted it.
+		// Another process may have deleted it.
+		_ = os.Remove(path(name))
 	}
 }
 
@@ -156,12 +175,15 @@ func deleteStale(n int) {
 	if err != nil {
 		return
 	}
-	names, _ := files.Readdirnames(-1) // On error, it returns the names read so far.
+
+	// On error, it returns the names read so far.
+	names, _ := files.Readdirnames(-1)
 	_ = files.Close()
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 	if len(names) == 0 {
 		return
 	}
+
 	first := mathrand.IntN(len(names))
 	for i := range min(n, len(names)) {
 		deleteIfStale(strings.TrimPrefix(names[(first+i)%len(names)], prefix))
@@ -185,7 +207,9 @@ func markDead(name string) {
 	if file == nil {
 		return
 	}
+
 	defer file.Close() //nolint:errcheck // Nothing was written.
+
 	if unix.Futimes(int(file.Fd()), nil) == nil {
 		_ = file.Chmod(foundDead)
 	}

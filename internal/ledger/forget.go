@@ -28,5 +28,6 @@ func DecodeForget(text string) (f Forget, ok bool) {
 	if _, err := fmt.Sscanf(text, forgetFormat, &f.After, &f.ID, &f.Truncated); err != nil || f.After < -1 {
 		return Forget{}, false
 	}
+
 	return f, true
 }

@@ -56,36 +56,48 @@ func (m Mark) Encode() string {
 		for _, n := range numbers {
 			text = append(strconv.AppendInt(text, n, 10), ',')
 		}
+
 		if len(numbers) > 0 {
 			fields = append(fields, string(text[:len(text)-1]))
 		}
 	}
+
 	if m.Name != "" {
 		fields = append(fields, "name="+url.QueryEscape(m.Name))
 	}
+
 	if m.Generation != "" {
 		fields = append(fields, "stream="+url.QueryEscape(m.Generation))
 	}
-	applied, last := make([]int64, 0, 3*len(m.Applied)), int64(-1)
+
+	applied := make([]int64, 0, 3*len(m.Applied))
+	last := int64(-1)
 	for _, s := range m.Applied {
-		applied, last = append(applied, s.From-last-1, s.To-s.From+1, s.Holes), s.To
+		applied = append(applied, s.From-last-1, s.To-s.From+1, s.Holes)
+		last = s.To
 	}
+
 	add("applied", applied...)
 	if m.LastEvent != m.At {
 		add("gap", m.LastEvent, m.At)
 	}
+
 	if !m.Rewound.IsZero() {
 		add("rewound", m.Rewound.Unix())
 	}
+
 	if !m.Missing.IsZero() {
 		add("missing", m.Missing.Unix())
 	}
+
 	if m.Reset {
 		add("reset", 1)
 	}
+
 	for _, former := range m.Former {
 		fields = append(fields, "|", former.Encode())
 	}
+
 	return strings.Join(fields, " ")
 }
 
@@ -95,11 +107,14 @@ func Decode(text string) (Mark, bool) {
 	m, ok := decodeOne(texts[0])
 	for _, text := range texts[1:] {
 		former, isValid := decodeOne(text)
-		m.Former, ok = append(m.Former, former), ok && isValid
+		m.Former = append(m.Former, former)
+		ok = ok && isValid
 	}
+
 	if !ok {
 		return Mark{}, false
 	}
+
 	return m, true
 }
 
@@ -109,39 +124,53 @@ func decodeOne(text string) (m Mark, ok bool) {
 		name, value, _ := strings.Cut(field, "=")
 		fields[name] = value
 	}
+
 	_, ok = fields["record"]
 	unescaped := func(name string) string {
 		value, err := url.QueryUnescape(fields[name])
 		ok = ok && err == nil
 		return value
 	}
+
 	tuples := func(name string, size int) [][]int64 {
 		var numbers []int64
 		for field := range strings.FieldsFuncSeq(fields[name], func(r rune) bool { return r == ',' }) {
 			n, err := strconv.ParseInt(field, 10, 64)
-			numbers, ok = append(numbers, n), ok && err == nil
+			numbers = append(numbers, n)
+			ok = ok && err == nil
 		}
+
 		if ok = ok && len(numbers)%size == 0; !ok {
 			return nil
 		}
+
 		return slices.Collect(slices.Chunk(numbers, size))
 	}
+
 	m.Record, m.Name, m.Generation = unescaped("record"), unescaped("name"), unescaped("stream")
 	last := int64(-1)
 	for _, n := range tuples("applied", 3) {
 		s := Segment{seqset.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
-		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1] // An overflow fails too.
-		m.Applied, last = append(m.Applied, s), s.To
+
+		// An overflow fails too.
+		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1]
+		m.Applied = append(m.Applied, s)
+		last = s.To
 	}
+
 	for _, n := range tuples("gap", 2) {
-		m.LastEvent, m.At = n[0], n[1]
+		m.LastEvent = n[0]
+		m.At = n[1]
 	}
+
 	for _, n := range tuples("rewound", 1) {
 		m.Rewound = time.Unix(n[0], 0)
 	}
+
 	for _, n := range tuples("missing", 1) {
 		m.Missing = time.Unix(n[0], 0)
 	}
+
 	m.Reset = fields["reset"] == "1"
 	return m, ok
 }
@@ -158,10 +187,12 @@ func (m Mark) Expect(record, name string) (expected, former []Mark) {
 	if name != m.Name {
 		return nil, nil
 	}
+
 	all := append([]Mark{{Record: m.Record, Generation: m.Generation, Applied: m.Applied}}, m.Former...)
 	if i := slices.IndexFunc(all, func(m Mark) bool { return m.Record == record }); i >= 0 {
 		return all[:i+1], all[i+1:]
 	}
+
 	all = slices.DeleteFunc(all, func(m Mark) bool { return len(m.Applied) == 0 })
 	return nil, all[:min(len(all), MaxFormer)]
 }
@@ -181,6 +212,7 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 			after = append(after, i)
 		}
 	}
+
 	width := func(i int) int64 { return applied[i].From - applied[i-1].To - 1 }
 	isCounted := make([]bool, len(applied))
 	for _, holes := range [][]int{before, after} {
@@ -189,6 +221,7 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 			isCounted[i] = true
 		}
 	}
+
 	var segments []Segment
 	for i, r := range applied {
 		if isCounted[i] {
@@ -198,6 +231,7 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 			segments = append(segments, Segment{Run: r})
 		}
 	}
+
 	return segments
 }
 
@@ -211,11 +245,14 @@ func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
 		if deficit <= 0 {
 			continue
 		}
+
 		if rest := seqset.Subtract(absent, skipped); seqset.Count(rest, s.From-1, s.To) >= deficit {
 			absent = rest
 		}
+
 		lost = append(lost, absent...)
 	}
+
 	return lost
 }
 

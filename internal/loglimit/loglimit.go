@@ -32,16 +32,19 @@ func New(log *zap.Logger) *zap.Logger {
 	if log == nil {
 		log = toStandardError()
 	}
+
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
 		if _, limited := to.(*core); limited {
 			return to
 		}
+
 		c := &core{Core: to, limits: &limits{messages: make(map[message]*state)}}
 		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
 			}, []zapcore.Field{notLogged(dropped)})
 		})
+
 		return c
 	}))
 }
@@ -59,6 +62,7 @@ func Off(log *zap.Logger) *zap.Logger {
 		if limited, is := to.(*core); is {
 			return &core{Core: limited.Core, calls: limited.calls}
 		}
+
 		return to
 	}))
 }
@@ -82,9 +86,11 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 	if !c.Enabled(entry.Level) {
 		return to
 	}
+
 	if entry.Level < zapcore.WarnLevel || c.limits == nil {
 		return to.AddCore(entry, c)
 	}
+
 	write, omitted := c.limits.next(message{entry.LoggerName, entry.Message}, entry.Time)
 	switch {
 	case !write:
@@ -92,16 +98,19 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 	case omitted > 0:
 		return to.AddCore(entry, c.With([]zapcore.Field{notLogged(omitted)}))
 	}
+
 	return to.AddCore(entry, c)
 }
 
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	c.calls.Do(func() {
-		if line := c.Core.Check(entry, nil); line != nil { // A tee's cores can have different levels.
+		// A tee's cores can have different levels.
+		if line := c.Core.Check(entry, nil); line != nil {
 			line.Write(fields...)
 		}
 	})
+
 	return nil
 }
 
@@ -124,18 +133,22 @@ type state struct {
 func (l *limits) next(m message, now time.Time) (write bool, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	s := l.messages[m]
 	if s == nil {
 		s = new(state)
 		l.messages[m] = s
 	}
+
 	if s.full.Before(now) {
 		s.full = now
 	}
+
 	if s.full.Sub(now) > (burst-1)*interval {
 		s.omitted++
 		return false, 0
 	}
+
 	s.full = s.full.Add(interval)
 	omitted, s.omitted = s.omitted, 0
 	return true, omitted

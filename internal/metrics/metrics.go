@@ -27,6 +27,7 @@ func Counters(name, help, label string, values ...string) *prometheus.CounterVec
 	for _, value := range values {
 		counters.WithLabelValues(value)
 	}
+
 	return counters
 }
 

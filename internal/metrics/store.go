@@ -40,6 +40,7 @@ func (m Store) With(owned func() float64) Set {
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tenure_partitions_owned", Help: "Partitions that this process owns.",
 	}, owned)
+
 	return Set{gauge, m.Claims, m.Checkpoints, m.Folded, m.Latency, m.Batch}
 }
 
@@ -83,6 +84,7 @@ func (m Lease) With(remaining func() float64) Set {
 		Name: "tenure_lease_trust_remaining_seconds",
 		Help: "How long the lease can be trusted without another renewal. 0 means that no partition is handled.",
 	}, remaining)
+
 	return Set{gauge, m.Granted, m.Lost, m.Renewals, m.Failures}
 }
 

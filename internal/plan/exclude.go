@@ -33,6 +33,7 @@ func (a *assignment) byOpenPartition(pairs [][2]int32) map[int][]int32 {
 			members[p] = append(members[p], m)
 		}
 	}
+
 	return members
 }
 
@@ -48,6 +49,7 @@ func (a *assignment) isExcluded(p int, m int32) bool {
 			others--
 		}
 	}
+
 	return others > 0 && slices.Contains(a.excluded[p], m)
 }
 
@@ -58,15 +60,20 @@ func (a *assignment) bindRestricted() {
 	left := slices.DeleteFunc(slices.Collect(maps.Keys(a.excluded)), func(p int) bool {
 		return a.to[p] != restricted // pinned
 	})
+
 	slices.SortFunc(left, func(p, q int) int {
 		return cmp.Or(cmp.Compare(len(a.excluded[q]), len(a.excluded[p])), cmp.Compare(p, q))
 	})
+
 	for i, p := range left {
 		to := a.from[p]
 		stays := to != None && a.seats[to].bound < a.seats[to].capacity
-		if stays && slices.Contains(a.excluded[p], to) { // Only this partition can use a cordoned member's seat.
+
+		// Only this partition can use a cordoned member's seat.
+		if stays && slices.Contains(a.excluded[p], to) {
 			stays = !a.seats[to].takes() && a.room() < a.open+len(left)-i
 		}
+
 		if !stays {
 			to = a.lowestWithRoom(a.excluded[p])
 		}
@@ -88,6 +95,7 @@ func (a *assignment) anyNotBarred(p int) int32 {
 	if from := a.from[p]; from != None && a.seats[from].bound < a.seats[from].capacity {
 		return from
 	}
+
 	return a.lowestWithRoom(a.barred[p])
 }
 
@@ -104,5 +112,6 @@ func (a *assignment) room() int {
 			room += s.capacity - s.bound
 		}
 	}
+
 	return room
 }

@@ -12,15 +12,19 @@ func assignWithFailing(in Input) []int32 {
 		case to != open && to != restricted:
 		case !in.fails(p):
 			a.bind(p, healthy[p])
-		case to == open: // It must not be distributed.
+		case to == open:
+			// It must not be distributed.
 			a.count(p, -1)
 			a.to[p], a.excluded[p] = restricted, nil
 		}
 	}
+
 	a.bindPins()
 	a.retain(func(p int) bool { return a.to[p] == restricted && !slices.Contains(a.excluded[p], a.from[p]) })
 	a.bindRestricted()
-	a.retain(func(p int) bool { return a.to[p] == open }) // All members with capacity are excluded from these.
+
+	// All members with capacity are excluded from these.
+	a.retain(func(p int) bool { return a.to[p] == open })
 	a.share()
 	a.fill()
 	return a.to
@@ -41,19 +45,23 @@ func (a *assignment) retain(stays func(p int) bool) {
 // stay where they are if the failing ones could fill all gaps. Otherwise they are balanced without the failing ones.
 func assignHealthy(in Input) []int32 {
 	without := in
-	without.Owner, without.Paused = make([]int32, len(in.Partitions)), make([]bool, len(in.Partitions))
+	without.Owner = make([]int32, len(in.Partitions))
+	without.Paused = make([]bool, len(in.Partitions))
 	copy(without.Paused, in.Paused)
 	for p := range in.Partitions {
 		if without.Owner[p] = in.indexOf(in.Owner, p); in.fails(p) {
 			without.Owner[p] = None
 		}
 	}
+
 	without.Excluded = slices.DeleteFunc(slices.Clone(in.Excluded), func(pair [2]int32) bool {
 		return in.fails(int(pair[0]))
 	})
+
 	without.Barred = slices.DeleteFunc(slices.Clone(in.Barred), func(pair [2]int32) bool {
 		return in.fails(int(pair[0]))
 	})
+
 	filled := assignAll(without)
 	changes := slices.ContainsFunc(in.Members, func(m Member) bool { return m.New && m.takes() })
 	for p, to := range filled {
@@ -63,9 +71,11 @@ func assignHealthy(in Input) []int32 {
 			changes = true
 		}
 	}
+
 	if !changes {
 		return filled
 	}
+
 	return assignAll(without)
 }
 
@@ -76,6 +86,7 @@ func placeLeftovers(in Input, to []int32) []int32 {
 	for i := range in.Members {
 		in.Members[i].Failing = false
 	}
+
 	in.Owner = to
 
 	// Count the plan so far. Nothing is open, so a member holds exactly what is bound to it.
@@ -96,6 +107,7 @@ func placeLeftovers(in Input, to []int32) []int32 {
 		if next == None && from == None {
 			next = a.lowestWithRoom(a.barred[p])
 		}
+
 		if next == None {
 			continue
 		}
@@ -104,9 +116,11 @@ func placeLeftovers(in Input, to []int32) []int32 {
 			a.seats[from].bound--
 			a.seats[from].held--
 		}
+
 		a.bind(p, next)
 		to[p] = next
 	}
+
 	return to
 }
 

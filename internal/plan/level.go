@@ -38,6 +38,7 @@ func (a *assignment) level() {
 	l := leveler{
 		assignment: a, loads: make([]int64, len(a.to)), sums: make([]int64, len(a.seats)), own: make([][]int32, len(a.seats)),
 	}
+
 	byLoad := make([]int32, len(a.to))
 	for p := range a.to {
 		byLoad[p], l.loads[p] = int32(p), averageLoad
@@ -45,6 +46,7 @@ func (a *assignment) level() {
 			l.loads[p] = min(a.Load[p], maxLoad)
 		}
 	}
+
 	slices.SortFunc(byLoad, l.busier)
 	var free []int32
 	for _, p := range byLoad {
@@ -57,11 +59,13 @@ func (a *assignment) level() {
 			l.sums[to] += l.loads[p]
 		}
 	}
+
 	for m := range a.seats {
 		if a.seats[m].capacity > 0 {
 			l.order = append(l.order, int32(m))
 		}
 	}
+
 	slices.SortFunc(l.order, l.compare)
 	for _, p := range free {
 		a.to[p] = None
@@ -71,8 +75,11 @@ func (a *assignment) level() {
 			l.reorder(m)
 		}
 	}
+
 	l.findShare()
-	for moves := true; moves; { // Each move lowers the higher load of two members, so this terminates.
+
+	// Each move lowers the higher load of two members, so this terminates.
+	for moves := true; moves; {
 		moves = l.relieve() || l.fill()
 	}
 }
@@ -124,14 +131,17 @@ func (l *leveler) reorder(m int32) {
 
 // findShare computes the share, and the highest weight.
 func (l *leveler) findShare() {
-	weight, sum := 0.0, 0.0
+	weight := 0.0
+	sum := 0.0
 	for _, m := range l.order {
 		if s := &l.seats[m]; s.takes() || s.bound > 0 {
 			weight += float64(s.weight)
 			l.heaviest = max(l.heaviest, float64(s.weight))
 		}
+
 		sum += float64(l.sums[m])
 	}
+
 	l.share = sum / max(weight, 1)
 }
 
@@ -140,6 +150,7 @@ func (l *leveler) fair(m int32) float64 {
 	if own := l.own[m]; len(own) > 0 {
 		return max(l.share, float64(l.loads[own[0]])/l.heaviest)
 	}
+
 	return l.share
 }
 
@@ -149,11 +160,13 @@ func (l *leveler) relieve() (moved bool) {
 		if !l.isOverloaded(m) {
 			continue
 		}
+
 		for l.load(m, 0) > shedTarget*l.fair(m) && l.apply(l.best(m, false)) ||
 			l.isOverloaded(m) && l.apply(l.best(m, true)) {
 			moved = true
 		}
 	}
+
 	return moved
 }
 
@@ -168,6 +181,7 @@ func (l *leveler) fill() (moved bool) {
 			isLow = slices.ContainsFunc(busiest, func(m int32) bool { return l.apply(l.change(m, n, false)) })
 		}
 	}
+
 	return moved
 }
 
@@ -182,10 +196,12 @@ func (l *leveler) apply(c *change) bool {
 	if c == nil {
 		return false
 	}
+
 	l.move(c.gives, c.from, c.to)
 	for _, p := range c.takes {
 		l.move(p, c.to, c.from)
 	}
+
 	return true
 }
 
@@ -196,13 +212,16 @@ func (l *leveler) best(m int32, exchange bool) (best *change) {
 		if c := l.change(m, n, exchange); c != nil && (best == nil || c.peak < best.peak) {
 			best = c
 		}
+
 		if l.seats[n].takes() {
 			partners--
 		}
+
 		if partners == 0 {
 			break
 		}
 	}
+
 	return best
 }
 
@@ -223,28 +242,36 @@ func (l *leveler) change(m, n int32, exchange bool) (best *change) {
 		exchange && (len(own) > few || len(others) > few || !l.seats[m].takes()) {
 		return nil
 	}
-	before, weight := l.load(m, 0), float64(l.seats[m].weight)
+
+	before := l.load(m, 0)
+	weight := float64(l.seats[m].weight)
 	even := (before - l.load(n, 0)) / (1/weight + 1/float64(l.seats[n].weight)) // the load to move to balance the two
 	for _, p := range own {
-		c, load := change{from: m, to: n, gives: p}, l.loads[p]
+		c := change{from: m, to: n, gives: p}
+		load := l.loads[p]
 		for _, q := range others {
 			if exchange && float64(load-l.loads[q]) >= even && l.seats[m].bound+len(c.takes) <= l.seats[m].capacity {
 				c.takes = append(c.takes, q)
 				load -= l.loads[q]
 			}
 		}
+
 		c.peak = max(l.load(m, -load), l.load(n, load))
 		relief := before - c.peak
 		worth := 2*relief*weight >= float64(load) || l.share > 0 && relief >= minMoveRelief*l.share
 		if exchange {
 			worth = len(c.takes) > 0 && relief > minExchangeRelief*l.share
 		}
+
 		if worth && (best == nil || c.peak < best.peak) {
 			best = &c
 		}
-		if !exchange && float64(load) <= even { // The others are less busy, so they relieve m less.
+
+		// The others are less busy, so they relieve m less.
+		if !exchange && float64(load) <= even {
 			break
 		}
 	}
+
 	return best
 }

@@ -27,20 +27,26 @@ func Loads(arrivals []int64, members int) []int64 {
 	if len(known) == 0 {
 		return nil
 	}
+
 	slices.Sort(known)
-	counted, sum := slices.Clone(arrivals), 0.0
+	counted := slices.Clone(arrivals)
+	sum := 0.0
 	for p, n := range counted {
 		if n < 0 {
 			counted[p] = known[len(known)/2]
 		}
+
 		sum += float64(counted[p])
 	}
+
 	if sum < MinArrivals*float64(members) {
 		return nil
 	}
+
 	for p, n := range counted {
 		counted[p] = max(idleLoad, int64(averageLoad*float64(n)*float64(len(counted))/sum))
 	}
+
 	return counted
 }
 
@@ -59,9 +65,12 @@ func (s *Steady) Consider(in Input, latest []int64, now time.Time) []int64 {
 		s.since = time.Time{}
 		return nil
 	}
-	if s.since.IsZero() || len(s.early) != len(latest) { // Partitions may have been added.
+
+	// Partitions may have been added.
+	if s.since.IsZero() || len(s.early) != len(latest) {
 		s.since = now
 	}
+
 	switch waited := now.Sub(s.since); {
 	case waited <= s.Sustain/2:
 		s.early = latest
@@ -69,15 +78,18 @@ func (s *Steady) Consider(in Input, latest []int64, now time.Time) []int64 {
 	case waited < s.Sustain:
 		return nil
 	}
+
 	// Ignore bursts that have just started or are already over.
 	lasting := slices.Clone(latest)
 	for p, load := range s.early {
 		lasting[p] = min(lasting[p], load)
 	}
+
 	s.since = time.Time{}
 	in.Load = lasting
 	if slices.Equal(Assign(in), in.Owner) {
 		return nil
 	}
+
 	return lasting
 }

@@ -17,20 +17,24 @@ const MaxBytes = 256 << 10
 func (k Keys) CheckCheckpoint(p *validate.Problems, c tenure.Checkpoint) {
 	p.Name("PartitionID", c.PartitionID)
 	p.Text("OwnerID", c.OwnerID)
-	offset, generation := c.Position.Offset(), c.Position.Generation()
+	offset := c.Position.Offset()
+	generation := c.Position.Generation()
 	p.Text("Offset", offset)
 	p.Text("Generation", generation)
 	p.Text("Ledger", c.Ledger)
 	if _, _, ok := seqset.Decode(c.Ahead, NullableNumber(c.Position)); !ok {
 		p.Add("Ahead", c.Ahead, "a list as in a stored checkpoint, or none")
 	}
+
 	p.Text("Retries", c.Retries)
 	if _, ok := DecodeRetries(c.Retries); !ok {
 		p.Add("Retries", c.Retries, "a list as in a stored checkpoint, or none")
 	}
+
 	if c.Arrivals != nil && *c.Arrivals < 0 {
 		p.Add("Arrivals", strconv.FormatInt(*c.Arrivals, 10), "0 or more, or nil")
 	}
+
 	if mayBeTooLarge(c.Group, c.PartitionID, c.OwnerID, generation, c.Ahead, c.Ledger, c.Retries, offset) {
 		checkSize(p, k.Key(c.Group, KindCheckpoint, c.PartitionID), EncodeCheckpoint(c, ""))
 	}
@@ -50,6 +54,7 @@ func mayBeTooLarge(g tenure.Group, texts ...string) bool {
 	for _, text := range texts {
 		length += len(text)
 	}
+
 	return length > MaxBytes/8
 }
 

@@ -20,6 +20,7 @@ func FoldGroup(g tenure.Group) tenure.Group {
 	if host, port, found := strings.Cut(g.Namespace, ":"); found && isNumber(port) {
 		g.Namespace = host
 	}
+
 	return tenure.Group{Namespace: foldASCII(g.Namespace), Stream: foldASCII(g.Stream), Name: foldASCII(g.Name)}
 }
 
@@ -31,12 +32,14 @@ func foldASCII(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
 		return s // the common case, which needs no copy
 	}
+
 	folded := []byte(s)
 	for i, c := range folded {
 		if 'A' <= c && c <= 'Z' {
 			folded[i] = c + 'a' - 'A'
 		}
 	}
+
 	return string(folded)
 }
 
@@ -50,6 +53,7 @@ func CleanPosition(at tenure.Position) tenure.Position {
 	if at.HasSequenceNumber() && at.SequenceNumber() != math.MinInt64 {
 		clean = tenure.At(at.SequenceNumber())
 	}
+
 	switch at.Offset() {
 	case "no offset", "-9223372036854775808", "None", "null", "undefined": // .NET writes the first two, Python None.
 	case "-1":
@@ -57,6 +61,7 @@ func CleanPosition(at tenure.Position) tenure.Position {
 	default:
 		clean = clean.WithOffset(at.Offset())
 	}
+
 	return clean.WithGeneration(at.Generation())
 }
 
@@ -64,7 +69,9 @@ func CleanPosition(at tenure.Position) tenure.Position {
 // in the namespace of [tenure.NewGroup] do not belong to an event hub, and are returned unchanged.
 func CleanCheckpoint(c tenure.Checkpoint) tenure.Checkpoint {
 	if c.Group != tenure.NewGroup(c.Stream, c.Name) {
-		c.Position, c.EmptyOffset = CleanPosition(c.Position), false
+		c.Position = CleanPosition(c.Position)
+		c.EmptyOffset = false
 	}
+
 	return c
 }

@@ -18,8 +18,10 @@ import (
 func Encode[R any](r R) []byte {
 	value, err := json.Marshal(&r, encoding, json.Deterministic(true))
 	if err != nil {
-		panic(fmt.Sprintf("record: encode a %T: %v", r, err)) // All field types of records can be encoded.
+		// All field types of records can be encoded.
+		panic(fmt.Sprintf("record: encode a %T: %v", r, err))
 	}
+
 	return value
 }
 
@@ -29,7 +31,9 @@ func Decode[R any](value []byte) (r R, err error) {
 	if jsontext.Value(value).Kind() == jsontext.KindBeginObject && json.Unmarshal(value, &r, decoding) == nil {
 		return r, nil
 	}
-	return DecodeWith[R]("", value) // Three times slower, but returns a detailed error.
+
+	// Three times slower, but returns a detailed error.
+	return DecodeWith[R]("", value)
 }
 
 // DecodeWith is like Decode, but fails if the required field is missing.
@@ -48,6 +52,7 @@ func DecodeWith[R any](required string, value []byte) (r R, err error) {
 	case required != "" && (fields[required] == nil || fields[required].Kind() == jsontext.KindNull):
 		return r, &tenure.RecordError{Field: required, Err: errors.New("missing")}
 	}
+
 	if err := json.Unmarshal(value, &r, decoding); err != nil {
 		invalid := tenure.RecordError{Err: err}
 		if detail, ok := errors.AsType[*json.SemanticError](err); ok {
@@ -58,9 +63,11 @@ func DecodeWith[R any](required string, value []byte) (r R, err error) {
 				invalid.Err = fmt.Errorf("not a %v", detail.GoType)
 			}
 		}
+
 		var none R
 		return none, &invalid
 	}
+
 	return r, nil
 }
 
@@ -83,11 +90,13 @@ var decoding = json.WithUnmarshalers(json.JoinUnmarshalers(
 		if err != nil || value.Kind() == jsontext.KindNull {
 			return err //nolint:wrapcheck // DecodeWith adds the field.
 		}
+
 		count, ok := ParseInteger(string(value))
 		*n = int(count)
 		if !ok || count < 0 || !IsSafe(count) {
 			return errors.New("not an integer from 0 to 2^53-1")
 		}
+
 		return nil
 	}),
 	json.UnmarshalFromFunc(func(from *jsontext.Decoder, n *int64) error {
@@ -95,10 +104,12 @@ var decoding = json.WithUnmarshalers(json.JoinUnmarshalers(
 		if err != nil {
 			return err
 		}
+
 		var ok bool
 		if *n, ok = ParseInteger(text); !ok {
 			return errors.New("not a decimal 64-bit integer")
 		}
+
 		return nil
 	}),
 ))
@@ -112,6 +123,7 @@ func (o *Offset) MarshalJSONTo(to *jsontext.Encoder) error {
 	if o.isNumber() {
 		return to.WriteValue(append(to.AvailableBuffer(), *o...)) //nolint:wrapcheck // It cannot fail.
 	}
+
 	return to.WriteToken(jsontext.String(string(*o))) //nolint:wrapcheck // As above.
 }
 
@@ -134,6 +146,7 @@ func readText(from *jsontext.Decoder) (string, error) {
 	if err != nil {
 		return "", err //nolint:wrapcheck // DecodeWith adds the field.
 	}
+
 	switch value.Kind() { //nolint:exhaustive // The others are invalid.
 	case jsontext.KindNull:
 		return "", nil
@@ -148,23 +161,29 @@ func readText(from *jsontext.Decoder) (string, error) {
 		case !IsSafe(n):
 			return "", errors.New("an integer beyond 2^53-1 must be a string: some languages cannot represent it as a number")
 		}
+
 		return string(value), nil
 	}
+
 	return "", errors.New("neither a string nor an integer")
 }
 
 // appendString appends a string to JSON. Bytes that are not valid UTF-8 become U+FFFD.
 func appendString(buf []byte, text string) []byte {
-	buf, _ = jsontext.AppendQuote(buf, text) // It has no other errors.
+	// It has no other errors.
+	buf, _ = jsontext.AppendQuote(buf, text)
 	return buf
 }
 
 // appendTime appends a time to JSON, with all nine digits of the nanoseconds, so that times sort as text.
 func appendTime(buf []byte, t time.Time) []byte {
-	buf = t.UTC().AppendFormat(append(buf, '"'), time.RFC3339) // This layout is three times faster than others.
+	// This layout is three times faster than others.
+	buf = t.UTC().AppendFormat(append(buf, '"'), time.RFC3339)
 	point := len(buf) - len("Z")
 	buf = strconv.AppendInt(buf[:point], int64(time.Second)+int64(t.Nanosecond()), 10)
-	buf[point] = '.' // Overwrites the 1 that was added to preserve leading zeros.
+
+	// Overwrites the 1 that was added to preserve leading zeros.
+	buf[point] = '.'
 	return append(buf, `Z"`...)
 }
 
@@ -173,6 +192,7 @@ func AppendInteger(buf []byte, n int64) []byte {
 	if IsSafe(n) {
 		return strconv.AppendInt(buf, n, 10)
 	}
+
 	return append(strconv.AppendInt(append(buf, '"'), n, 10), '"')
 }
 

@@ -58,6 +58,7 @@ func NewKeys(prefix string) (Keys, error) {
 	if prefix == "" {
 		prefix = DefaultPrefix
 	}
+
 	trimmed := strings.TrimRight(trim.Space(prefix), "/")
 	switch {
 	case trim.HasQuotes(trimmed):
@@ -67,6 +68,7 @@ func NewKeys(prefix string) (Keys, error) {
 	case !utf8.ValidString(trimmed):
 		return Keys{}, invalidPrefix(prefix, "valid UTF-8")
 	}
+
 	return Keys{Prefix: trimmed}, nil
 }
 
@@ -84,12 +86,14 @@ func (k Keys) Key(g tenure.Group, kind Kind, name string) string {
 	if kind != KindControl {
 		name = url.PathEscape(name)
 	}
+
 	return k.Group(g) + string(kind) + "/" + name
 }
 
 // Partition returns the keys of a partition's ownership and checkpoint.
 func (k Keys) Partition(g tenure.Group, id string) (ownership, checkpoint string) {
-	group, name := g.String(), url.PathEscape(id)
+	group := g.String()
+	name := url.PathEscape(id)
 	return k.Prefix + "/" + group + "/" + string(KindOwnership) + "/" + name,
 		k.Prefix + "/" + group + "/" + string(KindCheckpoint) + "/" + name
 }
@@ -121,6 +125,7 @@ func ControlName(kind string, names ...string) string {
 		name.WriteByte('/')
 		name.WriteString(url.PathEscape(n))
 	}
+
 	return name.String()
 }
 
@@ -128,9 +133,11 @@ func ControlName(kind string, names ...string) string {
 func SplitControl(name string) (kind string, names []string) {
 	segments := strings.Split(name, "/")
 	for _, segment := range segments[1:] {
-		n, _ := url.PathUnescape(segment) // Parse has validated it.
+		// Parse has validated it.
+		n, _ := url.PathUnescape(segment)
 		names = append(names, n)
 	}
+
 	return segments[0], names
 }
 
@@ -141,6 +148,7 @@ func (k Keys) Parse(key string) (g tenure.Group, kind Kind, name string, err err
 	if g, kind, name, err = k.split(key); err != nil {
 		return tenure.Group{}, "", "", err
 	}
+
 	return g, kind, name, nil
 }
 
@@ -158,11 +166,13 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 		layout := k.Prefix + "/<namespace>/<event hub>/<consumer group>/<kind>/<name>"
 		return g, kind, name, &tenure.RecordError{Field: "key", Value: key, Err: errors.New("want " + layout)}
 	}
+
 	for i, into := range []*string{&g.Namespace, &g.Stream, &g.Name} {
 		if *into, err = UnescapeSegment(segments[i]); err != nil {
 			return g, kind, name, err
 		}
 	}
+
 	switch kind = Kind(segments[3]); kind {
 	case KindControl:
 		name = segments[4]
@@ -177,6 +187,7 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 	default:
 		err = &tenure.RecordError{Field: "key segment", Value: segments[3], Err: ErrUnknownKind}
 	}
+
 	return g, kind, name, err
 }
 
@@ -192,8 +203,10 @@ func UnescapeSegment(segment string) (string, error) {
 	case url.PathEscape(name) != segment:
 		err = fmt.Errorf("should be encoded as %.128q", url.PathEscape(name))
 	}
+
 	if err != nil {
 		return "", &tenure.RecordError{Field: "key segment", Value: segment, Err: err}
 	}
+
 	return name, nil
 }

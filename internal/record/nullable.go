@@ -9,6 +9,7 @@ func NullableNumber(at tenure.Position) *int64 {
 	if !at.HasSequenceNumber() {
 		return nil
 	}
+
 	return new(at.SequenceNumber())
 }
 
@@ -17,6 +18,7 @@ func NullableOffset(c tenure.Checkpoint) *string {
 	if c.Position.Offset() == "" && !c.EmptyOffset {
 		return nil
 	}
+
 	return new(c.Position.Offset())
 }
 
@@ -26,9 +28,11 @@ func WithNullable(c tenure.Checkpoint, sequenceNumber *int64, offset *string) te
 	if sequenceNumber != nil {
 		at = tenure.At(*sequenceNumber)
 	}
+
 	if offset != nil {
 		at = at.WithOffset(*offset)
 	}
+
 	c.Position, c.EmptyOffset = at.WithGeneration(c.Position.Generation()), offset != nil && *offset == ""
 	return c
 }

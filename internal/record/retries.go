@@ -53,19 +53,23 @@ func EncodeRetries(entries []Retry) string {
 		if len(text) > 0 {
 			text = append(text, ' ')
 		}
+
 		text = strconv.AppendInt(text, e.SequenceNumber, 10)
 
 		if e.ID != 0 {
 			text = strconv.AppendUint(append(text, ",id="...), e.ID, 16)
 		}
+
 		if e.Attempts > 0 {
 			text = strconv.AppendInt(append(text, ",attempts="...), int64(e.Attempts), 10)
 		}
+
 		if !e.Due.IsZero() {
 			// Round up, so that the next owner does not retry early.
 			due := e.Due.Add(time.Millisecond - 1).Truncate(time.Millisecond)
 			text = due.UTC().AppendFormat(append(text, ",due="...), time.RFC3339Nano)
 		}
+
 		if e.Stalled {
 			text = append(text, ",stalled"...)
 		}
@@ -101,6 +105,7 @@ func decodeRetry(text string) (e Retry, ok bool) {
 	if err != nil {
 		return Retry{}, false
 	}
+
 	e.SequenceNumber = int64(sequenceNumber)
 
 	for field := range strings.SplitSeq(fields, ",") {

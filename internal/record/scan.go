@@ -32,7 +32,9 @@ func (s *scanner) value(name string) []byte {
 	if len(s.rest) <= len(name) || string(s.rest[:len(name)]) != name {
 		return nil
 	}
-	value, i := s.rest[len(name):], 0
+
+	value := s.rest[len(name):]
+	i := 0
 	if value[0] == '"' {
 		for i = 1; i < len(value) && value[i] != '"'; i++ {
 			if c := value[i]; c < ' ' || c > '~' || c == '\\' {
@@ -40,20 +42,27 @@ func (s *scanner) value(name string) []byte {
 				return nil
 			}
 		}
+
 		i++
 	} else {
 		for i < len(value) && value[i] != ',' && value[i] != '}' {
 			i++
 		}
 	}
+
 	if i == 0 || i >= len(value) || value[i] != ',' && value[i] != '}' {
 		s.fallback = true
 		return nil
 	}
-	s.ended, s.rest = value[i] == '}', value[i+1:]
-	if s.ended == (len(s.rest) > 0) { // Trailing data, or an unterminated object.
+
+	s.ended = value[i] == '}'
+	s.rest = value[i+1:]
+
+	// Trailing data, or an unterminated object.
+	if s.ended == (len(s.rest) > 0) {
 		s.fallback = true
 	}
+
 	return value[:i]
 }
 
@@ -62,10 +71,12 @@ func (s *scanner) text(name string) string {
 	if value == nil {
 		return ""
 	}
+
 	if value[0] != '"' {
 		s.fallback = true
 		return ""
 	}
+
 	return string(value[1 : len(value)-1])
 }
 
@@ -75,12 +86,14 @@ func (s *scanner) time(name string) time.Time {
 	if value == nil {
 		return time.Time{}
 	}
+
 	// time.Parse also accepts other zones, an hour with one digit, and a comma as the decimal point.
 	if len(value) != len(layout) || value[0] != '"' || value[len(layout)-len(`Z"`)] != 'Z' ||
 		value[len(`"2006-01-02T15`)] != ':' || value[len(`"2006-01-02T15:04:05`)] != '.' {
 		s.fallback = true
 		return time.Time{}
 	}
+
 	t, err := time.Parse(time.RFC3339, string(value[1:len(value)-1]))
 	s.fallback = s.fallback || err != nil
 	return t
@@ -98,6 +111,7 @@ func (s *scanner) integer(name string) *int64 {
 	if value == nil {
 		return nil
 	}
+
 	n, ok := ParseInteger(string(value))
 	s.fallback = s.fallback || !ok || !IsSafe(n)
 	return &n
@@ -108,11 +122,13 @@ func (s *scanner) offset(name string) *Offset {
 	if value == nil {
 		return nil
 	}
+
 	offset := Offset(value)
 	if value[0] == '"' {
 		offset = offset[1 : len(offset)-1]
 	} else if !offset.isNumber() {
 		s.fallback = true
 	}
+
 	return &offset
 }

@@ -15,6 +15,7 @@ func WhyTaken(owner string, before, after tenure.Checkpoint) string {
 	case after.OwnerID != "" && after.OwnerID != owner && !after.LastModifiedTime.Equal(before.LastModifiedTime):
 		return "an operator has reset it: " + after.OwnerID + " " + SetTo(after)
 	}
+
 	return ""
 }
 
@@ -26,5 +27,6 @@ func SetTo(c tenure.Checkpoint) string {
 	case c.Position.SequenceNumber() < 0:
 		return "set its checkpoint to earliest"
 	}
+
 	return "set its checkpoint to " + strconv.FormatInt(c.Position.SequenceNumber(), 10)
 }

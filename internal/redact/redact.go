@@ -30,6 +30,7 @@ func Text(text string) string {
 		b.WriteString(text[done:secret[0]] + mark)
 		done = secret[1]
 	}
+
 	return b.String() + text[done:]
 }
 
@@ -42,17 +43,21 @@ func Short(text string, most int) string {
 	if len(text) <= most {
 		return text
 	}
+
 	for !utf8.RuneStart(text[most]) {
 		most--
 	}
+
 	return text[:most] + "…"
 }
 
 // find returns the start and end offsets of the secrets in text.
 func find(text string) (all [][2]int) {
 	if !strings.ContainsAny(text, "=@") && !strings.Contains(text, "-----") {
-		return nil // Each form has one of these, and the search is slow.
+		// Each form has one of these, and the search is slow.
+		return nil
 	}
+
 	for _, match := range forms.FindAllStringSubmatchIndex(text, -1) {
 		for i := 2; i < len(match); i += 2 {
 			if match[i] >= 0 {
@@ -60,6 +65,7 @@ func find(text string) (all [][2]int) {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -113,6 +119,7 @@ func NewEnvironment(variables []string) *Environment {
 			e.search(v, value)
 		}
 	}
+
 	e.Reread()
 	return e
 }
@@ -121,11 +128,13 @@ func NewEnvironment(variables []string) *Environment {
 func (e *Environment) Reread() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for _, v := range e.named {
 		text, isFile := readFile(v.value)
 		if !isFile && (v.isSecret || v.isKey) {
 			text = v.value
 		}
+
 		if text != v.searched { // "tenure run" calls Reread for each worker, and the search dominates its cost.
 			e.search(v, text)
 		}
@@ -135,11 +144,14 @@ func (e *Environment) Reread() {
 // search finds the secrets in the value of a variable, or in its file.
 func (e *Environment) search(v *variable, text string) {
 	v.searched = text
-	text = "://" + text // Some connection strings begin with the user, without a scheme.
+
+	// Some connection strings begin with the user, without a scheme.
+	text = "://" + text
 	found := find(text)
 	for _, secret := range found {
 		e.add(text[secret[0]:secret[1]])
 	}
+
 	if text = text[len("://"):]; len(found) == 0 && (v.isSecret || v.isKey && len(text) >= minKeySize) {
 		e.add(text)
 	}
@@ -150,6 +162,7 @@ func readFile(path string) (text string, ok bool) {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileSize {
 		return "", false
 	}
+
 	content, err := os.ReadFile(path) //nolint:gosec // The environment names the file.
 	return string(content), err == nil
 }
@@ -161,15 +174,19 @@ func (e *Environment) add(secret string) {
 	if decoded, err := url.PathUnescape(secret); err == nil {
 		all = append(all, decoded)
 	}
+
 	for _, text := range all {
 		letters, _ := compact(text)
 		size := min(len(letters), pieceSize)
 		if size < minSecretSize {
 			continue
 		}
+
 		for i := range len(letters) - size + 1 {
 			piece := letters[i : i+size]
-			if strings.Count(piece, piece[:1]) < size && !strings.Contains(piece, `"`) { // Skip runs, such as dashes.
+
+			// Skip runs, such as dashes.
+			if strings.Count(piece, piece[:1]) < size && !strings.Contains(piece, `"`) {
 				e.pieces[piece] = true
 			}
 		}
@@ -182,9 +199,11 @@ func compact(text string) (letters string, at []int) {
 	kept := make([]byte, 0, len(text))
 	for i := range len(text) {
 		if !strings.ContainsRune(" \t\r\n\\", rune(text[i])) {
-			kept, at = append(kept, text[i]), append(at, i)
+			kept = append(kept, text[i])
+			at = append(at, i)
 		}
 	}
+
 	return string(kept), at
 }
 
@@ -193,6 +212,7 @@ func compact(text string) (letters string, at []int) {
 func (e *Environment) Hide(text string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	letters, at := compact(text)
 	var b strings.Builder
 	done := 0 // how much of text has been copied to b
@@ -201,12 +221,17 @@ func (e *Environment) Hide(text string) string {
 		if end == i {
 			continue
 		}
-		for next := i + 1; next <= end; next++ { // Pieces overlap.
+
+		// Pieces overlap.
+		for next := i + 1; next <= end; next++ {
 			end = max(end, next+e.match(letters[next:]))
 		}
+
 		b.WriteString(text[done:at[i]] + mark)
-		done, i = at[end-1]+1, end-1
+		done = at[end-1] + 1
+		i = end - 1
 	}
+
 	return Text(b.String() + text[done:])
 }
 
@@ -217,5 +242,6 @@ func (e *Environment) match(text string) int {
 			return size
 		}
 	}
+
 	return 0
 }

@@ -15,20 +15,25 @@ func Files[T any](log *zap.Logger, read func() (T, error)) (latest func() T, err
 	if err != nil {
 		return nil, err
 	}
+
 	var mu sync.Mutex
 	var logged string // the last error, which is logged only once
 	return func() T {
 		mu.Lock()
 		defer mu.Unlock()
+
 		current, err := read()
 		if err != nil {
 			if logged != err.Error() {
 				logged = err.Error()
 				log.Warn("reading a changed file failed, still using its last content (will retry)", zap.Error(err))
 			}
+
 			return value
 		}
-		value, logged = current, ""
+
+		value = current
+		logged = ""
 		return value
 	}, nil
 }

@@ -47,7 +47,9 @@ func (b *Backoff) Reset() {
 // crypto/rand, which tests can make deterministic.
 func Jitter(limit time.Duration) time.Duration {
 	var random [8]byte
-	_, _ = rand.Read(random[:])                                                   // It never fails.
+
+	// It never fails.
+	_, _ = rand.Read(random[:])
 	return time.Duration(binary.LittleEndian.Uint64(random[:]) % uint64(limit+1)) //nolint:gosec // Not negative.
 }
 

@@ -32,6 +32,7 @@ func Mark(err error, class Class, delay time.Duration) error {
 	if err == nil {
 		return nil
 	}
+
 	return &marked{err, class, max(delay, 0)}
 }
 
@@ -40,5 +41,6 @@ func ClassOf(err error) (class Class, delay time.Duration) {
 	if m, ok := errors.AsType[*marked](err); ok {
 		return m.class, m.delay
 	}
+
 	return Counted, 0
 }

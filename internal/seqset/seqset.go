@@ -28,6 +28,7 @@ func Encode(position int64, blocked int, runs []Run) string {
 	if len(runs) == 0 && blocked == 0 {
 		return ""
 	}
+
 	text := strconv.AppendInt(make([]byte, 0, 32+8*len(runs)), position, 10)
 	text = strconv.AppendInt(append(text, ','), int64(blocked), 10)
 	last := position
@@ -41,6 +42,7 @@ func Encode(position int64, blocked int, runs []Run) string {
 
 		last = r.To
 	}
+
 	return string(text)
 }
 
@@ -51,28 +53,36 @@ func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 	if text == "" {
 		return nil, 0, true
 	}
+
 	var numbers []int64
 	for field := range strings.SplitSeq(text, ",") {
 		n, err := strconv.ParseInt(field, 10, 64)
 		if err != nil || n < 0 && len(numbers) > 0 {
 			return nil, 0, false
 		}
+
 		numbers = append(numbers, n)
 	}
+
 	if len(numbers) < 2 || len(numbers)%2 != 0 {
 		return nil, 0, false
 	}
+
 	last := numbers[0]
 	for i := 2; i < len(numbers); i += 2 {
 		r := Run{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
 		if r.To < r.From { // also catches an overflow
 			return nil, 0, false
 		}
-		runs, last = append(runs, r), r.To
+
+		runs = append(runs, r)
+		last = r.To
 	}
+
 	if position == nil || *position != numbers[0] {
 		return nil, 0, true
 	}
+
 	return runs, numbers[1], true
 }
 
@@ -81,6 +91,7 @@ func Count(runs []Run, after, last int64) (n int64) {
 	for _, r := range runs {
 		n += max(0, min(r.To, last)-max(r.From-1, after))
 	}
+
 	return n
 }
 
@@ -100,7 +111,8 @@ func Has(runs []Run, event int64) bool {
 func Add(runs []Run, events ...int64) []Run {
 	for _, event := range events {
 		i := find(runs, event)
-		follows, precedes := i > 0 && runs[i-1].To == event-1, i < len(runs) && runs[i].From == event+1
+		follows := i > 0 && runs[i-1].To == event-1
+		precedes := i < len(runs) && runs[i].From == event+1
 		switch {
 		case follows && precedes:
 			runs[i-1].To = runs[i].To
@@ -113,6 +125,7 @@ func Add(runs []Run, events ...int64) []Run {
 			runs = slices.Insert(runs, i, Run{event, event})
 		}
 	}
+
 	return runs
 }
 
@@ -124,15 +137,19 @@ func Fill(runs, others []Run) []Run {
 		if i := find(others, r.From-1); i < len(others) && others[i].From <= r.From {
 			r.From = others[i].From
 		}
+
 		if i := find(others, r.To); i < len(others) && others[i].From <= r.To+1 {
 			r.To = max(r.To, others[i].To)
 		}
+
 		if last := len(filled) - 1; last >= 0 && r.From <= filled[last].To+1 {
 			filled[last].To = max(filled[last].To, r.To)
 			continue
 		}
+
 		filled = append(filled, r)
 	}
+
 	return filled
 }
 
@@ -144,15 +161,19 @@ func Subtract(runs, others []Run) (rest []Run) {
 			if others[i].From > r.From {
 				rest = append(rest, Run{r.From, others[i].From - 1})
 			}
+
 			r.From = others[i].To + 1
 		}
+
 		if i < len(others) {
 			r.To = min(r.To, others[i].From-1)
 		}
+
 		if r.From <= r.To {
 			rest = append(rest, r)
 		}
 	}
+
 	return rest
 }
 
@@ -162,9 +183,11 @@ func Insert(position int64, runs []Run, event int64) (at int64, after []Run, isN
 	if event <= position || Has(runs, event) {
 		return position, runs, false
 	}
+
 	after = Add(slices.Clone(runs), event)
 	if after[0].From == position+1 {
 		return after[0].To, after[1:], true
 	}
+
 	return position, after, true
 }

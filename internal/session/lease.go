@@ -56,6 +56,7 @@ type Leased interface {
 func (s *Session) Attach(r Leased) {
 	s.lease.mu.Lock()
 	defer s.lease.mu.Unlock()
+
 	s.lease.records = append(s.lease.records, r)
 }
 
@@ -63,6 +64,7 @@ func (s *Session) Attach(r Leased) {
 func (s *Session) Detach(r Leased) {
 	s.lease.mu.Lock()
 	defer s.lease.mu.Unlock()
+
 	s.lease.records = slices.DeleteFunc(s.lease.records, func(other Leased) bool { return other == r })
 }
 
@@ -70,6 +72,7 @@ func (s *Session) Detach(r Leased) {
 func (s *Session) Leased() []Leased {
 	s.lease.mu.Lock()
 	defer s.lease.mu.Unlock()
+
 	return slices.Clone(s.lease.records)
 }
 
@@ -83,6 +86,7 @@ func (s *Session) ReadWithRenewals(ctx context.Context, read func() clientv3.Op,
 	context.AfterFunc(ctx, func() {
 		s.lease.mu.Lock()
 		defer s.lease.mu.Unlock()
+
 		s.lease.reads = slices.DeleteFunc(slices.Clone(s.lease.reads), func(other *renewalRead) bool { return other == r })
 	})
 }
@@ -95,16 +99,19 @@ func (s *Session) RenewalReads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 	if len(following) == 0 {
 		return []clientv3.Op{clientv3.OpGet(s.Keys.Prefix + "/")}, func(*clientv3.TxnResponse) {}
 	}
+
 	ops := make([]clientv3.Op, len(following))
 	for i, r := range following {
 		ops[i] = r.read()
 	}
+
 	return ops, func(answer *clientv3.TxnResponse) {
 		for i, r := range following {
 			var found *mvccpb.KeyValue
 			if kvs := answer.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
 				found = kvs[0]
 			}
+
 			r.seen(found)
 		}
 	}
@@ -115,13 +122,16 @@ func (s *Session) Term(ctx context.Context) (*lease.Term, error) {
 	if s.Keeper == nil {
 		return nil, ErrNoKeeper
 	}
+
 	term, err := s.Keeper.Term(ctx)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
+
 		return nil, fmt.Errorf("waiting for a lease: %w", err)
 	}
+
 	return term, nil
 }
 
@@ -132,13 +142,16 @@ func (s *Session) HoldTerm(ctx context.Context) (*lease.Term, func(), error) {
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if s.lease.held.Acquire(ctx, sharedWeight) != nil {
 			return nil, nil, context.Cause(ctx)
 		}
+
 		release := func() { s.lease.held.Release(sharedWeight) }
 		if term.Err() == nil {
 			return term, release, nil
 		}
+
 		release()
 	}
 }
@@ -148,6 +161,7 @@ func (s *Session) BeginReclaim(ctx context.Context) (done func(), err error) {
 	if s.lease.held.Acquire(ctx, exclusiveWeight) != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	return func() { s.lease.held.Release(exclusiveWeight) }, nil
 }
 
@@ -157,5 +171,6 @@ func (s *Session) IsReclaiming() bool {
 		s.lease.held.Release(sharedWeight)
 		return false
 	}
+
 	return true
 }

@@ -64,6 +64,7 @@ func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
 	if client == nil {
 		err = errors.Join(err, &tenure.ArgumentError{Field: "client", Value: "nil", Want: "an etcd client"})
 	}
+
 	return keys, err
 }
 
@@ -114,6 +115,7 @@ func (s *Session) IsManaged() bool { return s.managed.Load() }
 func (s *Session) Refuse() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.refusing = true
 }
 
@@ -121,6 +123,7 @@ func (s *Session) Refuse() {
 func (s *Session) End() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.refusing = true
 	s.end(tenure.ErrClosed)
 }
@@ -132,9 +135,11 @@ func (s *Session) Wait() { s.running.Wait() }
 func (s *Session) Go(run func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.lifetime.Err() != nil {
 		return false
 	}
+
 	s.running.Go(run)
 	return true
 }
@@ -144,11 +149,14 @@ func (s *Session) Begin(ctx context.Context) (call *sync.WaitGroup, err error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.refusing {
 		return nil, tenure.ErrClosed
 	}
+
 	s.running.Add(1)
 	return &s.running, nil
 }
@@ -160,10 +168,12 @@ func (s *Session) Enter(ctx context.Context, invalid error) (context.Context, fu
 	if invalid != nil {
 		return nil, nil, invalid
 	}
+
 	call, err := s.Begin(context.WithoutCancel(ctx))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.lifetime, func() { cancel(tenure.ErrClosed) })
 	return ctx, func() {
@@ -193,14 +203,17 @@ func (s *Session) Change(
 		if err != nil || ops == nil {
 			return 0, err
 		}
+
 		answer, err := s.Txn.Commit(ctx, []clientv3.Cmp{txn.Unchanged(key, found.GetModRevision())}, ops,
 			[]clientv3.Op{clientv3.OpGet(key)})
 		if err != nil {
 			return 0, err
 		}
+
 		if answer.Succeeded {
 			return answer.Revision, nil
 		}
+
 		found = answer.Record(0)
 		if pause.Wait(ctx) != nil {
 			return 0, context.Cause(ctx)
@@ -217,9 +230,11 @@ func (s *Session) CommitEach(ctx context.Context, things string, conds []txn.Con
 			failures = append(failures, result.Err)
 		}
 	}
+
 	if len(failures) == 0 {
 		return results, nil
 	}
+
 	return results, fmt.Errorf("%d of %d %s failed: %w", len(failures), len(conds), things,
 		JoinDistinct(failures))
 }
@@ -231,6 +246,7 @@ func JoinDistinct(errs []error) error {
 		if err == nil || seen[err.Error()] {
 			return true
 		}
+
 		seen[err.Error()] = true
 		return false
 	})...)
@@ -247,10 +263,12 @@ func (s *Session) List(
 		return nil, 0, err
 	}
 	defer leave()
+
 	resp, err := s.Txn.Get(ctx, s.Keys.Key(group, kind, ""), clientv3.WithPrefix())
 	if err != nil {
 		return nil, 0, err
 	}
+
 	return resp.Kvs, resp.Header.Revision, nil
 }
 
@@ -259,8 +277,10 @@ func (s *Session) List(
 func (s *Session) Fence(o tenure.Ownership) clientv3.Cmp {
 	etag, ok := record.ParseETag(o.ETag)
 	if !ok || etag == 0 {
-		etag = -1 // Matches no record. With 0, the compare would succeed while the record is missing.
+		// Matches no record. With 0, the compare would succeed while the record is missing.
+		etag = -1
 	}
+
 	return txn.Unchanged(s.Keys.Key(o.Group, record.KindOwnership, o.PartitionID), etag)
 }
 
@@ -269,11 +289,13 @@ func (s *Session) Fence(o tenure.Ownership) clientv3.Cmp {
 func (s *Session) NoSpace(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, txn.MinAttemptTimeout)
 	defer cancel()
+
 	for _, endpoint := range s.Client.Endpoints() {
 		status, err := s.Client.Status(ctx, endpoint)
 		if err == nil {
 			return slices.ContainsFunc(status.Errors, func(text string) bool { return strings.Contains(text, "NOSPACE") })
 		}
 	}
+
 	return false
 }

@@ -53,7 +53,8 @@ type Feed struct {
 // error. After the first listing, it also retries if etcd denies access, because an administrator may be changing a
 // role.
 func (s *Session) Follow(ctx context.Context, f Feed) error {
-	pause, denied := txn.NewBackoff(), retry.NewBackoff(time.Second, maxDeniedPause)
+	pause := txn.NewBackoff()
+	denied := retry.NewBackoff(time.Second, maxDeniedPause)
 	for listed := false; ; {
 		current := s.untilResync()
 		found, err := s.Txn.Get(ctx, f.From, clientv3.WithRange(f.To))
@@ -62,25 +63,32 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 			if denied.Wait(ctx) != nil {
 				return context.Cause(ctx)
 			}
+
 			continue
 		}
+
 		if err != nil {
 			return err
 		}
+
 		f.Reset(found.Kvs, found.Header.Revision)
 		listed = true
 		denied.Reset()
-		began, reason := time.Now(), resyncPeriodic
+		began := time.Now()
+		reason := resyncPeriodic
 		if err = s.followFrom(ctx, current, f, found.Header.Revision); err != nil {
 			reason = resyncLost
 			s.Log.Warn("watch lost (will list again)", zap.String("from", f.From), zap.Error(err))
 		}
+
 		if time.Since(began) > minWatchDuration {
 			pause.Reset()
 		}
+
 		if pause.Wait(ctx) != nil {
 			return context.Cause(ctx)
 		}
+
 		s.Resyncs.WithLabelValues(reason).Inc()
 	}
 }
@@ -93,21 +101,27 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 	if s.Keeper == nil {
 		interval = resyncIntervalWithoutKeeper
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, interval+retry.Jitter(interval/10))
 	defer cancel()
 	defer context.AfterFunc(current, cancel)()
+
 	options := []clientv3.OpOption{clientv3.WithRange(f.To), clientv3.WithRev(revision + 1)}
 	if f.OnlyDeletions {
 		options = append(options, clientv3.WithFilterPut())
 	}
+
 	for resp := range etcdrpc.Watch(ctx, s.Client, f.From, options...) {
 		if err := resp.Err(); err != nil {
 			return err
 		}
-		if len(resp.Events) > 0 { // The header's revision may be ahead of the events.
+
+		// The header's revision may be ahead of the events.
+		if len(resp.Events) > 0 {
 			f.Apply(resp.Events, resp.Events[len(resp.Events)-1].Kv.ModRevision)
 		}
 	}
+
 	return context.Cause(current)
 }
 
@@ -115,6 +129,7 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 func (s *Session) Resync(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.endWatches(cause)
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 }
@@ -123,5 +138,6 @@ func (s *Session) Resync(cause error) {
 func (s *Session) untilResync() context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	return s.watches
 }

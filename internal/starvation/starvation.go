@@ -59,6 +59,7 @@ func Explain(err error, starved func() error) error {
 	if measured := starved(); measured != nil {
 		return fmt.Errorf("%w: %w", context.DeadlineExceeded, measured)
 	}
+
 	return err
 }
 
@@ -99,12 +100,14 @@ func (m *Meter) Run(ctx context.Context, ttl time.Duration) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.probes = nil
 }
 
 func (m *Meter) noteRunQueue(length int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.probes[len(m.probes)-1].runQueue = length
 }
 

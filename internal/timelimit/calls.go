@@ -33,6 +33,7 @@ func (c *Calls) Do(call func()) {
 		c.mu.Unlock()
 		return
 	}
+
 	c.mu.Unlock()
 	returned, late := make(chan struct{}), false // mu protects late
 	go func() {
@@ -42,19 +43,23 @@ func (c *Calls) Do(call func()) {
 		if late {
 			c.blocked--
 		}
+
 		dropped := c.dropped
 		if c.blocked > 0 {
 			dropped = 0
 		} else {
 			c.dropped = 0
 		}
+
 		c.mu.Unlock()
 		if dropped > 0 {
 			c.resumed(dropped)
 		}
 	}()
+
 	step := time.NewTicker(c.timeout / steps)
 	defer step.Stop()
+
 	for range steps {
 		select {
 		case <-returned:
@@ -62,8 +67,10 @@ func (c *Calls) Do(call func()) {
 		case <-step.C:
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	select {
 	case <-returned:
 	default:

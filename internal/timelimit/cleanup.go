@@ -16,20 +16,24 @@ const CleanupGrace = 2 * time.Second
 //
 // Extensions add up, so only the outermost function of a call may use it, and must pass the result to the others.
 func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
-	extended, cancelDeadline := context.WithoutCancel(ctx), func() {}
+	extended := context.WithoutCancel(ctx)
+	cancelDeadline := func() {}
 	deadline, bounded := ctx.Deadline()
 	passed := bounded && time.Until(deadline) <= 0 // ctx.Err may still be nil, because timers fire late.
 	if bounded && !passed {
 		extended, cancelDeadline = context.WithDeadline(extended, deadline)
 	}
+
 	if err := ctx.Err(); err != nil || passed {
 		if err == nil {
 			err = context.DeadlineExceeded
 		}
+
 		// A deadline lets the call divide its time among its steps.
 		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err))
 		return extended, func() { cancel(); cancelDeadline() }
 	}
+
 	extended, cancel := context.WithCancelCause(extended)
 	stop := context.AfterFunc(ctx, func() {
 		select {
@@ -38,6 +42,7 @@ func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 		case <-extended.Done():
 		}
 	})
+
 	return extended, func() { stop(); cancel(nil); cancelDeadline() }
 }
 

@@ -70,6 +70,7 @@ func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	if etcdrpc.HasPassword(etcd) {
 		c.keys = etcdrpc.KV(etcd, etcdrpc.ConnectionOf(etcd))
 	}
+
 	c.latency.Store(int64(initialLatency))
 	c.Limits.ops.Store(DefaultMaxOps)
 	c.Limits.bytes.Store(DefaultMaxBytes)
@@ -85,6 +86,7 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 		// even if it is cut off from the others. A read in either branch makes it linearizable.
 		otherwise = []clientv3.Op{clientv3.OpGet(string(compares[0].KeyBytes()), clientv3.WithCountOnly())}
 	}
+
 	repeated := false
 	extraTimeout := time.Duration(countOps(then)) * timeoutPerOp
 	response, err := retryWithTimeout(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
@@ -93,12 +95,15 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 		if err != nil && !etcdrpc.NotApplied(err) {
 			repeated = true
 		}
+
 		return response, err //nolint:wrapcheck // Retry classifies it.
 	})
+
 	if err != nil {
 		err = UnknownIf(repeated, err)
 		return Result{Repeated: repeated, Err: err}, err
 	}
+
 	return Result{Outcome{response.Succeeded, response.Responses}, response.Header.Revision, repeated, nil}, nil
 }
 
@@ -109,9 +114,11 @@ func (c *Client) Try(ctx context.Context, cond Cond) (Result, bool) {
 	response, err := attempt(ctx, c, c.timeout(), func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return c.keys.Txn(ctx).If(cond.If...).Then(cond.Then...).Commit()
 	})
+
 	if err != nil {
 		return Result{Repeated: !etcdrpc.NotApplied(err) && !errors.Is(err, errClientClosed)}, false
 	}
+
 	return Result{Outcome: Outcome{response.Succeeded, response.Responses}, Revision: response.Header.Revision},
 		response.Succeeded
 }
@@ -121,6 +128,7 @@ func UnknownIf(unknown bool, err error) error {
 	if unknown && err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %w", tenure.ErrOutcomeUnknown, err)
 	}
+
 	return err
 }
 
@@ -137,6 +145,7 @@ func (c *Client) Record(ctx context.Context, key string) (*mvccpb.KeyValue, erro
 	if err != nil || len(response.Kvs) == 0 {
 		return nil, err
 	}
+
 	return response.Kvs[0], nil
 }
 
@@ -145,9 +154,11 @@ func (c *Client) Grant(ctx context.Context, seconds int64) (clientv3.LeaseID, er
 	granted, err := Retry(ctx, c, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		return c.etcd.Grant(ctx, seconds)
 	})
+
 	if err != nil {
 		return clientv3.NoLease, err
 	}
+
 	return granted.ID, nil
 }
 
@@ -174,6 +185,7 @@ func retryWithTimeout[T any](
 		if err == nil && time.Since(first) >= warnInterval {
 			c.recovered()
 		}
+
 		if err == nil || errors.Is(err, errClientClosed) {
 			return response, err
 		}
@@ -182,6 +194,7 @@ func retryWithTimeout[T any](
 		if ctx.Err() == nil && !etcdrpc.IsTransient(err) {
 			return zero, err
 		}
+
 		err = starvation.Explain(err, c.Starvation)
 
 		// If etcd is out of space and the caller gives up during an attempt, that attempt fails with the caller's error.
@@ -190,6 +203,7 @@ func retryWithTimeout[T any](
 		if last == nil || !isInterrupted {
 			last = err
 		}
+
 		if !isInterrupted {
 			c.warnIfFailing(time.Since(first), err)
 		}
@@ -197,6 +211,7 @@ func retryWithTimeout[T any](
 		if wait.Wait(ctx) != nil {
 			return zero, fmt.Errorf("%w (last failure: %w)", context.Cause(ctx), last)
 		}
+
 		timeout = min(timeout+timeout/2, MaxAttemptTimeout)
 	}
 }
@@ -213,14 +228,18 @@ func attempt[T any](
 	ctx context.Context, c *Client, timeout time.Duration, request func(context.Context) (T, error),
 ) (response T, err error) {
 	if conn := c.etcd.ActiveConnection(); conn != nil && conn.GetState() == connectivity.Shutdown {
-		return response, errClientClosed // Its requests would never return.
+		// Its requests would never return.
+		return response, errClientClosed
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	if response, err = request(noDeadline{ctx}); err == nil {
 		c.latency.Store(int64(time.Since(began)))
 	}
+
 	return response, err
 }
 
@@ -247,12 +266,15 @@ func (c *Client) warnIfFailing(failing time.Duration, err error) {
 	if failing < warnInterval {
 		return
 	}
+
 	c.mu.Lock()
-	c.failure, c.failedAt = err, time.Now()
+	c.failure = err
+	c.failedAt = time.Now()
 	due := time.Since(c.lastWarning) >= warnInterval
 	if due {
 		c.lastWarning = time.Now()
 	}
+
 	c.mu.Unlock()
 	if due {
 		c.log.Warn("requests to etcd fail (will retry)", zap.Duration("for", failing), zap.Error(err))
@@ -264,6 +286,7 @@ func (c *Client) warnIfFailing(failing time.Duration, err error) {
 func (c *Client) recovered() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.failure = nil
 }
 
@@ -272,8 +295,10 @@ func (c *Client) recovered() {
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if time.Since(c.failedAt) > MaxAttemptTimeout+maxBackoff {
 		return nil
 	}
+
 	return c.failure
 }

@@ -29,11 +29,14 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 		if conds[0].Likely {
 			c.send(ctx, []Cond{{If: conds[0].If, Then: conds[0].Then}}, results, false)
 		}
+
 		if !results[0].Succeeded {
 			c.send(ctx, conds, results, results[0].Repeated)
 		}
+
 		return results
 	}
+
 	merged, counts := c.Limits.merge(conds)
 	outcomes := make([]Result, len(merged))
 	c.sendAll(ctx, merged, outcomes, false)
@@ -41,19 +44,23 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 	again.SetLimit(MaxRequestsInFlight)
 	from := 0
 	for i, whole := range outcomes {
-		part, into := conds[from:from+counts[i]], results[from:from+counts[i]]
+		part := conds[from : from+counts[i]]
+		into := results[from : from+counts[i]]
 		from += counts[i]
 		if !whole.Succeeded {
 			again.Go(func() error { c.sendAll(ctx, part, into, whole.Repeated); return nil })
 			continue
 		}
+
 		responses := whole.Responses
 		for j := range part {
 			n := len(part[j].Then)
 			into[j] = whole
-			into[j].Responses, responses = responses[:n], responses[n:]
+			into[j].Responses = responses[:n]
+			responses = responses[n:]
 		}
 	}
+
 	_ = again.Wait() // sendAll returns no error.
 	return results
 }
@@ -62,28 +69,37 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 func (c *Client) sendAll(ctx context.Context, conds []Cond, results []Result, repeated bool) {
 	n := c.Limits.fit(conds)
 	if n == len(conds) {
-		c.send(ctx, conds, results, repeated) // A single request needs no goroutine.
+		// A single request needs no goroutine.
+		c.send(ctx, conds, results, repeated)
 		return
 	}
+
 	var running errgroup.Group
 	running.SetLimit(MaxRequestsInFlight)
 	for from, to := 0, n; from < len(conds); to = from + c.Limits.fit(conds[from:]) {
-		part, into := conds[from:to], results[from:to]
+		part := conds[from:to]
+		into := results[from:to]
 		running.Go(func() error { c.send(ctx, part, into, repeated); return nil })
 		from = to
 	}
+
 	_ = running.Wait() // send returns no error.
 }
 
 // send sends Conds in one request: several as nested transactions, a single one without nesting.
 func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repeated bool) {
-	compares, then, otherwise := conds[0].If, conds[0].Then, conds[0].otherwise()
+	compares := conds[0].If
+	then := conds[0].Then
+	otherwise := conds[0].otherwise()
 	if len(conds) > 1 {
-		compares, then, otherwise = nil, make([]clientv3.Op, len(conds)), nil
+		compares = nil
+		then = make([]clientv3.Op, len(conds))
+		otherwise = nil
 		for i, cond := range conds {
 			then[i] = clientv3.OpTxn(cond.If, cond.Then, cond.otherwise())
 		}
 	}
+
 	result, err := c.Commit(ctx, compares, then, otherwise)
 	result.Repeated = result.Repeated || repeated
 	result.Err = UnknownIf(result.Repeated, err)
@@ -99,7 +115,8 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 		}
 	case c.Limits.Reduce(err, conds...):
 		c.sendAll(ctx, conds, results, result.Repeated)
-	default: // The user may lack access to just one key. Bisect, so that the others succeed.
+	default:
+		// The user may lack access to just one key. Bisect, so that the others succeed.
 		half := len(conds) / 2
 		c.sendAll(ctx, conds[:half], results[:half], result.Repeated)
 		c.sendAll(ctx, conds[half:], results[half:], result.Repeated)
@@ -112,11 +129,13 @@ func (c *Client) CommitSome(ctx context.Context, n int, build func(n int) Cond) 
 	ops, _ := c.Limits.Get()
 	for n = min(n, ops*ops/4); ; { // as many as fit with nested transactions
 		cond := build(n)
-		width, size := cond.width(), cond.size()
+		width := cond.width()
+		size := cond.size()
 		if ops, bytes := c.Limits.Get(); n > 1 && (width > ops || size > bytes) {
 			n = max(1, min(n-1, n*ops/width, n*bytes/size))
 			continue
 		}
+
 		result, err := c.Commit(ctx, cond.If, cond.Then, cond.otherwise())
 		if err == nil || n == 1 || !c.Limits.Reduce(err, cond) {
 			return n, result, err

@@ -30,6 +30,7 @@ func (c *Cond) otherwise() []clientv3.Op {
 	if c.Else == nil {
 		return nil
 	}
+
 	return c.Else()
 }
 
@@ -42,6 +43,7 @@ func widthOf(compares []clientv3.Cmp, then, otherwise []clientv3.Op) int {
 			}
 		}
 	}
+
 	return max(len(compares), len(then), len(otherwise)) + inner
 }
 
@@ -54,6 +56,7 @@ func countOps(ops []clientv3.Op) int {
 			n += countOps(then)
 		}
 	}
+
 	return n
 }
 
@@ -66,6 +69,7 @@ func (c *Cond) size() int {
 	for i := range c.If {
 		size += len(c.If[i].KeyBytes()) + opOverhead
 	}
+
 	return size
 }
 
@@ -77,6 +81,7 @@ func sizeOf(ops []clientv3.Op) (size int) {
 			size += sizeOf(then) + sizeOf(otherwise)
 		}
 	}
+
 	return size
 }
 
@@ -86,23 +91,29 @@ func CloneOps(ops []clientv3.Op) []clientv3.Op {
 	for i, op := range ops {
 		if op.IsTxn() {
 			compares, then, otherwise := op.Txn()
-			op = clientv3.OpTxn(compares, CloneOps(then), CloneOps(otherwise)) // It copies the compares.
+
+			// It copies the compares.
+			op = clientv3.OpTxn(compares, CloneOps(then), CloneOps(otherwise))
 		} else {
 			op.WithKeyBytes(bytes.Clone(op.KeyBytes()))
 			op.WithRangeBytes(bytes.Clone(op.RangeBytes()))
 			op.WithValueBytes(bytes.Clone(op.ValueBytes()))
 		}
+
 		clones[i] = op
 	}
+
 	return clones
 }
 
 // Unchanged compares the ModRevision of the record at key. Revision 0 means that there is no record.
 func Unchanged(key string, revision int64) clientv3.Cmp {
 	compare := clientv3.ModRevision(key)
+
 	// clientv3.Compare does the same, but first copies the compare by reflection.
 	target := compare.GetCompare()
-	target.Result, target.TargetUnion = pb.Compare_EQUAL, &pb.Compare_ModRevision{ModRevision: revision}
+	target.Result = pb.Compare_EQUAL
+	target.TargetUnion = &pb.Compare_ModRevision{ModRevision: revision}
 	return compare
 }
 
@@ -141,6 +152,7 @@ func (d Outcome) Record(i int) *mvccpb.KeyValue {
 	if kvs := d.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
 		return kvs[0]
 	}
+
 	return nil
 }
 

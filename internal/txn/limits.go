@@ -31,18 +31,22 @@ func (l *Limits) Get() (ops, bytes int) { return int(l.ops.Load()), int(l.bytes.
 // Reduce lowers the limit that a request with these Conds exceeded. It returns false if err has another cause.
 func (l *Limits) Reduce(err error, conds ...Cond) bool {
 	ops, bytes := measure(conds)
-	limit, exceeded := &l.ops, ops
+	limit := &l.ops
+	exceeded := ops
 	switch {
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 	case etcdrpc.TooLarge(err):
-		limit, exceeded = &l.bytes, bytes
+		limit = &l.bytes
+		exceeded = bytes
 	default:
 		return false
 	}
+
 	half := int64(1) << (bits.Len(uint(max(exceeded/2, 1))) - 1) // a power of two, as most limits are
 	for known := limit.Load(); half < known; known = limit.Load() {
 		limit.CompareAndSwap(known, half)
 	}
+
 	return true
 }
 
@@ -53,10 +57,12 @@ func (l *Limits) Nest(ops []clientv3.Op) []clientv3.Op {
 	if len(ops)+3 <= limit {
 		return slices.Clip(ops)
 	}
+
 	var nested []clientv3.Op
 	for chunk := range slices.Chunk(ops, max(1, limit/2)) {
 		nested = append(nested, clientv3.OpTxn(nil, chunk, nil))
 	}
+
 	return nested
 }
 
@@ -69,8 +75,10 @@ func (l *Limits) fit(conds []Cond) int {
 		if ops <= maxOps && bytes <= maxBytes {
 			break
 		}
+
 		n = max(1, min(n-1, n*maxOps/ops, n*maxBytes/bytes))
 	}
+
 	return n
 }
 
@@ -79,7 +87,9 @@ func (l *Limits) fit(conds []Cond) int {
 func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 	maxOps, maxBytes := l.Get()
 	for len(conds) > 0 {
-		n, ops, bytes := 0, 0, 0
+		n := 0
+		ops := 0
+		bytes := 0
 		for ; n < len(conds); n++ {
 			flat := Cond{If: conds[n].If, Then: conds[n].Then}
 			ops, bytes = ops+flat.width(), bytes+flat.size()
@@ -87,12 +97,18 @@ func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 				break
 			}
 		}
+
 		all := Cond{If: make([]clientv3.Cmp, 0, ops), Then: make([]clientv3.Op, 0, ops)}
 		for i := range conds[:n] {
-			all.If, all.Then = append(all.If, conds[i].If...), append(all.Then, conds[i].Then...)
+			all.If = append(all.If, conds[i].If...)
+			all.Then = append(all.Then, conds[i].Then...)
 		}
-		merged, counts, conds = append(merged, all), append(counts, n), conds[n:]
+
+		merged = append(merged, all)
+		counts = append(counts, n)
+		conds = conds[n:]
 	}
+
 	return merged, counts
 }
 
@@ -102,8 +118,11 @@ func measure(conds []Cond) (ops, bytes int) {
 	for i := range conds {
 		ops, bytes = max(ops, conds[i].width()), bytes+conds[i].size()
 	}
+
 	if len(conds) > 1 {
-		ops += len(conds) // Each is an operation of the outer transaction.
+		// Each is an operation of the outer transaction.
+		ops += len(conds)
 	}
+
 	return ops, bytes
 }

@@ -31,6 +31,7 @@ func isWildcard(address string) bool {
 	if u, err := url.Parse(address); err == nil && u.Host != "" {
 		address = u.Host
 	}
+
 	host, _, err := net.SplitHostPort(address)
 	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
 }

@@ -31,13 +31,16 @@ func (p *Problems) Err() error { return errors.Join(p.all...) }
 
 // At makes subsequent problems refer to the given argument.
 func (p *Problems) At(path string) *Problems {
-	p.path, p.isElement = path, false
+	p.path = path
+	p.isElement = false
 	return p
 }
 
 // Element makes subsequent problems refer to an element of the given argument.
 func (p *Problems) Element(path string, i int) *Problems {
-	p.path, p.isElement, p.index = path, true, i
+	p.path = path
+	p.isElement = true
+	p.index = i
 	return p
 }
 
@@ -47,9 +50,11 @@ func (p *Problems) Add(field, value, want string) {
 	if p.isElement {
 		path += "[" + strconv.Itoa(p.index) + "]"
 	}
+
 	if field != "" {
 		path += "." + field
 	}
+
 	p.all = append(p.all, &tenure.ArgumentError{Field: path, Value: value, Want: want})
 }
 
@@ -72,6 +77,7 @@ func (p *Problems) Name(field, value string) {
 	if value == "" {
 		p.Add(field, value, "a non-empty string")
 	}
+
 	p.Text(field, value)
 }
 

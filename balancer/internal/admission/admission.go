@@ -31,6 +31,7 @@ func (t *Turn) Try(now time.Time) bool {
 	if isVirtual(now) {
 		return true
 	}
+
 	if !t.began.IsZero() && now.Sub(t.began) < turnLength {
 		return true
 	}
@@ -49,6 +50,7 @@ func (t *Turn) Wait(ctx context.Context) bool {
 	if t.Try(time.Now()) {
 		return true
 	}
+
 	if !process.enter(ctx) {
 		return false
 	}

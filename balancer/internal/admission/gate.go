@@ -73,6 +73,7 @@ func (g *gate) enter(ctx context.Context) bool {
 			g.mu.Unlock()
 			return true
 		}
+
 		g.line = append(g.line, place)
 		g.mu.Unlock()
 
@@ -125,7 +126,9 @@ func (g *gate) admitIfOpen() bool {
 		}
 
 		g.probeBegan = now
-		go g.probe(now) // It ends soon after the last call.
+
+		// It ends soon after the last call.
+		go g.probe(now)
 	}
 
 	g.admitted++
@@ -182,6 +185,7 @@ func (g *gate) serve(h *history, r round) (isOpen bool) {
 	} else {
 		h.otherDelays = nil
 	}
+
 	if len(h.otherDelays) == otherWorkRounds {
 		// The first of these rounds may still have included calls.
 		g.tolerance = min(minTolerance+2*slices.Max(h.otherDelays[1:]), maxTolerance)

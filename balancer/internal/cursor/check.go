@@ -39,6 +39,7 @@ func (c *checker) value(path string, t use) {
 	if c.seen[t] {
 		return
 	}
+
 	c.seen[t] = true
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer:
@@ -55,6 +56,7 @@ func (c *checker) value(path string, t use) {
 		if !isKey(t.Key()) {
 			c.addf("%s has keys of type %v, which cannot be encoded", path, t.Key())
 		}
+
 		c.value(path+"[]", use{t.Elem(), false})
 	case kind == reflect.Chan, kind == reflect.Func, kind == reflect.Complex64, kind == reflect.Complex128,
 		kind == reflect.UnsafePointer:
@@ -67,9 +69,11 @@ func (c *checker) methods(path string, t reflect.Type) {
 	if p := reflect.PointerTo(t); !implements[json.Unmarshaler](p) && !implements[encoding.TextUnmarshaler](p) {
 		c.addf("%s has a method that encodes it, but none that decodes it", path)
 	}
+
 	if t.Kind() != reflect.Struct || t.NumField() == 1 {
 		return
 	}
+
 	for field := range t.Fields() {
 		if field.Anonymous && encodesItself(use{field.Type, true}) {
 			c.addf("%s embeds %v, whose method encodes only that field", path, field.Type)
@@ -81,12 +85,14 @@ func (c *checker) methods(path string, t reflect.Type) {
 func (c *checker) fields(path string, t use, names map[string]string, embedded map[reflect.Type]bool) {
 	embedded[t.Type] = true
 	for field := range t.Fields() {
-		at, tag := path+"."+field.Name, field.Tag.Get("json")
+		at := path + "." + field.Name
+		tag := field.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
 		inner := use{field.Type, t.addressable}
 		if field.Type.Kind() == reflect.Pointer {
 			inner = use{field.Type.Elem(), true}
 		}
+
 		inline := field.Anonymous && name == "" && inner.Kind() == reflect.Struct
 		name = cmp.Or(name, field.Name)
 		switch {
@@ -113,6 +119,7 @@ func encodesItself(u use) bool {
 	if u.addressable && t.Kind() != reflect.Pointer {
 		t = reflect.PointerTo(t)
 	}
+
 	return implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
 }
 

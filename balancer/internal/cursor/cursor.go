@@ -20,9 +20,11 @@ func Encode[C any](cursor *C) (string, error) {
 		return "", fmt.Errorf("encode the cursor: %w", err)
 	case len(text) > maxBytes:
 		return "", fmt.Errorf("the cursor has %d bytes as JSON, want at most %d", len(text), maxBytes)
-	case bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)): // A real U+FFFD is not escaped.
+	case bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)):
+		// A real U+FFFD is not escaped.
 		return "", fmt.Errorf("the cursor %.200s has a string that is not valid UTF-8: use []byte for binary keys", text)
 	}
+
 	return string(text), nil
 }
 
@@ -33,14 +35,19 @@ func Decode[C any](text string) (*C, error) {
 	if text == "" {
 		return cursor, nil
 	}
+
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
-	err := json.Unmarshal([]byte(text), new(json.RawMessage)) // A decoder ignores what follows the first value.
+
+	// A decoder ignores what follows the first value.
+	err := json.Unmarshal([]byte(text), new(json.RawMessage))
 	if err == nil {
 		err = decoder.Decode(cursor)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("the stored cursor %.200s is not the JSON of a %T: %w", text, *cursor, err)
 	}
+
 	return cursor, nil
 }

@@ -20,28 +20,35 @@ func Check(after tenure.Position, events int, at func(i int) tenure.Position, en
 	case events > 0 && end.WithGeneration("") == after.WithGeneration(""):
 		return fmt.Errorf("a page with events ends where it began, at %v: want a later position, or it is read forever", end)
 	}
+
 	last := after
 	for i := range events {
 		next := at(i)
 		if !next.HasSequenceNumber() {
 			continue
 		}
+
 		if err := checkGeneration(last, next); err != nil {
 			return err
 		}
+
 		if next.SequenceNumber() <= max(last.SequenceNumber(), -1) {
 			return fmt.Errorf("an event with %v follows %v: want sequence numbers that start at 0 or more and increase",
 				next, last)
 		}
+
 		last = next
 	}
+
 	if err := checkGeneration(last, end); err != nil {
 		return err
 	}
+
 	if end.HasSequenceNumber() && end.SequenceNumber() < last.SequenceNumber() {
 		return fmt.Errorf("a page ends at %v, which is before %v: if the stream has lost events, return a "+
 			"TruncatedError", end, last)
 	}
+
 	return nil
 }
 
@@ -50,5 +57,6 @@ func checkGeneration(last, next tenure.Position) error {
 		return fmt.Errorf("the stream was recreated: generation %q follows %q, which only an empty first page can say",
 			to, from)
 	}
+
 	return nil
 }

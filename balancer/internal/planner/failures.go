@@ -75,7 +75,9 @@ func (p *planner) addFailures(in *input, members roster) {
 	if failing == nil {
 		return
 	}
-	if !in.job { // Parts do not move for balance anyway.
+
+	// Parts do not move for balance anyway.
+	if !in.job {
 		in.Failing = failing
 	}
 
@@ -83,6 +85,7 @@ func (p *planner) addFailures(in *input, members roster) {
 	for _, pair := range in.Barred {
 		s.barred[pair] = true
 	}
+
 	s.awaitsMember = len(members.absent) > 0
 	for id, m := range p.view.Members {
 		_, counts := members.present[id]
@@ -103,9 +106,11 @@ func (in *input) failingPartitions(c *groups.Controls) (failing []bool) {
 		if !exists {
 			return
 		}
+
 		if failing == nil {
 			failing = make([]bool, len(in.Partitions))
 		}
+
 		failing[place] = true
 	}
 
@@ -119,6 +124,7 @@ func (in *input) failingPartitions(c *groups.Controls) (failing []bool) {
 			add(id)
 		}
 	}
+
 	return failing
 }
 
@@ -134,12 +140,14 @@ func (p *planner) candidates(in *input, failing []bool) []candidate {
 		if m == plan.None {
 			continue
 		}
+
 		if failing[place] {
 			all[m].failing++
 		} else {
 			all[m].working++
 		}
 	}
+
 	return all
 }
 
@@ -164,7 +172,8 @@ func (s *steering) steer(place int32, failedOn map[string]groups.Control) {
 
 	best := slices.Min(prospects)
 	if in.job && s.awaitsMember {
-		best = min(best, healthyTried) // Otherwise a broken process would use up the attempts in the meantime.
+		// Otherwise a broken process would use up the attempts in the meantime.
+		best = min(best, healthyTried)
 	}
 
 	// A pin must not pull a partition back to the member that it has just left.
@@ -228,6 +237,7 @@ func (s *steering) prospectOf(place, m int32, failedOn map[string]groups.Control
 		if hasChance || (in.job && !c.health.Fails()) {
 			return worthATry
 		}
+
 		return noBetter
 	case isHealthy:
 		return healthyUntried
@@ -238,6 +248,7 @@ func (s *steering) prospectOf(place, m int32, failedOn map[string]groups.Control
 		// because its other calls are long.
 		return worthATry
 	}
+
 	return noBetter
 }
 
@@ -259,6 +270,7 @@ func failedAmong(partitions []string, failedOn map[string]map[string]groups.Cont
 			failed.Seconds = max(failed.Seconds, control.Seconds)
 			size += len(member)
 		}
+
 		if size > maxHandoverBytes {
 			break
 		}
@@ -266,8 +278,10 @@ func failedAmong(partitions []string, failedOn map[string]map[string]groups.Cont
 		if all == nil {
 			all = make(map[string]groups.FailedPartition)
 		}
+
 		all[id] = failed
 	}
+
 	return all
 }
 
@@ -281,6 +295,7 @@ func (in *input) addRoom(group *groups.Snapshot) {
 		if m == plan.None {
 			continue
 		}
+
 		owned[m]++
 
 		id := in.Partitions[place]
@@ -312,6 +327,8 @@ func (in *input) addRoom(group *groups.Snapshot) {
 		if !hasRoom {
 			m.Capacity += failing[i]
 		}
-		m.Capacity = max(m.Capacity, owned[i]) // Parts do not move because another one works again.
+
+		// Parts do not move because another one works again.
+		m.Capacity = max(m.Capacity, owned[i])
 	}
 }

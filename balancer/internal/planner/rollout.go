@@ -32,28 +32,36 @@ func (p *planner) recordTurnover(changes []groups.Change) {
 		if c.Member == "" {
 			continue
 		}
+
 		if c.Member == p.OwnerID && p.turnover.ownJoin == 0 {
 			p.turnover.ownJoin = c.CreateRevision
 		}
+
 		m, present := p.view.Members[c.Member]
 		before, known := p.turnover.joins[c.Member]
 		switch {
 		case !present || m.Leaving:
 			delete(p.turnover.joins, c.Member)
-			if known && !p.view.Graces[c.Member] { // Otherwise its partitions stay reserved.
+
+			// Otherwise its partitions stay reserved.
+			if known && !p.view.Graces[c.Member] {
 				left = append(left, before)
 			}
 		case !known:
 			p.turnover.joins[c.Member] = join{m.Instance, c.CreateRevision}
-		case m.Instance != before.instance: // A process has replaced the record of its dead predecessor.
+		case m.Instance != before.instance:
+			// A process has replaced the record of its dead predecessor.
 			p.turnover.joins[c.Member], restarted = join{m.Instance, p.view.Revision}, true
 		}
 	}
+
 	for _, j := range left {
 		restarted = restarted || !p.isEstablished(j)
 	}
+
 	switch {
-	case restarted: // The new version may be crashing, so each of its processes must prove itself.
+	case restarted:
+		// The new version may be crashing, so each of its processes must prove itself.
 		p.turnover.Replaced = 0
 	case len(left) > 0 && p.hasRecentJoin():
 		p.turnover.Replaced = p.view.Revision
@@ -72,6 +80,7 @@ func (p *planner) hasRecentJoin() bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -91,14 +100,17 @@ func (p *planner) changedTurnover(withAssignments bool) *groups.Turnover {
 	if p.Finite || !withAssignments && t.Replaced == t.stored.Replaced {
 		return nil
 	}
+
 	for _, j := range t.joins {
 		if j.revision > t.Established && p.isEstablished(j) {
 			t.Established = j.revision
 		}
 	}
+
 	if t.Turnover == t.stored {
 		return nil
 	}
+
 	return new(t.Turnover)
 }
 
@@ -107,6 +119,7 @@ func (p *planner) addStandby(in *input, members roster) {
 	if in.job || len(in.consumers) > 0 || !p.isReplacing() {
 		return
 	}
+
 	youngest, working := "", make(map[string]bool) // by version
 	for id, m := range members.present {
 		switch {
@@ -117,20 +130,25 @@ func (p *planner) addStandby(in *input, members roster) {
 			youngest = id
 		}
 	}
+
 	if youngest == "" {
 		return
 	}
+
 	vacancies := 0
 	for id, a := range p.assignments {
 		if m, counts := in.memberAt[id]; len(a.Partitions) > 0 && (!counts || in.Members[m].Draining) {
 			vacancies++
 		}
 	}
+
 	newcomer := plan.Newcomer{
 		Member: in.memberAt[youngest], Age: p.Records.Timeline.Age(p.turnover.joins[youngest].revision),
 		FirstOfVersion: !working[members.present[youngest].ProgramVersion],
 	}
+
 	if plan.IsStandby(in.Input, newcomer, vacancies) {
-		in.standby, in.Members[newcomer.Member].Cordoned = youngest, true
+		in.standby = youngest
+		in.Members[newcomer.Member].Cordoned = true
 	}
 }

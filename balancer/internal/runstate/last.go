@@ -12,8 +12,10 @@ func (r *Run) Finish() {
 	if r.owned.Err() != nil {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.finished = true
 	r.noteProgress(true)
 }
@@ -22,6 +24,7 @@ func (r *Run) Finish() {
 func (r *Run) Finished() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	return r.finished && !r.sealed
 }
 
@@ -31,8 +34,10 @@ func (r *Run) TakeOver(earlier *Run) bool {
 	if start, err := r.Start(); err != nil || start != earlier.Stored() {
 		return false
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.setMark(earlier.Last)
 	r.finished = true
 	return true
@@ -57,6 +62,7 @@ func (r *Run) FreezeMark() {
 	// A goroutine that the handler has left running may have made a later mark in the meantime.
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.marked == call {
 		r.mark = frozen
 	}
@@ -70,6 +76,7 @@ func (r *Run) Last() driver.Progress {
 	if mark := r.pendingMark(); mark != nil {
 		return mark()
 	}
+
 	return r.Stored()
 }
 
@@ -79,25 +86,34 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	if r.writing.Acquire(ctx, exclusive) != nil {
 		return context.Cause(ctx)
 	}
+
 	defer r.writing.Release(exclusive)
+
 	owned := r.config.Ownership
-	if !r.HasLast() { // A checkpoint that was in flight has covered the mark, or its outcome is unknown.
+
+	// A checkpoint that was in flight has covered the mark, or its outcome is unknown.
+	if !r.HasLast() {
 		if release {
 			return owned.Release(ctx, tenure.Position{})
 		}
+
 		return nil
 	}
+
 	r.mu.Lock()
 	call := r.calls
 	r.mu.Unlock()
 	return r.write(r.Last(), call, func(c tenure.Checkpoint) error {
 		c.Finished = r.Finished()
-		c.EmptyOffset = c.Finished && c.Position.IsZero() // The record needs an offset or a sequence number.
+
+		// The record needs an offset or a sequence number.
+		c.EmptyOffset = c.Finished && c.Position.IsZero()
 		if release {
 			// The call must be canceled with the term, so a member's store does not extend it. A later response could
 			// only report that the expired record is gone, and the member would forget that a part is done.
 			return owned.ReleaseWithCheckpoint(ctx, c)
 		}
+
 		return owned.WriteCheckpoint(ctx, c)
 	})
 }

@@ -25,6 +25,7 @@ func (t *Ticker) Add(r *Run) {
 func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
+
 	for retry.Sleep(ctx, interval-time.Duration(time.Now().UnixNano())%interval) == nil {
 		for key := range t.runs.Range {
 			if r, _ := key.(*Run); r.pendingMark() != nil {

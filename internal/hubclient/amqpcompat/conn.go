@@ -38,10 +38,12 @@ func (c *Conn) Read(to []byte) (int, error) {
 		if c.opaque {
 			return c.buffer.Read(to) //nolint:wrapcheck // Returned as a net.Conn would.
 		}
+
 		if err := c.fill(); err != nil {
 			return 0, err
 		}
 	}
+
 	return c.ready.Read(to) //nolint:wrapcheck // A non-empty buffer cannot fail.
 }
 
@@ -52,10 +54,12 @@ func (c *Conn) fill() error {
 		if err != nil {
 			return err //nolint:wrapcheck // Returned as a net.Conn would.
 		}
+
 		whole := headerSize
 		if string(frame[:4]) != "AMQP" {
 			whole = int(binary.BigEndian.Uint32(frame))
 		}
+
 		switch {
 		case whole < headerSize || whole > bufferSize:
 			c.opaque = true
@@ -64,10 +68,12 @@ func (c *Conn) fill() error {
 			size = whole
 			continue
 		}
+
 		c.ready.Write(c.examine(frame))
 		_, _ = c.buffer.Discard(size)
 		size = headerSize
 	}
+
 	return nil
 }
 
@@ -77,23 +83,29 @@ func (c *Conn) examine(frame []byte) []byte {
 	if !ok {
 		return frame
 	}
+
 	m := c.partial[t.link]
 	if m == nil {
 		if t.aborted || !t.more && isPlain(frame[t.head:]) {
 			return frame
 		}
+
 		m = &message{}
 		c.partial[t.link] = m
 	}
+
 	frame = bytes.Clone(frame)
-	m.heads, m.parts = append(m.heads, frame[:t.head]), append(m.parts, frame[t.head:])
+	m.heads = append(m.heads, frame[:t.head])
+	m.parts = append(m.parts, frame[t.head:])
 	if t.more && !t.aborted {
 		return nil
 	}
+
 	delete(c.partial, t.link)
 	if !t.aborted {
 		m.convert()
 	}
+
 	return m.frames()
 }
 
@@ -115,6 +127,7 @@ func (m *message) frames() []byte {
 		binary.BigEndian.PutUint32(head, uint32(len(head)+len(m.parts[i]))) //nolint:gosec // At most a few megabytes.
 		frames = append(append(frames, head...), m.parts[i]...)
 	}
+
 	return frames
 }
 
@@ -132,14 +145,17 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 		performativeTransfer                 = 0x14
 		fieldHandle, fieldMore, fieldAborted = 0, 5, 9
 	)
+
 	begin := 4 * int(frame[4])
 	if frame[5] != 0 || begin < headerSize || begin > len(frame) {
 		return t, false
 	}
+
 	kind, _, performative, rest := section(frame[begin:])
 	if kind != performativeTransfer {
 		return t, false
 	}
+
 	t.head = len(frame) - len(rest)
 	i := 0
 	for field := range parts(performative) {
@@ -153,8 +169,10 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 		case i == fieldAborted:
 			t.aborted = isTrue(field)
 		}
+
 		i++
 	}
+
 	return t, true
 }
 

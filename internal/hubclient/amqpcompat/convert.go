@@ -16,9 +16,11 @@ func convert(message []byte) []byte {
 		if kind == sectionMessageAnnotations {
 			value = withKeyAsText(value)
 		}
+
 		converted = append(append(converted, descriptor...), convertValue(value)...)
 		message = rest
 	}
+
 	return converted
 }
 
@@ -30,9 +32,11 @@ func withKeyAsText(annotations []byte) []byte {
 		if string(textIn(key)) == partitionKey {
 			value = textValue(keyText(value))
 		}
+
 		converted = append(append(converted, key...), value...)
 		count += 2
 	}
+
 	return compound(codeMap32, count, converted)
 }
 
@@ -42,6 +46,7 @@ func keyText(value []byte) string {
 	if err != nil {
 		return hex.EncodeToString(value)
 	}
+
 	switch value := decoded.(type) {
 	case nil:
 		return ""
@@ -59,15 +64,19 @@ func convertValue(value []byte) []byte {
 	if text, unsupported := textOf(value[0], value[1:]); unsupported {
 		return textValue(text)
 	}
-	isArray, count := value[0]|0x10 == codeArray32, 0
+
+	isArray := value[0]|0x10 == codeArray32
+	count := 0
 	var converted []byte
 	for part := range parts(value) {
 		if _, unsupported := textOf(part[0], part[1:]); isArray && !unsupported {
 			return value
 		}
+
 		converted = append(converted, convertValue(part)...)
 		count++
 	}
+
 	switch {
 	case count == 0:
 		return value
@@ -76,7 +85,9 @@ func convertValue(value []byte) []byte {
 	case isMap(value):
 		return compound(codeMap32, count, converted)
 	}
-	return compound(codeList32, count, converted) // The SDK supports the texts in a list, but not in an array.
+
+	// The SDK supports the texts in a list, but not in an array.
+	return compound(codeList32, count, converted)
 }
 
 // compound returns a list or a map with the given number of values.

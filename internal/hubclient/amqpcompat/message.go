@@ -31,6 +31,7 @@ func section(message []byte) (kind uint64, descriptor, value, rest []byte) {
 	if n == 0 || message[0] != codeDescribed || message[1] != codeSmallUlong && message[1] != codeUlong {
 		return 0, nil, nil, nil
 	}
+
 	begin := 1 + extent(message[1:])
 	return unsigned(message[2:begin]), message[:begin], message[begin:n], message[n:]
 }
@@ -52,6 +53,7 @@ func isPlain(message []byte) bool {
 					return false
 				}
 			}
+
 			if !isMap(value) {
 				return false
 			}
@@ -59,6 +61,7 @@ func isPlain(message []byte) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -68,15 +71,18 @@ func normalize(message []byte) (replacement []byte, changed bool) {
 	if isPlain(message) {
 		return nil, false
 	}
+
 	rejection := try(message)
 	if rejection == nil {
 		return nil, false
 	}
+
 	if !errors.Is(rejection, errSizes) {
 		if replacement = convert(message); try(replacement) == nil {
 			return replacement, true
 		}
 	}
+
 	return undecoded(message, rejection)
 }
 
@@ -89,6 +95,7 @@ func try(message []byte) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range []string{partitionKey, offset} {
 		if value, found := decoded.Annotations[name]; found {
 			if _, isText := value.(string); !isText {
@@ -96,6 +103,7 @@ func try(message []byte) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -105,13 +113,16 @@ func decode(message []byte) (decoded amqp.Message, rejection error) {
 		if !isComplete(value, 0) {
 			return decoded, errSizes
 		}
+
 		left = rest
 	}
+
 	defer func() {
 		if r := recover(); r != nil {
 			rejection = fmt.Errorf("the SDK's decoder panics: %v", r)
 		}
 	}()
+
 	return decoded, decoded.UnmarshalBinary(message) //nolint:wrapcheck // The caller adds the context.
 }
 
@@ -134,13 +145,16 @@ func undecoded(message []byte, reason error) (replacement []byte, ok bool) {
 		if kind != sectionMessageAnnotations {
 			continue
 		}
+
 		for key, value := range entries(annotations) {
 			switch name := string(textIn(key)); name {
 			case sequenceNumber, offset, enqueuedTime:
-				event.Annotations[name], _ = decodeValue(value) // The service sets them.
+				// The service sets them.
+				event.Annotations[name], _ = decodeValue(value)
 			}
 		}
 	}
+
 	replacement, err := event.MarshalBinary()
 	return replacement, err == nil && event.Annotations[sequenceNumber] != nil && try(replacement) == nil
 }

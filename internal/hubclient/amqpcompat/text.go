@@ -19,6 +19,7 @@ func textOf(code byte, value []byte) (text string, unsupported bool) {
 	case 0x94:
 		return decimal(value, 14, 6176), true
 	}
+
 	return "", false
 }
 
@@ -29,7 +30,8 @@ const plainZeros = 40
 // significand.
 func decimal(value []byte, exponentBits, bias int) string {
 	sign := strings.Repeat("-", int(value[0]>>7))
-	rest, implied := uint(8*len(value)-1-exponentBits), int64(0)
+	rest := uint(8*len(value) - 1 - exponentBits)
+	implied := int64(0)
 	switch {
 	case value[0]&0x7c == 0x7c:
 		return "NaN"
@@ -38,12 +40,14 @@ func decimal(value []byte, exponentBits, bias int) string {
 	case value[0]&0x60 == 0x60:
 		rest, implied = rest-2, 4 // the significand has three bits more, 100
 	}
+
 	all := new(big.Int).SetBytes(value)
 	exponent := int(new(big.Int).Rsh(all, rest).Int64()&(1<<exponentBits-1)) - bias
 	significand := new(big.Int).Lsh(big.NewInt(implied), rest)
 	for i := range int(rest) {
 		significand.SetBit(significand, i, all.Bit(i))
 	}
+
 	switch {
 	case exponent == 0:
 		return sign + significand.String()
@@ -51,5 +55,6 @@ func decimal(value []byte, exponentBits, bias int) string {
 		power := new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(-exponent)), nil)
 		return sign + new(big.Rat).SetFrac(significand, power).FloatString(-exponent)
 	}
+
 	return sign + significand.String() + "E" + strconv.Itoa(exponent)
 }

@@ -40,6 +40,7 @@ func textIn(value []byte) []byte {
 	case value[0] < codeString32:
 		return value[2:]
 	}
+
 	return value[5:]
 }
 
@@ -48,6 +49,7 @@ func unsigned(b []byte) (n uint64) {
 	for _, digit := range b {
 		n = n<<8 | uint64(digit)
 	}
+
 	return n
 }
 
@@ -64,9 +66,11 @@ func length(code byte, b []byte) int {
 	case kind%2 == 1 && len(b) >= 4:
 		n = 4 + int(min(binary.BigEndian.Uint32(b), math.MaxInt32-4))
 	}
+
 	if n > len(b) {
 		return -1
 	}
+
 	return n
 }
 
@@ -74,19 +78,24 @@ func length(code byte, b []byte) int {
 func extent(b []byte) int {
 	for at, isDescriptor := 0, false; at < len(b); {
 		if b[at] == codeDescribed && !isDescriptor {
-			at, isDescriptor = at+1, true
+			at = at + 1
+			isDescriptor = true
 			continue
 		}
+
 		n := length(b[at], b[at+1:])
 		if n < 0 {
 			return 0
 		}
+
 		at += 1 + n
 		if !isDescriptor {
 			return at
 		}
+
 		isDescriptor = false
 	}
+
 	return 0
 }
 
@@ -97,10 +106,13 @@ const spareElements = 1 << 10
 // that it declares, the last part is nil.
 func parts(value []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		code, left, count := value[0], []byte(nil), -1
+		code := value[0]
+		left := []byte(nil)
+		count := -1
 		switch {
 		case code == codeDescribed:
-			left, count = value[1:], 2
+			left = value[1:]
+			count = 2
 		case code < codeList8:
 			return
 		case code>>4%2 == 0 && len(value) >= 3:
@@ -108,19 +120,24 @@ func parts(value []byte) iter.Seq[[]byte] {
 		case code>>4%2 == 1 && len(value) >= 9:
 			left, count = value[9:], int(binary.BigEndian.Uint32(value[5:]))
 		}
+
 		isArray := code|0x10 == codeArray32
 		if count < 0 || isArray && (len(left) == 0 || count > len(left)+spareElements) {
 			yield(nil)
 			return
 		}
+
 		if isArray {
-			code, left = left[0], left[1:]
+			code = left[0]
+			left = left[1:]
 		}
+
 		for range count {
 			n := extent(left)
 			if isArray {
 				n = length(code, left)
 			}
+
 			switch {
 			case n < 0 || n == 0 && !isArray:
 				yield(nil)
@@ -128,8 +145,10 @@ func parts(value []byte) iter.Seq[[]byte] {
 			case isArray && !yield(append([]byte{code}, left[:n]...)), !isArray && !yield(left[:n]):
 				return
 			}
+
 			left = left[n:]
 		}
+
 		if len(left) > 0 {
 			yield(nil)
 		}
@@ -151,6 +170,7 @@ func entries(value []byte) iter.Seq2[[]byte, []byte] {
 				key = nil
 			}
 		}
+
 		if key != nil {
 			yield(key, nil)
 		}
@@ -166,10 +186,12 @@ func isComplete(value []byte, depth int) bool {
 	if value == nil || depth > maxDepth {
 		return false
 	}
+
 	for part := range parts(value) {
 		if !isComplete(part, depth+1) {
 			return false
 		}
 	}
+
 	return true
 }

@@ -27,6 +27,7 @@ func (h *heap[E]) push(e *event[E]) {
 		events[at] = events[parent]
 		at = parent
 	}
+
 	events[at] = e
 }
 
@@ -42,6 +43,7 @@ func (h *heap[E]) pop() {
 		if child+1 < size && events[child+1].number < events[child].number {
 			child++
 		}
+
 		if last.number < events[child].number {
 			break
 		}
@@ -49,5 +51,6 @@ func (h *heap[E]) pop() {
 		events[at] = events[child]
 		at = child
 	}
+
 	events[at] = last
 }

@@ -42,10 +42,12 @@ func (f Files) TLS(clients tls.ClientAuthType, log *zap.Logger) (*tls.Config, er
 	if f.Cert == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no TLS.
 	}
+
 	latest, err := reload.Files(log, func() (*tls.Config, error) { return f.readTLS(clients) })
 	if err != nil {
 		return nil, err
 	}
+
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return latest(), nil },
@@ -58,18 +60,23 @@ func (f Files) readTLS(clients tls.ClientAuthType) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load the certificate: %w", err)
 	}
+
 	config := &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}
 	if f.ClientCA == "" {
 		return config, nil
 	}
+
 	pem, err := os.ReadFile(f.ClientCA)
 	if err != nil {
 		return nil, fmt.Errorf("read the clients' CA: %w", err)
 	}
-	config.ClientCAs, config.ClientAuth = x509.NewCertPool(), clients
+
+	config.ClientCAs = x509.NewCertPool()
+	config.ClientAuth = clients
 	if !config.ClientCAs.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("%s holds no certificate in PEM", f.ClientCA)
 	}
+
 	return config, nil
 }
 
@@ -79,21 +86,27 @@ func verify(state tls.ConnectionState, authorities *x509.CertPool) error {
 	if len(state.PeerCertificates) == 0 {
 		return nil
 	}
-	leaf, at := state.PeerCertificates[0], time.Now()
+
+	leaf := state.PeerCertificates[0]
+	at := time.Now()
 	if at.After(leaf.NotAfter) {
 		at = leaf.NotAfter
 	}
+
 	intermediates := x509.NewCertPool()
 	for _, certificate := range state.PeerCertificates[1:] {
 		intermediates.AddCert(certificate)
 	}
+
 	_, err := leaf.Verify(x509.VerifyOptions{
 		Roots: authorities, Intermediates: intermediates, CurrentTime: at,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
+
 	if err != nil {
 		return fmt.Errorf("verify the client certificate: %w", err)
 	}
+
 	return nil
 }
 
@@ -113,10 +126,14 @@ func (f Files) OpenTokens(log *zap.Logger) (latest func() Tokens, err error) {
 	if f.Tokens == "" {
 		return nil, nil //nolint:nilnil // Servers take nil for no tokens.
 	}
+
 	latest, err = reload.Files(log, func() (Tokens, error) { return readTokens(f.Tokens) })
-	if err == nil && len(latest()) == 0 { // Later, a file with only comments revokes all tokens.
+
+	// Later, a file with only comments revokes all tokens.
+	if err == nil && len(latest()) == 0 {
 		err = fmt.Errorf("%s has no token", f.Tokens)
 	}
+
 	return latest, err
 }
 
@@ -125,9 +142,12 @@ func readTokens(file string) (Tokens, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the tokens: %w", err)
 	}
-	if len(text) == 0 { // The file may be in the middle of a rewrite, which must not close all sessions.
+
+	// The file may be in the middle of a rewrite, which must not close all sessions.
+	if len(text) == 0 {
 		return nil, fmt.Errorf("%s has no token", file)
 	}
+
 	all := make(Tokens)
 	for i, line := range strings.Split(string(text), "\n") {
 		words := strings.Fields(trim.Space(line))
@@ -142,7 +162,9 @@ func readTokens(file string) (Tokens, error) {
 			return nil, fmt.Errorf("the token on line %d of %s has fewer than %d characters; create one with: "+
 				"openssl rand -hex 20", i+1, file, minLength)
 		}
+
 		all[sha256.Sum256([]byte(words[1]))] = words[0]
 	}
+
 	return all, nil
 }

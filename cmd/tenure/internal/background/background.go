@@ -35,6 +35,7 @@ func Contain(log *zap.Logger, work func() error) (err error) {
 			err = errPanic
 		}
 	}()
+
 	return work()
 }
 

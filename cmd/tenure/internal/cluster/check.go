@@ -30,15 +30,20 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 		if known, ok := errors.AsType[*problem.Error](asProblem(s.Rejection(err))); ok {
 			found.Blocked = known
 		}
+
 		return found
 	}
+
 	if found.Blocked = alarm(ctx, client); found.Blocked != nil {
 		return found
 	}
+
 	// etcd commits this transaction like any other, but its compare never holds.
-	never, all := clientv3.Compare(clientv3.CreateRevision(key), ">", 1<<62), clientv3.OpDelete(key, clientv3.WithPrefix())
+	never := clientv3.Compare(clientv3.CreateRevision(key), ">", 1<<62)
+	all := clientv3.OpDelete(key, clientv3.WithPrefix())
 	bounded, cancel := context.WithTimeout(ctx, slowCommit)
 	defer cancel()
+
 	_, err = client.Txn(bounded).If(never).Then(all).Commit()
 	switch {
 	case err == nil:
@@ -51,6 +56,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 		found.Blocked = &problem.Error{Kind: problem.Etcd, What: "etcd accepts no writes", Err: err,
 			Do: "See: etcdctl endpoint status --cluster"}
 	}
+
 	return found
 }
 
@@ -64,6 +70,7 @@ func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 			return AlarmIn(status)
 		}
 	}
+
 	return nil
 }
 
@@ -76,6 +83,7 @@ func AlarmIn(status *clientv3.StatusResponse) *problem.Error {
 		return problem.InEtcd("the data on etcd's nodes differs (CORRUPT alarm), and it accepts no writes",
 			"Replace the node named by: etcdctl alarm list. Then run: etcdctl alarm disarm")
 	}
+
 	return nil
 }
 
@@ -85,6 +93,7 @@ func NoSpace(revision int64) *problem.Error {
 	if revision > 0 {
 		number = strconv.FormatInt(revision, 10)
 	}
+
 	return problem.InEtcd("etcd is out of space (NOSPACE alarm) and accepts no writes", "Free some: etcdctl compact "+
 		number+", then etcdctl defrag, then etcdctl alarm disarm. Or run etcd with a larger --quota-backend-bytes.")
 }

@@ -44,6 +44,7 @@ func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster,
 		if err == nil {
 			return c, nil
 		}
+
 		// The --dev etcd may have died, in which case it must be restarted.
 		again := settings.Dev && settings.Wait && errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil
 		if err = errors.Join(asProblem(err), c.Close()); !again {
@@ -58,12 +59,18 @@ func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 		if c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, log); err != nil {
 			return &problem.Error{Kind: problem.Etcd, What: "the --dev etcd cannot be used", Err: err}
 		}
-		settings.Endpoints, settings.Wait, settings.Unmonitored = []string{c.session.Endpoint()}, false, true
+
+		settings.Endpoints = []string{c.session.Endpoint()}
+		settings.Wait = false
+		settings.Unmonitored = true
 	}
+
 	connection, err := connect.Open(ctx, settings, log)
 	if err == nil {
-		c.Client, c.revision = connection.Client, connection.Revision
+		c.Client = connection.Client
+		c.revision = connection.Revision
 	}
+
 	return err
 }
 
@@ -73,10 +80,12 @@ func asProblem(err error) error {
 	if !ok {
 		return err
 	}
+
 	kind := problem.Etcd
 	if errors.Is(known.Class, tenure.ErrInvalidArgument) {
 		kind = problem.Usage
 	}
+
 	return &problem.Error{Kind: kind, What: known.What, Do: known.Do, Err: known.Err}
 }
 
@@ -91,6 +100,7 @@ func (c *Cluster) Explain(err error) error {
 	if refused := c.settings.Rejection(err); refused != nil {
 		return asProblem(refused)
 	}
+
 	switch {
 	case errors.Is(err, tenure.ErrNoSpace), errors.Is(err, rpctypes.ErrNoSpace):
 		return NoSpace(c.revision)
@@ -100,6 +110,7 @@ func (c *Cluster) Explain(err error) error {
 		return &problem.Error{Kind: problem.Etcd, What: "etcd cannot serve requests", Err: err,
 			Do: "Check with: etcdctl endpoint status --cluster"}
 	}
+
 	return err
 }
 
@@ -111,8 +122,10 @@ func (c *Cluster) Close() error {
 			errs = append(errs, fmt.Errorf("close the etcd client: %w", err))
 		}
 	}
+
 	if c.session != nil {
 		errs = append(errs, c.session.Close())
 	}
+
 	return errors.Join(errs...)
 }

@@ -53,23 +53,29 @@ func TakeSample(
 	for _, snapshot := range all {
 		s.writes[snapshot.Group] = snapshot.Writes
 	}
+
 	now, err := client.Get(ctx, key, clientv3.WithCountOnly())
 	if err != nil {
 		return Sample{}, fmt.Errorf("read etcd's revision: %w", err)
 	}
+
 	s.Revision = now.Header.Revision
 	if s.Compacted, err = findCompacted(ctx, client, key, previous.Compacted, s.Revision); err != nil {
 		return Sample{}, err
 	}
+
 	// Any node will do. The client's Status method would open and authenticate a new connection.
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return s, nil //nolint:nilerr // Some etcd releases answer only root. The quota is then unknown.
 	}
+
 	s.Used, s.Quota = status.GetDbSizeInUse(), max(0, status.GetDbSizeQuota())
 	if status.GetDbSizeQuota() == 0 && status.GetDbSize() < defaultQuota {
-		s.Quota, s.QuotaAssumed = defaultQuota, true
+		s.Quota = defaultQuota
+		s.QuotaAssumed = true
 	}
+
 	return s, nil
 }
 
@@ -77,13 +83,16 @@ func TakeSample(
 // 1 and latest, starting at guess. A watch would also report the revision, but would make etcd scan its history if
 // there was no compaction.
 func findCompacted(ctx context.Context, client *clientv3.Client, key string, guess, latest int64) (int64, error) {
-	low, high := int64(1), latest
+	low := int64(1)
+	high := latest
 	guesses := []int64{max(1, guess), guess - 1}
 	for low < high {
 		revision := low + (high-low)/2
 		if len(guesses) > 0 {
-			revision, guesses = min(max(guesses[0], low), high-1), guesses[1:]
+			revision = min(max(guesses[0], low), high-1)
+			guesses = guesses[1:]
 		}
+
 		_, err := client.Get(ctx, key, clientv3.WithRev(revision), clientv3.WithCountOnly())
 		switch {
 		case err == nil:
@@ -94,9 +103,11 @@ func findCompacted(ctx context.Context, client *clientv3.Client, key string, gue
 			return 0, fmt.Errorf("read revision %d: %w", revision, err)
 		}
 	}
+
 	if low == 1 {
 		return 0, nil
 	}
+
 	return low, nil
 }
 
@@ -125,19 +136,24 @@ func NewForecast(from, to Sample) Forecast {
 			written += float64(count) * float64(now.Bytes/now.Keys+revisionOverhead) / pageFill
 		}
 	}
+
 	if grown := to.Used - from.Used; from.Used > 0 && grown >= minGrowth {
 		written = max(written, float64(grown))
 	}
-	seconds, revisions := to.At.Sub(from.At).Seconds(), to.Revision-from.Revision
+
+	seconds := to.At.Sub(from.At).Seconds()
+	revisions := to.Revision - from.Revision
 	if seconds <= 0 || revisions <= 0 || written == 0 {
 		return f
 	}
+
 	f.BytesPerSecond = written / seconds
 	f.HistorySeconds = seconds * float64(to.Revision-to.Compacted) / float64(revisions)
 	if to.Quota > 0 {
 		f.SecondsLeft = float64(max(0, to.Quota-to.Used)) / f.BytesPerSecond
 		f.HistorySeconds = min(f.HistorySeconds, float64(to.Used)/f.BytesPerSecond)
 	}
+
 	return f
 }
 

@@ -65,26 +65,32 @@ func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 		CorrelationID: jsonValue(from.CorrelationID), ContentType: from.ContentType,
 		Properties: jsonValue(from.Properties), SystemProperties: jsonValue(from.SystemProperties),
 	}
+
 	if from.EnqueuedTime != nil {
 		e.EnqueuedTime = new(from.EnqueuedTime.UTC())
 	}
+
 	raw := from.RawAMQPMessage
 	switch {
 	case from.MessageID != nil:
 		e.MessageID = *from.MessageID
 	case raw != nil && raw.Properties != nil:
-		e.MessageID = jsonValue(raw.Properties.MessageID) // The SDK sets MessageID only if it is a string.
+		// The SDK sets MessageID only if it is a string.
+		e.MessageID = jsonValue(raw.Properties.MessageID)
 	}
+
 	switch {
 	case raw != nil && raw.Body.Value != nil:
 		e.BodyValue = jsonValue(raw.Body.Value)
 	case raw != nil && len(raw.Body.Sequence) > 0:
 		e.BodyValue = jsonValue(raw.Body.Sequence)
-	case raw != nil && len(raw.Body.Data) > 1: // The SDK sets Body only if the message has a single data section.
+	case raw != nil && len(raw.Body.Data) > 1:
+		// The SDK sets Body only if the message has a single data section.
 		e.setBody(bytes.Join(raw.Body.Data, nil))
 	default:
 		e.setBody(from.Body)
 	}
+
 	return e
 }
 
@@ -93,7 +99,8 @@ func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 func jsonValue(value any) any {
 	switch v := value.(type) {
 	case map[string]any:
-		if len(v) == 0 { // Most events have no properties.
+		// Most events have no properties.
+		if len(v) == 0 {
 			return v
 		}
 	case time.Time:
@@ -104,32 +111,41 @@ func jsonValue(value any) any {
 		if f := reflect.ValueOf(v).Float(); math.IsNaN(f) || math.IsInf(f, 0) {
 			return fmt.Sprint(f)
 		}
+
 		return v
 	}
+
 	v := reflect.ValueOf(value)
 	if v.Kind() == reflect.Struct {
-		descriptor, described := v.FieldByName("Descriptor"), v.FieldByName("Value")
+		descriptor := v.FieldByName("Descriptor")
+		described := v.FieldByName("Value")
 		if descriptor.IsValid() && described.IsValid() { // an AMQP described type, which go-amqp does not export
 			return jsonValue(dotNetValue(descriptor.Interface(), described.Interface()))
 		}
 	}
+
 	if text, ok := value.(fmt.Stringer); ok {
 		return text.String()
 	}
+
 	switch v.Kind() { //nolint:exhaustive // The others need no conversion.
-	case reflect.Map: // Its keys may have any type.
+	case reflect.Map:
+		// Its keys may have any type.
 		byName := make(map[string]any, v.Len())
 		for key, of := range v.Seq2() {
 			byName[fmt.Sprint(key.Interface())] = jsonValue(of.Interface())
 		}
+
 		return byName
 	case reflect.Slice, reflect.Array:
 		all := make([]any, v.Len())
 		for i := range all {
 			all[i] = jsonValue(v.Index(i).Interface())
 		}
+
 		return all
 	}
+
 	return value
 }
 
@@ -145,10 +161,14 @@ func dotNetValue(descriptor, value any) any {
 		return time.Unix(begin+n/ticksPerSecond, n%ticksPerSecond*int64(time.Second/ticksPerSecond))
 	case kind == "com.microsoft:timespan" && isNumber:
 		const tick = time.Second / ticksPerSecond
-		if span := time.Duration(n) * tick; span/tick == time.Duration(n) { // Longer spans overflow.
+
+		// Longer spans overflow.
+		if span := time.Duration(n) * tick; span/tick == time.Duration(n) {
 			return span
 		}
+
 		return fmt.Sprintf("%d ticks", n)
 	}
+
 	return value
 }

@@ -57,11 +57,13 @@ func OpenFiles(dir string, r Request) (*Files, error) {
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--from", Err: err}
 	}
+
 	folder, err := filestream.Open(dir, r.Log)
 	if err != nil {
 		return nil, &problem.Error{Kind: problem.Usage, What: "--source files:" + dir + " cannot be read", Err: err,
 			Do: "Give a directory that this user can read. It may be empty."}
 	}
+
 	return &Files{folder, r.Group, r.From, from, r.Log}, nil
 }
 
@@ -79,10 +81,13 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {
-			return 0, nil // The file was deleted, and the partition is about to be removed.
+			// The file was deleted, and the partition is about to be removed.
+			return 0, nil
 		}
+
 		return lag, err
 	}
+
 	return c.consume(ctx, func(out *output) (Member, error) {
 		c.out = out
 		return balancer.New(c.records.Client, f.group, c.source, c.handle, &c.Options.Options)
@@ -112,40 +117,55 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the files: %w", err)
 	}
+
 	reading := c.Reading()
-	names, missing := slices.Concat(listed, reading), without(without(known, listed), reading)
+	names := slices.Concat(listed, reading)
+	missing := without(without(known, listed), reading)
 	switch {
 	case os.SameFile(home, c.home):
-	case c.home != nil: // A file system was mounted or unmounted.
+	case c.home != nil:
+		// A file system was mounted or unmounted.
 		c.ours = nil
-	case len(missing) < len(known): // The process has just started. The missing files were deleted earlier.
+	case len(missing) < len(known):
+		// The process has just started. The missing files were deleted earlier.
 		c.ours = known
-	case len(known) > 0: // This may be the wrong directory.
+	case len(known) > 0:
+		// This may be the wrong directory.
 		c.Log.Warn("directory has no file that the group has read", zap.Int("partitions", len(known)))
 	}
+
 	c.home, c.ours = home, slices.Sorted(slices.Values(slices.Concat(listed, both(known, c.ours))))
 	if len(known) == 0 {
-		return names, nil // The group is new.
+		// The group is new.
+		return names, nil
 	}
+
 	if c.from == filestream.Latest() {
 		switch err := c.beginNewFiles(ctx, seen, without(names, known)); {
 		case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
-			return known, nil // Another member won the race. The next call sees its result.
+			// Another member won the race. The next call sees its result.
+			return known, nil
 		case err != nil:
 			return nil, fmt.Errorf("checkpoint the start of new files: %w", err)
 		}
 	}
-	if len(names) == 0 { // A group without partitions would look new, and --from would apply to the next file.
-		names, missing = missing[:1], missing[1:]
+
+	// A group without partitions would look new, and --from would apply to the next file.
+	if len(names) == 0 {
+		names = missing[:1]
+		missing = missing[1:]
 	}
+
 	unused := findUnused(seen, missing)
 	err = c.rewrite(ctx, seen, both(unused, c.ours), tenure.Position{}) // deletes the checkpoints
 	if err == nil {
 		err = c.records.RemovePartitions(ctx, c.group, unused)
 	}
+
 	if err != nil {
 		c.Log.Debug("partitions of missing files not removed (will retry)", zap.Error(err))
 	}
+
 	missing = without(missing, unused)
 	return slices.Concat(names, missing[min(len(missing), maxMissing):]), nil
 }
@@ -157,6 +177,7 @@ func findUnused(seen *groups.Snapshot, missing []string) []string {
 	for _, member := range seen.Members {
 		unused = both(unused, member.Lacks)
 	}
+
 	return unused
 }
 
@@ -166,10 +187,12 @@ func (c *filesConsumer) beginNewFiles(ctx context.Context, seen *groups.Snapshot
 	if len(names) == 0 {
 		return nil
 	}
+
 	checkpoints, err := c.Store.ListCheckpoints(ctx, c.group)
 	if err != nil {
 		return err
 	}
+
 	begun := lists.Map(checkpoints, func(at tenure.Checkpoint) string { return at.PartitionID })
 	slices.Sort(begun)
 	return c.rewrite(ctx, seen, without(names, begun), positionBefore(filestream.Place{}))
@@ -197,32 +220,41 @@ func without(names, others []string) []string {
 
 // handle prints a file's lines until its partition drains.
 func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) error {
-	start, stored := c.from, filestream.Place{}.String()
+	start := c.from
+	stored := filestream.Place{}.String()
 	if checkpoint := owned.Position(); !checkpoint.IsZero() {
 		var err error
 		if start, err = placeOf(checkpoint); err != nil {
 			return fmt.Errorf("%w; delete it with: tenure checkpoint delete '%s' '%s'", err, c.group, owned.ID())
 		}
+
 		stored = start.String()
 	}
+
 	follower, err := c.Follow(ctx, owned.ID(), start)
 	if err == nil {
 		defer follower.Close()
+
 		if begin := follower.Place(); begin.String() != stored {
 			// Otherwise the next owner would have to find the start again. With --from latest, it would miss lines.
 			err = owned.Checkpoint(positionBefore(begin))
 		}
+
 		if err == nil {
 			err = c.newPrinter(owned, follower).run(owned.Owned(), ctx)
 		}
 	}
-	if errors.Is(err, errOutput) { // The command is shutting down and will report the error.
+
+	// The command is shutting down and will report the error.
+	if errors.Is(err, errOutput) {
 		<-ctx.Done()
 		return nil
 	}
+
 	if owned.Owned().Err() != nil {
 		return context.Cause(owned.Owned())
 	}
+
 	return err
 }
 
@@ -238,6 +270,7 @@ func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Ti
 		return tenure.Position{}, problem.Misuse("lines of files have no time",
 			"Give --to as earliest, latest or sequence:N, which counts lines from 0.")
 	}
+
 	end, err := f.End(ctx, partition)
 	return positionBefore(end), err
 }
@@ -251,6 +284,7 @@ func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position
 			return 0, err
 		}
 	}
+
 	return f.Folder.Lag(ctx, partition, start)
 }
 
@@ -277,6 +311,7 @@ func placeAt(start azeventhubs.StartPosition) (filestream.Place, error) {
 	case start.Offset != nil:
 		return filestream.Parse(filestream.Unknown, *start.Offset)
 	}
+
 	return filestream.Place{}, nil
 }
 
@@ -286,13 +321,16 @@ func placeOf(checkpoint tenure.Position) (filestream.Place, error) {
 	if checkpoint.HasSequenceNumber() {
 		line = checkpoint.SequenceNumber() + 1
 	}
+
 	if checkpoint.Offset() == "" {
 		return filestream.AtLine(line), nil
 	}
+
 	place, err := filestream.Parse(line, checkpoint.Offset())
 	if err != nil {
 		return place, fmt.Errorf("the checkpoint is not one of a file: %w", err)
 	}
+
 	return place, nil
 }
 

@@ -29,18 +29,22 @@ func (f *Files) peekFile(
 	if err != nil {
 		return err
 	}
+
 	start := wanted
 	if w.Last > 0 || from.SequenceNumber != nil || from.Offset != nil {
 		end, err := f.End(ctx, name)
 		switch {
-		case err != nil && !errors.Is(err, fs.ErrNotExist): // A deleted file counts as empty.
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			// A deleted file counts as empty.
 			return err
 		case w.Last > 0:
 			start = filestream.AtLine(max(0, end.Line-w.Last))
 		case from.SequenceNumber != nil && wanted.Line > end.Line, from.Offset != nil && wanted.Offset > end.Offset:
-			start = end // Other files may be longer.
+			// Other files may be longer.
+			start = end
 		}
 	}
+
 	encoder := newLineEncoder(name)
 	var text []byte
 	each := func(lines []filestream.Line) error {
@@ -50,26 +54,34 @@ func (f *Files) peekFile(
 			if from.SequenceNumber != nil && line.Number < wanted.Line || from.Offset != nil && line.Offset <= wanted.Offset {
 				continue
 			}
+
 			text = encoder.append(text, line)
 		}
+
 		return emit(text)
 	}
+
 	if !w.Follow {
 		if err := f.Read(ctx, name, start, each); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return nil // It was deleted since the listing.
+
+		// It was deleted since the listing.
+		return nil
 	}
+
 	follower, err := f.Follow(ctx, name, start)
 	if err != nil {
 		return err
 	}
 	defer follower.Close()
+
 	for {
 		lines, err := follower.Next(ctx)
 		if err == nil {
 			err = each(lines)
 		}
+
 		if err != nil {
 			return err
 		}

@@ -37,21 +37,28 @@ func OpenHub(file string, r Request) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if r.Group.Namespace == tenure.NewGroup("", "").Namespace {
-		r.Group.Namespace = "" // GROUP was given without a namespace.
+		// GROUP was given without a namespace.
+		r.Group.Namespace = ""
 	}
+
 	if r.Group.Stream == "" {
 		parsed, _ := azeventhubs.ParseConnectionString(credentials.ConnectionString)
 		if parsed.EntityPath == nil {
 			return nil, problem.Misuse("--group is missing, and no connection string names an event hub",
 				"Give the event hub and a consumer group, such as --group orders/support. For files, give --source files:DIR.")
 		}
-		r.Group.Stream, r.Group.Name = *parsed.EntityPath, azeventhubs.DefaultConsumerGroup
+
+		r.Group.Stream = *parsed.EntityPath
+		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
+
 	if r.OwnerID == "" && r.Owners == nil {
 		// Positions are the same in every consumer group, and in the group's own, only a partition's owner can read it.
 		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
+
 	client, err := credentials.Open(r.Group, r.OwnerID, nil)
 	if err != nil {
 		return nil, err
@@ -75,12 +82,15 @@ func (c *Client) Check(ctx context.Context) error {
 		zap.String("event_hub", c.Group().Stream))
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	if _, err := c.GetEventHubProperties(bounded, nil); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		return c.explain(err)
 	}
+
 	return nil
 }
 
@@ -89,7 +99,9 @@ func (c *Client) explain(err error) error {
 	hubError := func(what, do string) error {
 		return &problem.Error{Kind: problem.EventHubs, What: what, Do: do, Err: err}
 	}
-	hub, namespace := c.Group().Stream, c.Group().Namespace
+
+	hub := c.Group().Stream
+	namespace := c.Group().Namespace
 	var unknownHost *net.DNSError
 	var login *azidentity.AuthenticationFailedError
 	var service *azeventhubs.Error
@@ -118,6 +130,7 @@ func (c *Client) explain(err error) error {
 		return hubError(fmt.Sprintf("%s accepts connections but did not answer within %v", c.Endpoint, hubTimeout),
 			"Check the network, and that Event Hubs listens there. --log-level debug logs what the SDK tries.")
 	}
+
 	return hubError(fmt.Sprintf("event hub %q in %s cannot be used", hub, namespace), "")
 }
 
@@ -149,10 +162,12 @@ func isNotFound(err error) bool {
 
 // statusCodeOf returns the status code if err is the response to a management request.
 func statusCodeOf(err error) (code int, answered bool) {
-	var answer interface{ RPCCode() int } // The SDK does not export its error type.
+	// The SDK does not export its error type.
+	var answer interface{ RPCCode() int }
 	if !errors.As(err, &answer) {
 		return 0, false
 	}
+
 	return answer.RPCCode(), true
 }
 
@@ -160,8 +175,10 @@ func statusCodeOf(err error) (code int, answered bool) {
 // etcd timeouts also implement.
 func isNetworkError(err error) bool {
 	if _, answered := statusCodeOf(err); answered {
-		return false // The SDK reports refused requests as lost connections.
+		// The SDK reports refused requests as lost connections.
+		return false
 	}
+
 	var operation *net.OpError
 	var unknownHost *net.DNSError
 	var service *azeventhubs.Error
@@ -189,5 +206,6 @@ func explainExit(err error) error {
 		return &problem.Error{Kind: problem.EventHubs, What: "Event Hubs can no longer be consumed", Err: err,
 			Do: "Other consumers take over the partitions. Restart this one when the service is reachable."}
 	}
+
 	return err
 }

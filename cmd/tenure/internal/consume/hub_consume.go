@@ -23,19 +23,24 @@ const maxHubBatch = 2000
 // Consume implements [Stream].
 func (c *Client) Consume(ctx context.Context, config Config) error {
 	sdk := c.log.Named("sdk")
-	azlog.SetListener(func(event azlog.Event, message string) { // The SDK has one listener per process.
+
+	// The SDK has one listener per process.
+	azlog.SetListener(func(event azlog.Event, message string) {
 		sdk.Debug(message, zap.String("event", string(event)))
 	})
+
 	err := c.Check(ctx)
 	for ; isUnavailable(err) && ctx.Err() == nil; err = c.Check(ctx) {
 		c.log.Warn("event hubs cannot be reached (will retry)", zap.Error(err))
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return nil //nolint:nilerr // The program is shutting down.
 	case err != nil:
 		return err
 	}
+
 	return config.guarded(ctx, c.Group(), func(ctx context.Context, g *guard) error {
 		return c.printEvents(ctx, config, g)
 	})
@@ -45,39 +50,49 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 	stream, err := c.OpenStream(eventhubs.Options{
 		StartPositions: azeventhubs.StartPositions{Default: c.from}, SkipUndecodable: config.SkipUndecodable,
 	})
+
 	if err != nil {
 		return err
 	}
 	defer stream.Close() //nolint:errcheck // It has only received.
+
 	sizes := &batchSizes{limit: config.DrainTimeout / 3}
 	running, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
+
 	err = config.consume(running, func(out *output) (Member, error) {
 		// When this function returns nil, the consumer may checkpoint the events.
 		handle := func(ctx context.Context, events []eventhubs.Event) error {
-			partition, began := events[0].Partition.ID, time.Now()
+			partition := events[0].Partition.ID
+			began := time.Now()
 			err := out.printEvents(ctx, len(events), func(i int) *event { return hubEvent(partition, events[i].Value) })
 			sizes.took(partition, len(events), time.Since(began))
 			return err
 		}
-		options, count := config.Options, config.OnEvent
+
+		options := config.Options
+		count := config.OnEvent
 		options.ReadAhead = maxHubBatch
 		options.Driver = config.newDriver()
 		options.Driver.BatchLimit = sizes.of
 		options.OnEvent = func(e balancer.Event) {
 			count(e)
+
 			// A process that is refused from the start exits. One that has printed events waits: the other reader may leave.
 			if errors.Is(e.Err, consumer.ErrTakenOver) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
 				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
 					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
 			}
 		}
+
 		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
 		return consumer.New(config.Store.Session().Client, guardedStream{stream, g}, handler, &options)
 	})
+
 	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
 		return errors.Join(refused, explainExit(err))
 	}
+
 	return explainExit(err)
 }
 
@@ -96,6 +111,7 @@ func (s guardedStream) Open(
 		unfenced.FencingToken = 0
 		p = &unfenced
 	}
+
 	return s.Stream.Open(ctx, p, after)
 }
 
@@ -119,5 +135,6 @@ func (b *batchSizes) took(partition string, events int, took time.Duration) {
 	if took <= b.limit {
 		size = max(size, b.of(partition))
 	}
+
 	b.sizes.Store(partition, size)
 }

@@ -31,10 +31,12 @@ func (c *Client) Peek(ctx context.Context, to io.Writer, w Window) error {
 		list: func(ctx context.Context) ([]string, error) {
 			bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 			defer cancel()
+
 			properties, err := c.GetEventHubProperties(bounded, nil)
 			if err != nil {
 				return nil, c.explain(err)
 			}
+
 			return properties.PartitionIDs, nil
 		},
 		interval: hubListInterval, read: c.peekPartition,
@@ -50,7 +52,8 @@ type span struct {
 // spanOf returns the span of a partition that a window selects. It resolves the start to a sequence number where
 // possible: Event Hubs rejects one past the last event, and a link reopened at "latest" would skip events.
 func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w Window) span {
-	s, next := span{start: from, last: p.LastEnqueuedSequenceNumber}, p.LastEnqueuedSequenceNumber+1
+	s := span{start: from, last: p.LastEnqueuedSequenceNumber}
+	next := p.LastEnqueuedSequenceNumber + 1
 	switch {
 	case w.Last > 0:
 		s.first = next - w.Last
@@ -61,6 +64,7 @@ func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w
 	case from.EnqueuedTime != nil && p.LastEnqueuedOn.Before(from.EnqueuedTime.Truncate(time.Millisecond)):
 		s.first = next
 	}
+
 	switch {
 	case from.EnqueuedTime != nil, from.Offset != nil && !p.IsEmpty:
 	case p.IsEmpty, s.first <= p.BeginningSequenceNumber:
@@ -68,12 +72,15 @@ func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w
 	default:
 		s.start = azeventhubs.StartPosition{SequenceNumber: new(min(s.first, next) - 1)}
 	}
+
 	if p.IsEmpty {
 		s.first = max(s.first, next)
 	}
+
 	if w.Follow {
 		s.last = math.MaxInt64
 	}
+
 	return s
 }
 
@@ -82,10 +89,12 @@ func (c *Client) peekPartition(
 ) error {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	properties, err := c.GetPartitionProperties(bounded, partition, nil)
 	if err != nil {
 		return c.explain(err)
 	}
+
 	for s := spanOf(properties, from, w); s.first <= s.last; {
 		hubErr, err := c.peekLink(ctx, partition, &s, w, emit)
 		switch {
@@ -105,9 +114,11 @@ func (c *Client) peekPartition(
 		case !w.Follow || !isUnavailable(hubErr):
 			return c.explain(hubErr)
 		}
+
 		c.log.Warn("link failed (will retry)", zap.String("partition", partition), zap.Error(hubErr))
 		background.Pause(ctx, reopenPause)
 	}
+
 	return nil
 }
 
@@ -120,30 +131,37 @@ func (c *Client) peekLink(
 	if w.Count > 0 {
 		prefetch = min(prefetch, w.Count)
 	}
+
 	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
 		StartPosition: s.start, Prefetch: int32(prefetch), //nolint:gosec // It is at most peekPrefetch.
 	})
+
 	if err != nil {
 		return fmt.Errorf("create the partition's client: %w", err), nil
 	}
 	defer closeLink(ctx, link)
+
 	var lines bytes.Buffer
 	for encoder := newEncoder(&lines); s.first <= s.last; lines.Reset() {
 		events, err := receiveSome(ctx, link, w.Follow)
 		if err != nil {
 			return err, nil
 		}
+
 		for _, e := range events {
 			if s.first <= e.SequenceNumber && e.SequenceNumber <= s.last {
 				hubEvent(partition, e).encode(encoder)
 			}
+
 			s.first = max(s.first, e.SequenceNumber+1)
 			s.start = azeventhubs.StartPosition{SequenceNumber: &e.SequenceNumber}
 		}
+
 		if err := emit(lines.Bytes()); err != nil {
 			return nil, err
 		}
 	}
+
 	return nil, nil
 }
 
@@ -157,12 +175,16 @@ func receiveSome(
 		ctx, cancel = context.WithTimeout(ctx, hubTimeout)
 		defer cancel()
 	}
+
 	events, err := link.ReceiveEvents(ctx, 1, nil)
 	if err != nil {
 		return nil, err //nolint:wrapcheck // The caller explains it.
 	}
+
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
-	more, _ := link.ReceiveEvents(canceled, peekPrefetch, nil) // If the link has failed, the next call reports it.
+
+	// If the link has failed, the next call reports it.
+	more, _ := link.ReceiveEvents(canceled, peekPrefetch, nil)
 	return append(events, more...), nil
 }

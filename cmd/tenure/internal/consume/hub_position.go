@@ -18,10 +18,12 @@ import (
 func (c *Client) PositionBefore(ctx context.Context, partition string, at time.Time) (tenure.Position, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	properties, err := c.GetPartitionProperties(bounded, partition, nil)
 	if err != nil {
 		return tenure.Position{}, c.explain(err)
 	}
+
 	last := tenure.At(properties.LastEnqueuedSequenceNumber)
 	switch {
 	case properties.IsEmpty:
@@ -29,11 +31,13 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 	case at.IsZero(), properties.LastEnqueuedOn.Before(at):
 		return last.WithOffset(properties.LastEnqueuedOffset), nil
 	}
+
 	// In tests, an inclusive position included events with exactly that time.
 	next, err := c.receiveOne(ctx, partition, azeventhubs.StartPosition{EnqueuedTime: &at, Inclusive: true})
 	if err != nil {
 		return last, err
 	}
+
 	return tenure.At(next.SequenceNumber - 1), nil
 }
 
@@ -42,19 +46,23 @@ func (c *Client) PositionBefore(ctx context.Context, partition string, at time.T
 func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Checkpoint, error) {
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	properties, err := c.GetPartitionProperties(bounded, at.PartitionID, nil)
 	if err != nil {
 		return at, c.explain(err)
 	}
+
 	number := record.NullableNumber(at.Position)
 	if at.Position.Generation() != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
 		return at, nil
 	}
+
 	at.Position = at.Position.WithGeneration(c.Generation())
 	switch {
 	case at.Position.Offset() != "":
 	case *number < properties.BeginningSequenceNumber:
-		at.Position = at.Position.WithOffset("-1") // The event has expired. Resume at the oldest retained one.
+		// The event has expired. Resume at the oldest retained one.
+		at.Position = at.Position.WithOffset("-1")
 	case *number == properties.LastEnqueuedSequenceNumber:
 		at.Position = at.Position.WithOffset(properties.LastEnqueuedOffset)
 	default:
@@ -62,10 +70,13 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 		if err != nil {
 			return at, err
 		}
-		if event.SequenceNumber == *number { // In a compacted hub, the event may be missing.
+
+		// In a compacted hub, the event may be missing.
+		if event.SequenceNumber == *number {
 			at.Position = at.Position.WithOffset(event.Offset)
 		}
 	}
+
 	return at, nil
 }
 
@@ -77,20 +88,24 @@ func (c *Client) receiveOne(
 	events, err := c.receiveAt(ctx, partition, from, nil)
 	owner := c.owners[partition]
 	if fence, invalid := strconv.ParseInt(owner.ETag, 10, 64); isLinkOwned(err) && invalid == nil && owner.OwnerID != "" {
-		events, err = c.receiveAt(ctx, partition, from, &fence) // The owner reconnects after a second.
+		// The owner reconnects after a second.
+		events, err = c.receiveAt(ctx, partition, from, &fence)
 	}
+
 	switch {
 	case isLinkOwned(err):
 		do := "Stop that program, or pause the partition first (tenure partition pause)."
 		if c.owners == nil {
 			do += " To disconnect the members of this group for a second, add --force."
 		}
+
 		return nil, c.inUse(partition, do)
 	case err != nil:
 		return nil, c.explain(err)
 	case len(events) == 0:
 		return nil, errors.New("partition " + partition + " has events at this position, but Event Hubs sent none")
 	}
+
 	return events[0], nil
 }
 
@@ -101,19 +116,24 @@ func (c *Client) receiveAt(
 	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
 		StartPosition: from, OwnerLevel: level, Prefetch: -1,
 	})
+
 	if err != nil {
 		return nil, fmt.Errorf("create the partition's client: %w", err)
 	}
 	defer closeLink(ctx, link)
+
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	return link.ReceiveEvents(bounded, 1, nil) //nolint:wrapcheck // The caller explains it.
 }
 
 func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 	closing, stop := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer stop()
-	_ = link.Close(closing) // It has only received.
+
+	// It has only received.
+	_ = link.Close(closing)
 }
 
 // Lag implements [Stream].
@@ -122,9 +142,11 @@ func (c *Client) Lag(
 ) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	lag, err := c.Client.Lag(ctx, partition, after, processed)
 	if err != nil {
 		return 0, c.explain(err)
 	}
+
 	return lag, nil
 }

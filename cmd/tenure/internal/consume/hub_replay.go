@@ -30,8 +30,11 @@ func (c *Client) Replay(
 ) error {
 	reading, closed := context.WithCancel(ctx)
 	defer closed()
-	out, settleTime := newOutput(to, c.log, closed), minSettleTime
+
+	out := newOutput(to, c.log, closed)
+	settleTime := minSettleTime
 	defer out.watchPipe()()
+
 	var last *groups.SkippedEvent // read, but possibly not yet handled
 	var readAt time.Time
 	for _, skipped := range events {
@@ -39,12 +42,15 @@ func (c *Client) Replay(
 		if err != nil {
 			return err
 		}
+
 		if why != "" {
 			missing(skipped, why)
 			continue
 		}
+
 		before := out.written.Load()
 		printErr := out.printEvents(ctx, 1, func(int) *event { return found })
+
 		// The reader may close the pipe right after reading the event.
 		isRead := printErr == nil || out.written.Load() > before && out.unread() == 0
 		if last != nil && isRead {
@@ -53,17 +59,23 @@ func (c *Client) Replay(
 				return err
 			}
 		}
+
 		if printErr != nil {
 			return endedEarly(printErr)
 		}
-		last, readAt = &skipped, time.Now()
+
+		last = &skipped
+		readAt = time.Now()
 	}
+
 	if last == nil {
 		return nil
 	}
+
 	if out.pipe != nil && !background.Pause(reading, settleTime) {
 		return endedEarly(cmp.Or(out.failure(), context.Cause(ctx)))
 	}
+
 	return handled(*last)
 }
 
@@ -72,6 +84,7 @@ func endedEarly(err error) error {
 	if !errors.Is(err, syscall.EPIPE) {
 		return err
 	}
+
 	return &problem.Error{
 		What: "the program that reads the events has ended before it has handled all of them",
 		Do:   "The other events keep their records. To print them again, repeat the command.",
@@ -82,9 +95,11 @@ func endedEarly(err error) error {
 func (c *Client) read(ctx context.Context, skipped groups.SkippedEvent) (_ *event, why string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
+
 	if skipped.Stream != "" && skipped.Stream != c.Generation() {
 		return nil, "belongs to an earlier event hub of the same name", nil
 	}
+
 	const expired = "no longer exists in the event hub"
 	properties, err := c.GetPartitionProperties(ctx, skipped.PartitionID, nil)
 	switch {
@@ -94,14 +109,18 @@ func (c *Client) read(ctx context.Context, skipped groups.SkippedEvent) (_ *even
 		skipped.SequenceNumber > properties.LastEnqueuedSequenceNumber:
 		return nil, expired, nil
 	}
+
 	found, err := c.receiveOne(ctx, skipped.PartitionID, azeventhubs.StartPosition{
 		SequenceNumber: &skipped.SequenceNumber, Inclusive: true,
 	})
+
 	switch {
 	case err != nil:
 		return nil, "", err
-	case found.SequenceNumber != skipped.SequenceNumber: // Compaction has removed it.
+	case found.SequenceNumber != skipped.SequenceNumber:
+		// Compaction has removed it.
 		return nil, expired, nil
 	}
+
 	return hubEvent(skipped.PartitionID, found), "", nil
 }

@@ -32,6 +32,7 @@ func (e lineEncoder) append(to []byte, line *filestream.Line) []byte {
 	} else {
 		to = append(base64.StdEncoding.AppendEncode(append(to, `","body_base64":"`...), line.Text), '"')
 	}
+
 	return append(to, '}', '\n')
 }
 
@@ -40,12 +41,18 @@ func appendString(to, text []byte) []byte {
 	if isPlain(text) {
 		return append(append(append(to, '"'), text...), '"')
 	}
+
 	begin := len(to)
-	to, _ = jsontext.AppendQuote(to, text)              // The only error is invalid UTF-8, which it replaces.
-	if bytes.Contains(to[begin:], []byte("\xe2\x80")) { // See newEncoder.
+
+	// The only error is invalid UTF-8, which it replaces.
+	to, _ = jsontext.AppendQuote(to, text)
+
+	// See newEncoder.
+	if bytes.Contains(to[begin:], []byte("\xe2\x80")) {
 		escaped := bytes.ReplaceAll(to[begin:], []byte("\u2028"), []byte(`\u2028`))
 		to = append(to[:begin], bytes.ReplaceAll(escaped, []byte("\u2029"), []byte(`\u2029`))...)
 	}
+
 	return append(to[:begin], screen.Escape(to[begin:])...)
 }
 
@@ -56,9 +63,12 @@ func isPlain(text []byte) bool {
 		each = 0x0101010101010101
 		high = 0x80 * each
 	)
+
 	for ; len(text) >= 8; text = text[8:] {
 		word := binary.LittleEndian.Uint64(text)
-		quote, backslash := word^'"'*each, word^'\\'*each
+		quote := word ^ '"'*each
+		backslash := word ^ '\\'*each
+
 		// A subtraction sets a byte's high bit if the byte is less than the subtrahend. A borrow from such a byte may set
 		// other high bits too, which does not change the result.
 		// The addition sets the high bit of DEL.
@@ -66,10 +76,12 @@ func isPlain(text []byte) bool {
 			return false
 		}
 	}
+
 	for _, c := range text {
 		if c < ' ' || c > '~' || c == '"' || c == '\\' {
 			return false
 		}
 	}
+
 	return true
 }

@@ -44,25 +44,31 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 	case err != nil:
 		return fmt.Errorf("read the group: %w", err)
 	}
+
 	defer mirror.Close()
+
 	g := &guard{config: c, mirror: mirror}
 	seen := mirror.Snapshot()
 	if others := g.forbidden(seen); len(others) > 0 {
 		return sharedProblem(fmt.Sprintf("other programs consume in group %v", group), others)
 	}
+
 	running, end := context.WithCancel(ctx)
 	defer end()
+
 	var joined []string
 	stop := background.Start(running, func(ctx context.Context) {
 		if joined = g.awaitForbidden(ctx, seen); len(joined) > 0 {
 			end()
 		}
 	})
+
 	err = run(running, g)
 	if stop(); len(joined) > 0 {
 		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
 		return errors.Join(sharedProblem(what, joined), err)
 	}
+
 	return err
 }
 
@@ -84,6 +90,7 @@ func (g *guard) forbidden(s *groups.Snapshot) []string {
 		g.hadOthers.Store(true)
 		return nil
 	}
+
 	return others
 }
 
@@ -96,11 +103,13 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 		case <-ctx.Done():
 			return nil
 		}
+
 		seen = g.mirror.Snapshot()
 		if others := g.forbidden(seen); len(others) > 0 {
 			return others
 		}
 	}
+
 	return nil
 }
 
@@ -109,8 +118,10 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 // programs' links have an owner level and can. See decision 56.
 func (g *guard) omitsOwnerLevel() bool {
 	if g.config.ShareGroup {
-		g.forbidden(g.mirror.Snapshot()) // The last check may be older than this member's claim.
+		// The last check may be older than this member's claim.
+		g.forbidden(g.mirror.Snapshot())
 	}
+
 	return !g.config.Exclusive && !g.hadOthers.Load()
 }
 
@@ -135,19 +146,23 @@ func otherPrograms(s *groups.Snapshot) []string {
 			kinds[o.OwnerID] = "owns partitions"
 		}
 	}
+
 	for id := range s.Graces {
 		if _, isMember := s.Members[id]; !isMember && s.GraceCommands[id] != commandName {
 			kinds[id] = "away within its grace"
 		}
 	}
+
 	for id, m := range s.Members {
 		if m.Command != commandName {
 			kinds[id] = "member"
 		}
 	}
+
 	others := make([]string, 0, len(kinds))
 	for _, id := range slices.Sorted(maps.Keys(kinds)) {
 		others = append(others, id+" ("+kinds[id]+")")
 	}
+
 	return others
 }

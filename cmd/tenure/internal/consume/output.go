@@ -64,6 +64,7 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 		w: w, pipe: pipeOf(w), onFailure: onFailure, log: log,
 		lock: make(chan struct{}, 1), size: firstSize, maxSize: usualPipe,
 	}
+
 	if o.pipe != nil {
 		pipes.Control(o.pipe, func(fd int) {
 			if size, err := unix.FcntlInt(uintptr(fd), setPipeSize, largestPipe); err == nil {
@@ -71,6 +72,7 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 			}
 		})
 	}
+
 	return o
 }
 
@@ -79,21 +81,27 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 func (o *output) printEvents(ctx context.Context, events int, get func(i int) *event) error {
 	const enough = 256 << 10 // bytes to encode at a time
 	var lines bytes.Buffer
-	next, end, to := 0, int64(0), newEncoder(&lines)
+	next := 0
+	end := int64(0)
+	to := newEncoder(&lines)
 	for next < events || lines.Len() > 0 {
 		for ; next < events && lines.Len() < enough; next++ {
 			get(next).encode(to)
 		}
+
 		n, total, err := o.write(ctx, lines.Bytes())
 		if err != nil {
 			return err
 		}
+
 		if n == 0 { // ctx is canceled.
 			break
 		}
+
 		lines.Next(n)
 		end = total
 	}
+
 	isRead, err := o.awaitRead(ctx, end)
 	switch {
 	case err != nil:
@@ -104,6 +112,7 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 	case lines.Len() > 0:
 		return context.Cause(ctx)
 	}
+
 	o.events.Add(int64(events))
 	return nil
 }
@@ -122,26 +131,34 @@ func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, e
 	case <-ctx.Done():
 		return 0, 0, o.failure()
 	}
+
 	unread := o.unread() > 0
+
 	// Err reads the clock: the lease may have expired while the process was paused.
 	if isRead, err := o.awaitRead(ctx, o.written.Load()); err != nil || !isRead || ctx.Err() != nil {
 		return 0, 0, err
 	}
+
 	switch took := time.Since(o.last.began); {
 	case took < fastRead && o.last.size >= o.size:
 		o.size = min(2*o.size, o.maxSize)
-	case took > slowRead && unread: // Otherwise the reader may have been faster than that.
+	case took > slowRead && unread:
+		// Otherwise the reader may have been faster than that.
 		o.size = max(min(o.size, o.last.size)/2, 1)
 	}
+
 	if len(lines) > o.size {
 		lines = lines[:o.size+bytes.IndexByte(lines[o.size-1:], '\n')]
 	}
-	o.last.began, o.last.size = time.Now(), len(lines)
+
+	o.last.began = time.Now()
+	o.last.size = len(lines)
 	n, err = o.w.Write(lines)
 	total = o.written.Add(int64(n))
 	if err != nil {
 		return 0, 0, o.fail(err)
 	}
+
 	return n, total, nil
 }
 
@@ -161,6 +178,7 @@ func (o *output) isRead(end int64) (bool, error) {
 	if err := o.check(); err != nil { // first, because a closed pipe is never read
 		return false, err
 	}
+
 	written := o.written.Load() // before the next call, because the reader may read bytes of a later write
 	return written-int64(o.unread()) >= end, nil
 }
@@ -170,6 +188,7 @@ func (o *output) check() error {
 	if o.pipe != nil && pipes.IsClosed(o.pipe) {
 		return o.fail(syscall.EPIPE)
 	}
+
 	return o.failure()
 }
 
@@ -179,6 +198,7 @@ func (o *output) fail(err error) error {
 	if o.failed.CompareAndSwap(nil, &err) {
 		o.onFailure()
 	}
+
 	return o.failure()
 }
 
@@ -187,6 +207,7 @@ func (o *output) failure() error {
 	if err := o.failed.Load(); err != nil {
 		return *err
 	}
+
 	return nil
 }
 

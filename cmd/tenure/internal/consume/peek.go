@@ -50,37 +50,47 @@ func peek(
 	if err != nil {
 		return err
 	}
+
 	for _, id := range w.Partitions {
 		if !slices.Contains(ids, id) {
 			return problem.Misuse("--partition: the stream has no partition "+inspect.Quoted(id),
 				"Its partitions are: "+cmp.Or(inspect.Some(ids, 16), "none"))
 		}
 	}
+
 	if len(w.Partitions) > 0 {
 		ids = slices.DeleteFunc(ids, func(id string) bool { return !slices.Contains(w.Partitions, id) })
 	}
+
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
+
 	var out *output
 	out = newOutput(to, log, func() { end(out.failure()) })
 	defer out.watchPipe()()
+
 	emit := newEmitter(ctx, out, w.Count)
 	if w.Follow {
 		s.follow(ctx, end, ids, from, w, emit)
 		err = ctx.Err()
 	}
+
 	for i := 0; i < len(ids) && err == nil; i++ {
 		err = s.read(ctx, ids[i], from, w, emit)
 	}
+
 	if err != nil && !errors.Is(err, errCountReached) && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
+
 	if file, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, errOutput) {
 		return &problem.Error{What: "standard output cannot be written", Err: file.Err}
 	}
+
 	if errors.Is(err, errCountReached) {
 		return nil
 	}
+
 	return err
 }
 
@@ -91,6 +101,7 @@ func (s peekable) follow(
 ) {
 	var readers sync.WaitGroup
 	defer readers.Wait()
+
 	reading := make(map[string]bool)
 	start := func(ids []string, from azeventhubs.StartPosition, w Window) {
 		for _, id := range ids {
@@ -100,9 +111,11 @@ func (s peekable) follow(
 			}
 		}
 	}
+
 	start(ids, from, w)
 	for len(w.Partitions) == 0 && background.Pause(ctx, s.interval) {
-		listed, _ := s.list(ctx) // The readers report a stream that is unavailable.
+		// The readers report a stream that is unavailable.
+		listed, _ := s.list(ctx)
 		start(listed, azeventhubs.StartPosition{Earliest: new(true)}, Window{Follow: true})
 	}
 }
@@ -114,23 +127,29 @@ func newEmitter(ctx context.Context, out *output, count int64) emitter {
 	return func(lines []byte) error {
 		mu.Lock()
 		defer mu.Unlock()
+
 		if count > 0 {
 			size := 0
 			for ; printed < count && size < len(lines); printed++ {
 				size += bytes.IndexByte(lines[size:], '\n') + 1
 			}
+
 			lines = lines[:size]
 		}
+
 		for len(lines) > 0 {
 			n, _, err := out.write(ctx, lines)
 			if n == 0 {
 				return cmp.Or(err, context.Cause(ctx))
 			}
+
 			lines = lines[n:]
 		}
+
 		if count > 0 && printed == count {
 			return errCountReached
 		}
+
 		return nil
 	}
 }

@@ -16,12 +16,15 @@ func pipeOf(w io.Writer) syscall.Conn {
 		syscall.Conn
 		Stat() (os.FileInfo, error)
 	})
+
 	if !ok {
 		return nil
 	}
+
 	if info, err := file.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
 		return nil
 	}
+
 	return file
 }
 
@@ -30,5 +33,6 @@ func (o *output) unread() (count int) {
 	if o.pipe != nil {
 		pipes.Control(o.pipe, func(fd int) { count, _ = unix.IoctlGetInt(fd, countUnread) })
 	}
+
 	return count
 }

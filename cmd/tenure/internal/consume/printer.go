@@ -63,11 +63,15 @@ func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestre
 // when the partition is released.
 func (p *printer) run(ctx, receiving context.Context) error {
 	defer p.awaitSaved()
+
 	for {
 		if p.saved == p.written && p.saving == nil {
 			p.due = time.Now().Add(p.CheckpointInterval)
-			p.buffer = nil // There may be thousands of idle partitions.
+
+			// There may be thousands of idle partitions.
+			p.buffer = nil
 		}
+
 		err := p.print(receiving)
 		switch {
 		case errors.Is(err, errOutput):
@@ -76,18 +80,25 @@ func (p *printer) run(ctx, receiving context.Context) error {
 			if err := p.awaitRead(ctx); err != nil {
 				return err
 			}
+
 			if p.awaitSaved(); p.read != p.saved {
 				p.owned.Mark(positionBefore(p.read))
 			}
+
 			return receiving.Err()
 		case err != nil && !errors.Is(err, context.DeadlineExceeded):
 			if err := p.awaitRead(ctx); err != nil {
 				return err
 			}
+
 			p.awaitSaved()
-			p.before, p.due = p.read, time.Time{} // Otherwise every retry would print these lines again.
+
+			// Otherwise every retry would print these lines again.
+			p.before = p.read
+			p.due = time.Time{}
 			return errors.Join(err, p.save())
 		}
+
 		if err := p.save(); err != nil {
 			return err
 		}
@@ -99,35 +110,45 @@ func (p *printer) run(ctx, receiving context.Context) error {
 func (p *printer) print(receiving context.Context) (err error) {
 	waiting, cancel := context.WithDeadline(receiving, p.due)
 	defer cancel()
+
 	if len(p.lines) == 0 {
 		if p.lines, err = p.follower.Next(waiting); err != nil {
 			return err
 		}
 	}
+
 	if len(p.text) == 0 {
 		// Encode large chunks, because the next write has to wait until the reader has consumed this one.
 		p.text = p.buffer[:0]
 		for i := range min(len(p.lines), maxUnsaved/2*min(p.CheckpointCount, len(p.lines))) {
 			p.text = p.encoder.append(p.text, &p.lines[i])
 		}
+
 		p.buffer = p.text
 	}
+
 	n, end, err := p.out.write(waiting, p.text)
 	if n == 0 || err != nil {
 		return err
 	}
-	p.markRead() // A successful write means that the previous chunk has been read.
-	p.unread, p.end = bytes.Count(p.text[:n], []byte("\n")), end
+
+	// A successful write means that the previous chunk has been read.
+	p.markRead()
+	p.unread = bytes.Count(p.text[:n], []byte("\n"))
+	p.end = end
 	p.written = p.lines[p.unread-1].After()
-	p.text, p.lines = p.text[n:], p.lines[p.unread:]
+	p.text = p.text[n:]
+	p.lines = p.lines[p.unread:]
 
 	// An empty slice still refers to its array, so an idle partition would keep the buffer.
 	if len(p.text) == 0 {
 		p.text = nil
 	}
+
 	if len(p.lines) == 0 {
 		p.lines = nil
 	}
+
 	return nil
 }
 
@@ -135,7 +156,10 @@ func (p *printer) print(receiving context.Context) (err error) {
 func (p *printer) markRead() {
 	if p.unread > 0 {
 		p.out.events.Add(int64(p.unread))
-		p.before, p.read, p.unread, p.readAt = p.read, p.written, 0, time.Now()
+		p.before = p.read
+		p.read = p.written
+		p.unread = 0
+		p.readAt = time.Now()
 	}
 }
 
@@ -146,6 +170,7 @@ func (p *printer) handled() filestream.Place {
 	if p.out.pipe != nil && (p.unread > 0 || len(p.lines) > 0 || time.Since(p.readAt) < p.CheckpointInterval) {
 		return p.before
 	}
+
 	return p.read
 }
 
@@ -164,6 +189,7 @@ func (p *printer) awaitRead(ctx context.Context) error {
 		p.out.logUnread(p.unread)
 		return context.Cause(ctx)
 	}
+
 	p.markRead()
 	return nil
 }
@@ -178,24 +204,34 @@ func (p *printer) save() error {
 	case isRead:
 		p.markRead()
 	}
+
 	if len(p.saving) > 0 {
 		p.awaitSaved()
 	}
-	isDue, handled := !time.Now().Before(p.due), p.handled()
+
+	isDue := !time.Now().Before(p.due)
+	handled := p.handled()
 	if p.saving == nil {
 		switch {
 		case handled != p.saved && (isDue || p.isFar(handled, 1) && time.Since(p.began) >= saveInterval):
-			done, at := make(chan error, 1), positionBefore(handled)
-			p.saving, p.next, p.began = done, handled, time.Now()
-			p.before = handled                             // A later checkpoint must not cover less.
+			done := make(chan error, 1)
+			at := positionBefore(handled)
+			p.saving = done
+			p.next = handled
+			p.began = time.Now()
+
+			// A later checkpoint must not cover less.
+			p.before = handled
 			go func() { done <- p.owned.Checkpoint(at) }() // run waits for it.
 		case isDue:
 			p.due = time.Now().Add(p.CheckpointInterval)
 		}
 	}
+
 	if isDue || p.isFar(p.written, maxUnsaved) {
 		p.awaitSaved()
 	}
+
 	return nil
 }
 
@@ -211,6 +247,7 @@ func (p *printer) awaitSaved() {
 	if p.saving == nil {
 		return
 	}
+
 	err := <-p.saving
 	p.saving, p.due = nil, p.began.Add(p.CheckpointInterval)
 	if err == nil {

@@ -97,6 +97,7 @@ func (f *Flags) Open(r Request) (Stream, error) {
 	case f.connectionStringFile != "":
 		return nil, problem.Misuse("--connection-string-file is only for --source eventhubs", "")
 	}
+
 	return OpenFiles(dir, r)
 }
 
@@ -117,9 +118,11 @@ func ParsePosition(text string) (azeventhubs.StartPosition, error) {
 	case kind == "sequence" && notNumber == nil:
 		return azeventhubs.StartPosition{SequenceNumber: &number, Inclusive: true}, nil
 	}
+
 	if at, err := time.Parse(time.RFC3339, text); err == nil {
 		return azeventhubs.StartPosition{EnqueuedTime: &at, Inclusive: true}, nil
 	}
+
 	return azeventhubs.StartPosition{}, fmt.Errorf(
 		"%q is not earliest, latest, offset:N, sequence:N or a time such as 2026-05-01T12:00:00Z", text)
 }

@@ -42,7 +42,8 @@ func Kinds(action string) []groups.ControlKind {
 
 // Apply makes the change. now is the state that the operator saw. Apply does not wait for members to act on it.
 func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snapshot) (err error) {
-	kinds, what := Kinds(c.Action), "partition"
+	kinds := Kinds(c.Action)
+	what := "partition"
 	switch c.Action {
 	default:
 		if kinds == nil {
@@ -53,9 +54,11 @@ func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snap
 	case "pin":
 		err = Check(now, "member", c.OwnerID)
 	}
+
 	if err = errors.Join(err, Check(now, what, c.Names...)); err != nil {
 		return err
 	}
+
 	switch c.Action {
 	case "uncordon", "resume", "unpin":
 		for _, kind := range kinds {
@@ -66,9 +69,11 @@ func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snap
 	default:
 		err = store.SetControl(ctx, now.Group, kinds[0], c.Control, c.Names...)
 	}
+
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", c.Action, strings.Join(c.Names, " "), err)
 	}
+
 	return nil
 }
 
@@ -84,6 +89,7 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 			}
 		}
 	}
+
 	switch {
 	case c.Force || len(owned) == 0:
 	case len(clients) > 0:
@@ -93,15 +99,18 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 		return &problem.Error{What: "there is no other member that could own them", Do: "Start one. To restart their " +
 			"handlers on the same member: tenure partition release --force. To stop them: tenure partition pause"}
 	}
+
 	for _, o := range owned {
 		c.OwnerID, c.ExpiresAt = o.OwnerID, time.Now().Add(releaseExclusion)
 		if err := store.SetControl(ctx, now.Group, groups.Exclude, c.Control, o.PartitionID); err != nil {
 			return err
 		}
 	}
+
 	if !c.Force {
 		return nil
 	}
+
 	return store.DeleteOwnerships(ctx, owned...)
 }
 
@@ -110,8 +119,10 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
 	kinds := Kinds(c.Action)
 	if c.Action == "release" {
-		kinds = []groups.ControlKind{groups.Pin} // Readmit may write nothing, and would not reject delayed copies.
+		// Readmit may write nothing, and would not reject delayed copies.
+		kinds = []groups.ControlKind{groups.Pin}
 	}
+
 	for _, kind := range kinds {
 		for _, name := range c.Names {
 			was, found := before.Controls.Of(kind)[name]
@@ -120,29 +131,35 @@ func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Sn
 			} else {
 				err = errors.Join(err, store.RemoveControl(ctx, before.Group, kind, name))
 			}
+
 			if c.Action == "release" {
 				err = errors.Join(err, store.Readmit(ctx, before.Group, before.Ownerships[name].OwnerID, name))
 			}
 		}
 	}
+
 	return err
 }
 
 // Check returns an error if one of the partitions or members is not in the group. It accepts names that only have a
 // control left, so that operators can remove that control.
 func Check(now *groups.Snapshot, what string, names ...string) error {
-	known, kinds := inspect.PartitionNames(now), []groups.ControlKind{groups.Pause, groups.Pin}
+	known := inspect.PartitionNames(now)
+	kinds := []groups.ControlKind{groups.Pause, groups.Pin}
 	if what == "member" {
 		kinds = []groups.ControlKind{groups.Cordon, groups.Drain}
 		known = lists.Map(lists.Filter(inspect.Members(now), func(m inspect.Member) bool {
-			return m.State != inspect.Client // Such owners ignore controls.
+			// Such owners ignore controls.
+			return m.State != inspect.Client
 		}), func(m inspect.Member) string { return m.OwnerID })
 	}
+
 	for _, name := range names {
 		if !slices.Contains(known, name) && !now.Controls.Has(name, kinds...) {
 			group := now.Group.String()
 			return inspect.Unknown(what, name, "in "+group, known, "tenure "+what+" list "+inspect.Quoted(group))
 		}
 	}
+
 	return nil
 }

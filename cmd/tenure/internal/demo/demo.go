@@ -79,12 +79,14 @@ func Run(ctx context.Context, config Config) error {
 	if err != nil {
 		return fmt.Errorf("create a directory for logs: %w", err)
 	}
+
 	r := &runner{Config: config, folder: folder}
 	var lines bytes.Buffer // printed at the end, because the view fills the terminal
 	log := config.Output
 	if config.Terminal != nil {
 		log = &lines
 	}
+
 	r.tracker = newTracker(r.script(), log)
 	err = r.run(ctx)
 	_, _ = lines.WriteTo(config.Output)
@@ -94,12 +96,15 @@ func Run(ctx context.Context, config Config) error {
 			err = errors.New("a check failed")
 		}
 	}
+
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.EPIPE) {
 		return fmt.Errorf("%w\n  The logs of the members and of etcd are kept in %s", err, folder)
 	}
+
 	if err = errors.Join(err, os.RemoveAll(folder)); err == nil {
 		_, err = fmt.Fprintf(config.Output, nextSteps, config.Command)
 	}
+
 	return err //nolint:wrapcheck // It needs no context.
 }
 
@@ -162,40 +167,50 @@ func (r *runner) run(ctx context.Context) (err error) {
 	if err = os.Mkdir(r.stream(""), 0o700); err != nil {
 		return fmt.Errorf("create the stream's directory: %w", err)
 	}
+
 	for id := range r.partitions {
 		if err = os.WriteFile(r.stream(id), nil, 0o600); err != nil {
 			return fmt.Errorf("create a partition: %w", err)
 		}
 	}
+
 	address := url.URL{Scheme: "unix", Path: filepath.Join(r.folder, "socket")}
 	server, err := devetcd.Embed(ctx, filepath.Join(r.folder, "etcd"), address.Path, func(c *embed.Config) {
-		c.UnsafeNoFsync = true // The demo deletes its data, and should not depend on the disk.
+		// The demo deletes its data, and should not depend on the disk.
+		c.UnsafeNoFsync = true
 		c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(r.intercept)}
 		c.LogOutputs = []string{filepath.Join(r.folder, "etcd.log")}
 		c.LogLevel = zapcore.WarnLevel.String()
 	})
+
 	if err != nil {
 		return err
 	}
 	defer server.Close()
+
 	r.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{address.String()}, Logger: zap.NewNop()})
 	if err != nil {
 		return fmt.Errorf("connect to the embedded etcd: %w", err)
 	}
 	defer r.etcd.Close() //nolint:errcheck // It has only read.
+
 	r.ctx, r.fail = context.WithCancelCause(ctx)
 	defer r.goroutines.Wait()
 	defer r.fail(nil)
+
 	r.goroutines.Go(r.follow)
 	if r.Terminal != nil {
 		r.goroutines.Go(func() { r.fail(cmp.Or(r.show(), context.Canceled)) })
 	}
+
 	r.stopAppending = background.Start(r.ctx, r.appendEvents)
 	defer r.stopAppending()
+
 	for i, p := range r.phases {
 		if i > 0 && !background.Pause(r.ctx, phaseDelay) {
 			break
 		}
+
 		r.update(func() { r.current = i })
 		r.logf("%s", p.what)
 		p.change()
@@ -209,6 +224,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 			}
 		})
 	}
+
 	return context.Cause(r.ctx)
 }
 
@@ -235,6 +251,7 @@ func (r *runner) appendEvents(ctx context.Context) {
 				_, err = fmt.Fprintln(file, r.recordAppend(id))
 				err = errors.Join(err, file.Close())
 			}
+
 			r.check("append to a partition", err)
 		}
 	}
@@ -257,11 +274,13 @@ func (r *runner) show() error {
 		return fmt.Errorf("create the store: %w", err)
 	}
 	defer store.Close()
+
 	mirror, err := store.Watch(r.ctx, tenure.NewGroup("demo", "readers"), &groups.WatchOptions{Checkpoints: true})
 	if err != nil {
 		return fmt.Errorf("follow the group: %w", err)
 	}
 	defer mirror.Close()
+
 	return top.Run(r.ctx, top.Config{
 		Terminal: r.Terminal, Colours: true, Store: store, Mirror: mirror, Title: r.title,
 		Pulse: func() inspect.Etcd { return inspect.Etcd{} },
@@ -272,13 +291,18 @@ func (r *runner) show() error {
 func (r *runner) start(name string) {
 	log, err := os.Create(filepath.Join(r.folder, name+".log")) //nolint:gosec // The directory is the demo's own.
 	r.check("create a log", err)
-	defer log.Close()                                //nolint:errcheck // The process has its own copy.
+	defer log.Close() //nolint:errcheck // The process has its own copy.
+
 	process := exec.CommandContext(r.ctx, r.Program, //nolint:gosec // It is this program.
 		"consume", "--source", "files:"+r.stream(""), "--group", group,
 		"--owner-id", name, "--ttl", ttl.String(), "--checkpoint-interval", checkpointInterval.String(),
 		"--endpoints", r.etcd.Endpoints()[0], "--log-format", "json")
-	process.Env = []string{}                 // The user's environment may name another etcd.
-	process.SysProcAttr = guard.Attributes() // Ctrl-C in the terminal must not reach the members.
+
+	// The user's environment may name another etcd.
+	process.Env = []string{}
+
+	// Ctrl-C in the terminal must not reach the members.
+	process.SysProcAttr = guard.Attributes()
 	process.Stderr = log
 	stdout, err := process.StdoutPipe()
 	if err == nil {
@@ -286,18 +310,23 @@ func (r *runner) start(name string) {
 			r.members[name] = &member{process: process, runs: make(map[string]run)}
 			r.phases[r.current].began = time.Now()
 		})
+
 		err = process.Start()
 	}
+
 	if err != nil {
 		r.fail(fmt.Errorf("start %s: %w", name, err))
 		return
 	}
+
 	r.goroutines.Go(func() {
 		var e event
 		for lines := json.NewDecoder(stdout); lines.Decode(&e) == nil; e = (event{}) {
 			r.update(func() { r.recordPrint(name, e) })
 		}
-		_ = process.Wait() // ProcessState has the result.
+
+		// ProcessState has the result.
+		_ = process.Wait()
 		r.update(func() { r.recordExit(name, process.ProcessState.String()) })
 	})
 }

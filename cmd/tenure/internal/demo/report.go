@@ -13,6 +13,7 @@ import (
 func (t *tracker) report() (table string, passed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	var out strings.Builder
 	problems := t.problems
 	expectf := func(ok bool, format string, values ...any) {
@@ -21,16 +22,19 @@ func (t *tracker) report() (table string, passed bool) {
 		}
 	}
 
-	planned, crashed := 0, 0
+	planned := 0
+	crashed := 0
 	fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n", "", "partitions", "had to", "", "events")
 	fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n", "what happened", "moved", "move", "took", "repeated")
 	for _, p := range t.phases {
-		moved, mustMove := "-", "-"
+		moved := "-"
+		mustMove := "-"
 		if p.mustMove > 0 {
 			moved, mustMove = screen.Number(p.moved), screen.Number(p.mustMove)
 			expectf(p.moved == p.mustMove, "%s: %s moved, and %d had to", p.what,
 				screen.Count(p.moved, "partition", "partitions"), p.mustMove)
 		}
+
 		if p.planned {
 			planned += p.repeated
 			expectf(p.repeated == 0, "%s: %s repeated by a planned change", p.what,
@@ -38,15 +42,19 @@ func (t *tracker) report() (table string, passed bool) {
 		} else {
 			crashed += p.repeated
 		}
+
 		fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n",
 			p.what, moved, mustMove, shortDuration(p.duration), screen.Number(p.repeated))
 	}
 
-	appended, lost, wrongStarts := 0, 0, 0
+	appended := 0
+	lost := 0
+	wrongStarts := 0
 	for _, p := range t.partitions {
 		appended += len(p.events)
 		lost += len(p.events) - p.printed
 	}
+
 	expectf(lost == 0, "%s lost", screen.Count(lost, "event was", "events were"))
 	for _, s := range t.starts {
 		if !t.claims[s] {
@@ -61,9 +69,11 @@ func (t *tracker) report() (table string, passed bool) {
 		if !ok {
 			mark = "WRONG"
 		}
+
 		line := fmt.Sprintf("  %-30s %10s   %-5s %s", what, screen.Number(n), mark, note)
 		fmt.Fprintln(&out, strings.TrimRight(line, " "))
 	}
+
 	fmt.Fprintf(&out, "\n  %-30s %10s\n", "events appended to the stream", screen.Number(appended))
 	check("lost", lost, lost == 0, "")
 	check("repeated by planned changes", planned, planned == 0, "")
@@ -72,6 +82,7 @@ func (t *tracker) report() (table string, passed bool) {
 	for _, text := range problems {
 		fmt.Fprintf(&out, "\n  WRONG: %s", text)
 	}
+
 	return out.String(), len(problems) == 0
 }
 
@@ -80,5 +91,6 @@ func shortDuration(d time.Duration) string {
 	if d < 100*time.Millisecond {
 		return fmt.Sprintf("%d ms", d.Milliseconds())
 	}
+
 	return fmt.Sprintf("%.1f s", d.Seconds())
 }

@@ -112,9 +112,11 @@ func newTracker(phases []*phase, log io.Writer) *tracker {
 		began: time.Now(), log: log, phases: phases, changed: make(chan struct{}), claims: make(map[start]bool),
 		partitions: make(map[string]*partition), members: make(map[string]*member), late: make(map[string]bool),
 	}
+
 	for p := range partitions {
 		t.partitions[fmt.Sprintf("%02d", p)] = new(partition)
 	}
+
 	return t
 }
 
@@ -122,6 +124,7 @@ func newTracker(phases []*phase, log io.Writer) *tracker {
 func (t *tracker) update(change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	change()
 	close(t.changed)
 	t.changed = make(chan struct{})
@@ -133,11 +136,13 @@ func (t *tracker) await(condition string, holds func() bool) {
 	timeout := time.After(waitTimeout)
 	for t.ctx.Err() == nil {
 		t.mu.Lock()
-		ok, changed := holds(), t.changed
+		ok := holds()
+		changed := t.changed
 		t.mu.Unlock()
 		if ok {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-t.ctx.Done():
@@ -153,11 +158,13 @@ func (t *tracker) isShared() bool {
 	for _, p := range t.partitions {
 		shares[p.owner]++
 	}
+
 	for _, m := range t.members {
 		if m.exits != "" {
 			return false
 		}
 	}
+
 	owners := strings.Split(t.phases[t.current].owners, " ")
 	return !slices.ContainsFunc(owners, func(name string) bool { return shares[name] != partitions/len(owners) })
 }
@@ -170,12 +177,14 @@ func (t *tracker) awaitPrinted() {
 			appended[p] = len(p.events)
 		}
 	})
+
 	t.await("all events are printed", func() bool {
 		for p, events := range appended {
 			if p.printed < events {
 				return false
 			}
 		}
+
 		return true
 	})
 }
@@ -194,6 +203,7 @@ func (t *tracker) logf(format string, values ...any) {
 func (t *tracker) title() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return "tenure demo: " + t.phases[t.current].what
 }
 
@@ -202,6 +212,7 @@ func (t *tracker) recordExit(name, how string) {
 	if how != t.members[name].exits {
 		t.fail(fmt.Errorf("%s exited unexpectedly: %s", name, how))
 	}
+
 	delete(t.members, name)
 }
 
@@ -212,6 +223,7 @@ func (t *tracker) recordAppend(id string) (text string) {
 		text = body(id, len(p.events))
 		p.events = append(p.events, unprinted)
 	})
+
 	return text
 }
 
@@ -229,19 +241,23 @@ type event struct {
 
 // recordPrint records an event that a member has printed.
 func (t *tracker) recordPrint(name string, e event) {
-	p, n := t.partitions[e.Partition], e.SequenceNumber
+	p := t.partitions[e.Partition]
+	n := e.SequenceNumber
 	if p == nil || n < 0 || n >= len(p.events) || e.Body != body(e.Partition, n) {
 		t.problems = append(t.problems, fmt.Sprintf("%s printed an event that was not appended: %+v", name, e))
 		return
 	}
+
 	runs := t.members[name].runs
 	r, begun := runs[e.Partition]
 	if !begun || r.next != n {
 		r.phase = t.current
 		t.starts = append(t.starts, start{name, e.Partition, n})
 	}
+
 	r.next = n + 1
 	runs[e.Partition] = r
+
 	// If two members print an event, the repeat is attributed to the later run, even if the member with the earlier run
 	// was paused and prints the event only now.
 	phase := max(p.events[n], r.phase)
@@ -250,6 +266,7 @@ func (t *tracker) recordPrint(name string, e event) {
 	} else {
 		t.phases[phase].repeated++
 	}
+
 	p.events[n] = phase
 }
 
@@ -261,7 +278,9 @@ func (t *tracker) recordChange(e *clientv3.Event) {
 		OwnerID        string `json:"owner_id"`
 		SequenceNumber int    `json:"sequence_number"`
 	}
-	_ = json.Unmarshal(e.Kv.Value, &r) // A deleted ownership has no value, and means no owner.
+
+	// A deleted ownership has no value, and means no owner.
+	_ = json.Unmarshal(e.Kv.Value, &r)
 	switch p, m := t.partitions[name], t.members[name]; {
 	case kind == "member" && !put && m != nil && m.exits == "" && name != t.delayed:
 		t.fail(fmt.Errorf("%s lost its lease unexpectedly: this machine may be too busy for a lease of %v",
@@ -277,6 +296,7 @@ func (t *tracker) recordChange(e *clientv3.Event) {
 				"%s wrote checkpoint %d of partition %s, which %q owns, after checkpoint %d",
 				r.OwnerID, r.SequenceNumber, name, p.owner, p.nextEvent-1))
 		}
+
 		p.nextEvent = r.SequenceNumber + 1
 	}
 }
@@ -285,8 +305,11 @@ func (t *tracker) recordChange(e *clientv3.Event) {
 func (t *tracker) recordOwner(id, owner string, revision int64) {
 	p := t.partitions[id]
 	if p.owner != "" {
-		p.previousOwner, p.releasedRevision, p.released = p.owner, revision, time.Now()
+		p.previousOwner = p.owner
+		p.releasedRevision = revision
+		p.released = time.Now()
 	}
+
 	p.owner = owner
 	if owner != "" {
 		t.claims[start{owner, id, p.nextEvent}] = true
@@ -308,15 +331,21 @@ func (t *tracker) intercept(
 		if !isTxn || t.delayed == "" {
 			return
 		}
-		all, _ := proto.Marshal(txn) // This includes the values in nested transactions.
+
+		// This includes the values in nested transactions.
+		all, _ := proto.Marshal(txn)
 		checkpoint := regexp.MustCompile(`"owner_id":"` + t.delayed + `"[^}]*"write_id":"([^"]+)"`)
 		for _, found := range checkpoint.FindAllSubmatch(all, -1) {
 			late, t.late[string(found[1])] = true, true
 		}
 	})
+
 	if late {
 		t.await("delayed checkpoints may reach etcd", func() bool { return t.delayed == "" })
-		ctx = context.WithoutCancel(ctx) // The request arrives even if the member has stopped waiting.
+
+		// The request arrives even if the member has stopped waiting.
+		ctx = context.WithoutCancel(ctx)
 	}
+
 	return handle(ctx, request)
 }

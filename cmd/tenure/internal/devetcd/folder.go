@@ -36,21 +36,26 @@ func (f folder) create() error {
 		return fmt.Errorf("the path of the --dev data directory is %d bytes too long; choose another with --dev-dir: %s",
 			n-maxSocketPath, f)
 	}
+
 	if err := os.MkdirAll(string(f), 0o700); err != nil {
 		return fmt.Errorf("create the --dev data directory: %w", err)
 	}
+
 	info, err := os.Stat(string(f))
 	if err != nil {
 		return fmt.Errorf("check the --dev data directory: %w", err)
 	}
+
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok && int(stat.Uid) != os.Geteuid() {
 		return fmt.Errorf("the --dev data directory %s belongs to another user, who could replace its etcd; choose "+
 			"another with --dev-dir", f)
 	}
+
 	if info.Mode().Perm()&writableByOthers != 0 {
 		return fmt.Errorf("other users may write to the --dev data directory %s, and could replace its etcd; forbid it "+
 			"(chmod go-w), or choose another with --dev-dir", f)
 	}
+
 	return f.adopt()
 }
 
@@ -65,9 +70,11 @@ func (f folder) adopt() error {
 	if err != nil {
 		return fmt.Errorf("check the --dev data directory: %w", err)
 	}
+
 	if _, err := os.Lstat(f.path(marker)); err == nil {
 		return nil
 	}
+
 	for _, file := range files {
 		// Processes that outlive a removed directory recreate its lock files. Locking modifies no file.
 		if name := file.Name(); name != "clients" && name != "server" {
@@ -75,9 +82,11 @@ func (f folder) adopt() error {
 				"empty or a new directory with --dev-dir", f, name)
 		}
 	}
+
 	if err := os.WriteFile(f.path(marker), nil, 0o600); err != nil {
 		return fmt.Errorf("mark the --dev data directory: %w", err)
 	}
+
 	return nil
 }
 

@@ -14,24 +14,31 @@ import (
 func (s *Session) Forward(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	context.AfterFunc(ctx, func() { _ = listener.Close() }) // Accept then returns.
+
+	// Accept then returns.
+	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var open sync.WaitGroup
 	defer open.Wait()
 	defer cancel()
+
 	for {
 		client, err := listener.Accept()
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		if err != nil {
 			return fmt.Errorf("accept connections for the --dev etcd: %w", err)
 		}
+
 		open.Go(func() {
 			server, err := (&net.Dialer{}).DialContext(ctx, "unix", s.folder.socket())
 			if err != nil {
-				_ = client.Close() // The client reconnects.
+				// The client reconnects.
+				_ = client.Close()
 				return
 			}
+
 			join(ctx, client, server)
 		})
 	}
@@ -42,6 +49,7 @@ func join(ctx context.Context, a, b net.Conn) {
 	closeBoth := func() { _ = errors.Join(a.Close(), b.Close()) }
 	stop := context.AfterFunc(ctx, closeBoth)
 	defer stop()
+
 	var copies sync.WaitGroup
 	for _, way := range [][2]net.Conn{{a, b}, {b, a}} {
 		copies.Go(func() {
@@ -49,5 +57,6 @@ func join(ctx context.Context, a, b net.Conn) {
 			closeBoth()
 		})
 	}
+
 	copies.Wait()
 }

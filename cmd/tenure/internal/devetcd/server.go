@@ -35,14 +35,20 @@ var ErrInUse = errors.New("another etcd serves the --dev data directory")
 
 // Serve runs the directory's etcd until it has had no clients for the linger, or until ctx is canceled.
 func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
-	defer syscall.Umask(syscall.Umask(0o077)) // Only this user may access the socket and files.
+	// Only this user may access the socket and files.
+	defer syscall.Umask(syscall.Umask(0o077))
+
 	f := folder(dir)
 	if err := f.create(); err != nil {
 		return err
 	}
+
 	server := f.lock("server")
-	waiting, cancel := context.WithTimeout(ctx, 10*lockInterval) // Clients hold the lock only briefly.
+
+	// Clients hold the lock only briefly.
+	waiting, cancel := context.WithTimeout(ctx, 10*lockInterval)
 	defer cancel()
+
 	switch _, err := server.TryLockContext(waiting, lockInterval); {
 	case ctx.Err() != nil:
 		return nil
@@ -51,8 +57,10 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	case err != nil:
 		return fmt.Errorf("lock the --dev data directory: %w", err)
 	}
+
 	// This runs last: etcd must have closed its data before the next server starts.
 	defer func() { err = errors.Join(err, server.Unlock()) }()
+
 	starting := f.path("new")
 	etcd, err := Embed(ctx, f.path("data"), starting, func(c *embed.Config) {
 		// This leaves only gRPC on the socket that [Session.Forward] exposes. etcd's HTTP endpoints would be open to every
@@ -64,18 +72,24 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 		c.LogOutputs = []string{f.logFile()}
 		c.LogLevel = zapcore.ErrorLevel.String()
 	})
+
 	if ctx.Err() != nil {
-		return nil // Cancellation is not an error.
+		// Cancellation is not an error.
+		return nil
 	}
+
 	if err != nil {
 		return err
 	}
 	defer etcd.Close()
+
 	if err := os.Rename(starting, f.socket()); err != nil {
 		return fmt.Errorf("rename the socket of the --dev etcd: %w", err)
 	}
+
 	clients := f.lock("clients")
 	defer func() { err = errors.Join(err, clients.Unlock()) }()
+
 	return awaitUnused(ctx, clients, linger, etcd.Err())
 }
 
@@ -86,19 +100,23 @@ func awaitUnused(ctx context.Context, clients *flock.Flock, linger time.Duration
 		if len(failed) > 0 {
 			return fmt.Errorf("the embedded etcd stopped: %w", <-failed)
 		}
+
 		unused, err := clients.TryLock()
 		if err == nil && unused {
 			if time.Since(lastUsed) >= linger {
 				return nil
 			}
+
 			err = clients.Unlock()
 		} else {
 			lastUsed = time.Now()
 		}
+
 		if err != nil {
 			return fmt.Errorf("check for clients: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -109,10 +127,15 @@ func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config
 	c.Dir = dir
 	c.ListenClientUrls = []url.URL{{Scheme: "unix", Path: socket}}
 	c.AdvertiseClientUrls = c.ListenClientUrls
-	c.EnableGRPCGateway = false // A website in the user's browser could send requests to it.
-	c.ListenPeerUrls = nil      // Other users of the machine could connect to the port.
+
+	// A website in the user's browser could send requests to it.
+	c.EnableGRPCGateway = false
+
+	// Other users of the machine could connect to the port.
+	c.ListenPeerUrls = nil
 	c.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
 	c.InitialCluster = c.InitialClusterFromName(c.Name)
+
 	// etcd uses the token only for new data. It makes the cluster ID unique.
 	c.InitialClusterToken = uuid.NewString()
 	configure(c)
@@ -120,6 +143,7 @@ func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config
 	if err != nil {
 		return nil, fmt.Errorf("start the embedded etcd: %w", err)
 	}
+
 	select {
 	case <-etcd.Server.ReadyNotify():
 		return etcd, nil
@@ -130,6 +154,7 @@ func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+
 	etcd.Close()
 	return nil, err
 }

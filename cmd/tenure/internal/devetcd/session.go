@@ -43,6 +43,7 @@ func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*
 	if err := s.connect(ctx); err != nil {
 		return nil, errors.Join(err, s.lock.Unlock())
 	}
+
 	s.stopWatching = background.Start(context.Background(), s.watch)
 	return s, nil
 }
@@ -52,15 +53,19 @@ func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*
 func (s *Session) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
+
 	if err := s.folder.create(); err != nil {
 		return err
 	}
+
 	// Lock before looking for a server: one that is shutting down holds the lock until it has exited.
 	clients := s.folder.lock("clients")
 	if _, err := clients.TryRLockContext(ctx, lockInterval); err != nil {
 		return fmt.Errorf("the --dev data directory cannot be used, or its last etcd does not end: %w", err)
 	}
-	_ = s.lock.Unlock() // The file of a previous lock may have been removed with the directory.
+
+	// The file of a previous lock may have been removed with the directory.
+	_ = s.lock.Unlock()
 	s.lock = clients
 	var ended <-chan error // from the server that this call started; nil if it started none
 	for !s.serverAnswers(ctx) {
@@ -73,14 +78,17 @@ func (s *Session) connect(ctx context.Context) error {
 			err = <-ended
 			ended = nil
 		}
+
 		if err != nil {
 			return err
 		}
+
 		if !background.Pause(ctx, lockInterval) {
 			return fmt.Errorf("the --dev etcd in %s does not answer (its log: %s): %w",
 				s.folder, s.folder.logFile(), ctx.Err())
 		}
 	}
+
 	return nil
 }
 
@@ -96,6 +104,7 @@ func (s *Session) Close() error {
 	if err := s.lock.Unlock(); err != nil {
 		return fmt.Errorf("unlock the --dev data directory: %w", err)
 	}
+
 	return nil
 }
 
@@ -105,10 +114,13 @@ func (s *Session) watch(ctx context.Context) {
 		if s.serverAnswers(ctx) {
 			continue
 		}
+
 		s.log.Warn("dev etcd ended, restarting it", zap.String("dir", string(s.folder)))
 		if _, err := os.Stat(string(s.folder)); errors.Is(err, fs.ErrNotExist) {
-			background.Pause(ctx, watchInterval) // Give the old server time to notice and exit.
+			// Give the old server time to notice and exit.
+			background.Pause(ctx, watchInterval)
 		}
+
 		if err := s.connect(ctx); err != nil && ctx.Err() == nil {
 			s.log.Error("dev etcd restart failed (will retry)", zap.Error(err))
 		}
@@ -132,25 +144,32 @@ func (s *Session) spawn() (<-chan error, error) {
 
 	command := exec.Command(s.command[0], s.command[1:]...) //nolint:noctx // The server outlives this process.
 	command.Dir = string(s.folder)
+
 	// This process's environment may contain a connection string, and the server may outlive this process.
 	command.Env = []string{"GOCOVERDIR=" + os.Getenv("GOCOVERDIR")}
-	command.Stdout, command.Stderr = log, log
+	command.Stdout = log
+	command.Stderr = log
+
 	// In its own session, the server gets no signals from this terminal or process group.
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := command.Start(); err != nil {
 		return nil, fmt.Errorf("start the --dev etcd: %w", err)
 	}
+
 	s.log.Info("dev etcd started", zap.String("dir", string(s.folder)),
 		zap.Int("pid", command.Process.Pid))
 	ended := make(chan error, 1)
+
 	// Nothing waits for this goroutine: it runs as long as the server, which may outlive this process.
 	go func() {
 		err := command.Wait()
 		if err != nil {
 			err = fmt.Errorf("the --dev etcd did not start: %w (its log ends with: %s)", err, s.lastLogLine())
 		}
+
 		ended <- err
 	}()
+
 	return ended, nil
 }
 

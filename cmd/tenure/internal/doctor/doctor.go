@@ -41,6 +41,7 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 	if blocked := config.Etcd.Blocked; blocked != nil {
 		e.found(inspect.Problem, "etcd", blocked.What, blocked.Do)
 	}
+
 	e.nodes(ctx)
 	e.latency(ctx)
 	e.renewals(ctx)
@@ -49,6 +50,7 @@ func Examine(ctx context.Context, config Config) []inspect.Finding {
 		e.compaction(ctx)
 		e.authentication(ctx)
 	}
+
 	e.permissions()
 	e.groups(ctx)
 	return e.findings

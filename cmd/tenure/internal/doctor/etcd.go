@@ -36,9 +36,11 @@ func (e *examination) nodes(ctx context.Context) {
 				"Clients use the other nodes. To investigate: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
 			continue
 		}
+
 		leaders[status.Leader] = true
 		e.node(endpoint, status)
 	}
+
 	if len(leaders) > 1 || leaders[0] {
 		e.found(inspect.Problem, "etcd", "its nodes do not agree on a leader",
 			"See: etcdctl endpoint status --cluster. The network between them may be partitioned.")
@@ -52,6 +54,7 @@ func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
 		about = fmt.Sprintf("version %s, database %s, Raft term %d",
 			status.Version, bytes(status.DbSizeInUse), status.RaftTerm)
 	}
+
 	advice, err := cluster.CheckVersion(endpoint, status.Version)
 	switch {
 	case err != nil:
@@ -61,15 +64,19 @@ func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
 	default:
 		e.found(inspect.OK, endpoint, about, "")
 	}
-	if len(status.Errors) > 0 && cluster.AlarmIn(status) == nil { // Otherwise Etcd.Blocked has the alarm.
+
+	// Otherwise Etcd.Blocked has the alarm.
+	if len(status.Errors) > 0 && cluster.AlarmIn(status) == nil {
 		e.found(inspect.Problem, endpoint, strings.Join(status.Errors, "; "), "See: etcdctl alarm list")
 	}
+
 	const nearlyFull = 0.8
 	if quota := float64(status.DbSizeQuota); quota > 0 && float64(status.DbSize) > nearlyFull*quota {
 		e.found(inspect.Warning, endpoint,
 			fmt.Sprintf("the database file is %s of %s", bytes(status.DbSize), bytes(status.DbSizeQuota)),
 			"Compact and defragment it, or raise --quota-backend-bytes. At the quota, etcd rejects claims and checkpoints.")
 	}
+
 	if status.IsLearner {
 		e.found(inspect.Note, endpoint, "is a learner, and does not serve a fleet's requests", "")
 	}
@@ -87,21 +94,29 @@ func (e *examination) latency(ctx context.Context) {
 		if _, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithKeysOnly(), clientv3.WithLimit(1)); err == nil {
 			reads = append(reads, time.Since(began))
 		}
+
 		began = time.Now()
 		if granted, err := e.Client.Grant(bounded, 1); err == nil {
 			commits, shortest = append(commits, time.Since(began)), time.Duration(granted.TTL)*time.Second
-			_, _ = e.Client.Revoke(bounded, granted.ID) // Otherwise it expires.
+
+			// Otherwise it expires.
+			_, _ = e.Client.Revoke(bounded, granted.ID)
 		}
+
 		cancel()
 	}
+
 	e.TTL = cmp.Or(e.TTL, defaults.LeaseTTL(shortest))
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
 	if len(commits) == 0 && e.Etcd.Blocked != nil {
-		return // Etcd.Blocked explains why there were none.
+		// Etcd.Blocked explains why there were none.
+		return
 	}
+
 	e.judgeLatency("a commit", commits, 100*time.Millisecond,
 		"etcd's disks are slow to sync, or the network between its nodes is slow. See "+
 			"etcd_disk_wal_fsync_duration_seconds and etcd_network_peer_round_trip_time_seconds.")
+
 	if shortest > 0 {
 		e.ttl(ctx, shortest)
 	}
@@ -112,8 +127,10 @@ func (e *examination) judgeLatency(what string, took []time.Duration, slow time.
 		e.found(inspect.Problem, "latency", what+" takes more than "+answerTimeout.String(), why)
 		return
 	}
+
 	slices.Sort(took)
-	median, longest := took[len(took)/2], took[len(took)-1]
+	median := took[len(took)/2]
+	longest := took[len(took)-1]
 	const precision = 10 * time.Microsecond
 	text := fmt.Sprintf("%s takes %v, %v at most", what, median.Round(precision), longest.Round(precision))
 	switch {
@@ -132,29 +149,38 @@ func (e *examination) judgeLatency(what string, took []time.Duration, slow time.
 func (e *examination) renewals(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	keeper, err := lease.NewKeeper(bounded, e.Client, &lease.Options{
 		TTL: e.TTL, ReadKey: e.Prefix + "/", Logger: zap.NewNop(), // The findings report the results.
 	})
+
 	if errors.Is(err, tenure.ErrUnsupported) {
 		e.found(inspect.Problem, "renewals", err.Error(), "docs/operations.md lists the endpoints that work.")
 		return
 	}
+
 	if err != nil {
 		return // latency has reported it
 	}
 	defer func() {
 		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 		defer cancel()
-		_ = keeper.Close(leaving) // Otherwise the lease expires.
+
+		// Otherwise the lease expires.
+		_ = keeper.Close(leaving)
 	}()
+
 	term, err := keeper.Term(bounded)
 	if err != nil {
 		return
 	}
-	key := fmt.Sprintf("%s/doctor/%x", e.Prefix, int64(term.ID())) // It belongs to no group.
+
+	// It belongs to no group.
+	key := fmt.Sprintf("%s/doctor/%x", e.Prefix, int64(term.ID()))
 	if _, err := e.Client.Put(bounded, key, "", clientv3.WithLease(term.ID())); err != nil {
 		return // nodes and permissions report why
 	}
+
 	began := time.Now()
 	answers, err := e.Client.KeepAlive(bounded, term.ID())
 	if err == nil {
@@ -164,6 +190,7 @@ func (e *examination) renewals(ctx context.Context) {
 			return
 		}
 	}
+
 	e.found(inspect.Problem, "renewals", fmt.Sprintf("a lease with a key was not renewed within %v", answerTimeout),
 		"Members would lose their partitions after each --ttl. If the endpoint is etcd's gRPC proxy, its connection to "+
 			"etcd may be dead: start the proxy with --dial-keepalive-time 10s.")
@@ -178,6 +205,7 @@ func (e *examination) transactions(ctx context.Context) {
 		for i := range reads {
 			reads[i] = clientv3.OpGet(e.Prefix+"/", clientv3.WithCountOnly())
 		}
+
 		_, err := e.Client.Txn(bounded).Then(reads...).Commit()
 		cancel()
 		switch {
@@ -189,7 +217,9 @@ func (e *examination) transactions(ctx context.Context) {
 		case errors.Is(err, rpctypes.ErrTooManyOps):
 			continue
 		}
-		return // The other findings explain any failure.
+
+		// The other findings explain any failure.
+		return
 	}
 }
 
@@ -198,12 +228,14 @@ func (e *examination) transactions(ctx context.Context) {
 func (e *examination) authentication(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	status, err := e.Client.AuthStatus(bounded)
 	const how = "Give each fleet its own user and prefix: docs/operations.md, \"Access control\"."
 	switch {
 	case errors.Is(err, rpctypes.ErrPermissionDenied), err == nil && status.Enabled:
 		e.found(inspect.OK, "authentication", "is enabled", "")
-	case err != nil: // The findings about etcd's nodes explain it.
+	case err != nil:
+		// The findings about etcd's nodes explain it.
 	case e.User != "":
 		e.found(inspect.Warning, "authentication", fmt.Sprintf("is disabled: etcd ignores user %q and its password, and "+
 			"every client that can connect may read and write all keys", e.User), how)
@@ -219,5 +251,6 @@ func (e *examination) permissions() {
 		e.found(inspect.Problem, "permissions", denied.What, denied.Do)
 		return
 	}
+
 	e.found(inspect.OK, "permissions", "this user may read and write everything under "+e.Prefix+"/", "")
 }

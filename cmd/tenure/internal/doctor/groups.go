@@ -28,6 +28,7 @@ func (e *examination) groups(ctx context.Context) {
 		e.found(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
 	}
+
 	e.foreignKeys(ctx, all)
 	e.similarNames(all)
 	before := lists.KeyBy(lists.Map(all, inspect.New), func(v *inspect.View) tenure.Group { return v.Snapshot.Group })
@@ -37,32 +38,42 @@ func (e *examination) groups(ctx context.Context) {
 			if again, err := e.Store.ListGroups(ctx); err == nil {
 				all = again
 			}
+
 			break
 		}
 	}
+
 	e.Store.Recall(ctx, e.Stale, all...)
 	for _, s := range all {
-		old, v := before[s.Group], inspect.New(s)
+		old := before[s.Group]
+		v := inspect.New(s)
 		if old == nil {
-			continue // It is too new for findings.
+			// It is too new for findings.
+			continue
 		}
-		found, sum := v.Findings(old, time.Now()), v.Summary
+
+		found := v.Findings(old, time.Now())
+		sum := v.Summary
 		e.findings = append(e.findings, found...)
 		if len(found) > 0 {
 			continue
 		}
+
 		owners := screen.Count(sum.Members, "member", "members")
 		if sum.Clients > 0 {
 			owners = screen.Count(sum.Members+sum.Clients, "owner", "owners")
 		}
+
 		partitions := screen.Count(sum.Partitions, "partition", "partitions")
 		text := fmt.Sprintf("%s, %d owned, by %s", partitions, sum.Owned, owners)
 		if sum.Unclaimed > 0 {
 			text = fmt.Sprintf("%s, %d owned, %d read without a claim", partitions, sum.Owned, sum.Unclaimed)
 		}
+
 		if sum.Job {
 			text = sum.Progress()
 		}
+
 		if blocked := e.Etcd.Blocked; blocked != nil {
 			e.found(inspect.Problem, sum.Group, text+", but nothing is stored: "+blocked.What, blocked.Do)
 		} else {
@@ -73,31 +84,40 @@ func (e *examination) groups(ctx context.Context) {
 
 // foreignKeys reports the keys under the prefix that belong to none of the groups.
 func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
-	revision, known := int64(0), make(map[tenure.Group]bool, len(all))
+	revision := int64(0)
+	known := make(map[tenure.Group]bool, len(all))
 	for _, s := range all {
-		revision, known[s.Group] = s.Revision, true
+		revision = s.Revision
+		known[s.Group] = true
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	listed, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(),
 		clientv3.WithRev(revision))
 	if err != nil {
-		return // They do no harm.
+		// They do no harm.
+		return
 	}
+
 	foreign := lists.Filter(listed.Kvs, func(kv *mvccpb.KeyValue) bool {
 		key := string(kv.Key)
 		group, _ := e.Store.Keys.GroupOf(key)
 		return !known[group] && !strings.HasPrefix(key, e.Prefix+"/doctor/") &&
 			!strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
 	})
+
 	if len(foreign) == 0 {
 		return
 	}
+
 	what := fmt.Sprintf("%s keys under %s/ belong to no group, such as %.200q", screen.Number(len(foreign)), e.Prefix,
 		foreign[0].Key)
 	if len(foreign) == 1 {
 		what = fmt.Sprintf("the key %.200q belongs to no group", foreign[0].Key)
 	}
+
 	e.found(inspect.Note, "prefix", what, "Tenure ignores such keys. If another program writes them, give each its own "+
 		"prefix. For a fleet with a longer prefix, run this command with its --prefix.")
 }
@@ -113,6 +133,7 @@ func (e *examination) similarNames(all []*groups.Snapshot) {
 				"They are two groups with separate members and checkpoints. Event Hubs ignores case, so clients must write "+
 					"names as described in docs/wire-format.md.")
 		}
+
 		seen[folded] = name
 	}
 }

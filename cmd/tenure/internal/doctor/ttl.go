@@ -19,7 +19,8 @@ func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 		e.found(inspect.OK, "leases", fmt.Sprintf("%s, and the default TTL is %v", text, defaults.LeaseTTL(shortest)), "")
 	}
 
-	granted, needed := max(e.TTL, shortest), defaults.TTLForElection(shortest)
+	granted := max(e.TTL, shortest)
+	needed := defaults.TTLForElection(shortest)
 	if granted < needed {
 		e.found(inspect.Warning, "elections",
 			fmt.Sprintf("with --ttl %v, handlers may stop when etcd loses its leader", e.TTL),
@@ -41,6 +42,7 @@ func (e *examination) ttl(ctx context.Context, shortest time.Duration) {
 func (e *examination) isSingleNode(ctx context.Context) bool {
 	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	listed, err := e.Client.MemberList(bounded)
 	return err == nil && len(listed.Members) == 1 && listed.Members[0].GetID() != 0
 }

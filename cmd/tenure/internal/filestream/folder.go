@@ -39,6 +39,7 @@ func Open(path string, log *zap.Logger) (*Folder, error) {
 	case !info.IsDir():
 		return nil, fmt.Errorf("%s is not a directory", path)
 	}
+
 	f := &Folder{dir: path, log: log, maxOpen: int64(min(pipes.MaxFiles(), 1<<20)) / 2}
 	_, _, err = f.Partitions()
 	return f, err
@@ -51,12 +52,16 @@ func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 	if err != nil {
 		return nil, nil, err //nolint:wrapcheck // It names the path.
 	}
-	defer func() { _ = dir.Close() }() // It was only read.
+
+	// It was only read.
+	defer func() { _ = dir.Close() }()
+
 	info, statErr := dir.Stat()
 	entries, err := dir.ReadDir(-1)
 	if err = errors.Join(statErr, err); err != nil {
 		return nil, nil, err
 	}
+
 	for _, entry := range entries {
 		name := entry.Name()
 		switch {
@@ -69,6 +74,7 @@ func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 			}
 		}
 	}
+
 	slices.Sort(names)
 	return names, info, nil
 }
@@ -79,6 +85,7 @@ func (f *Folder) Reading() (names []string) {
 		name, _ := key.(string)
 		names = append(names, name)
 	}
+
 	slices.Sort(names)
 	return names
 }
@@ -95,6 +102,7 @@ func (f *Folder) isFile(entry fs.DirEntry) bool {
 	if entry.Type()&fs.ModeSymlink == 0 {
 		return entry.Type().IsRegular()
 	}
+
 	path := filepath.Join(f.dir, entry.Name())
 	target, _ := os.Readlink(path)
 	info, err := os.Stat(path)
@@ -105,21 +113,27 @@ func (f *Folder) isFile(entry fs.DirEntry) bool {
 // file no longer starts with the content already read, and a [fs.PathError] if the file is unreadable.
 func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.File, from Place, err error) {
 	path := filepath.Join(f.dir, name)
-	if name != filepath.Base(name) || isIgnored(name) { // Names also come from etcd, and may be paths.
+
+	// Names also come from etcd, and may be paths.
+	if name != filepath.Base(name) || isIgnored(name) {
 		return nil, at, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
 	}
+
 	defer func() {
 		if err != nil {
 			f.close(file)
 		}
 	}()
+
 	if f.open.Add(1) > f.maxOpen {
 		return nil, at, &fs.PathError{Op: "open", Path: path, Err: syscall.EMFILE}
 	}
+
 	file, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // The user named the directory.
 	if err != nil {
 		return nil, at, err //nolint:wrapcheck // It names the path.
 	}
+
 	info, err := file.Stat()
 	switch {
 	case err != nil:
@@ -130,6 +144,7 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 		_, err = (&part{}).read(file, at, 0)
 		return file, at, err
 	}
+
 	from, err = seek(ctx, file, Place{}, at)
 	switch {
 	case err != nil:
@@ -138,11 +153,13 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 	case at.Offset != Unknown && info.Size() < at.Offset:
 		err = fmt.Errorf("cannot begin at byte %d of %s: it has only %d bytes", at.Offset, path, info.Size())
 	}
+
 	return file, from, err
 }
 
 func (f *Folder) close(file *os.File) {
-	_ = file.Close() // It was only read.
+	// It was only read.
+	_ = file.Close()
 	f.open.Add(-1)
 }
 
@@ -152,15 +169,18 @@ func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64,
 	if errors.Is(err, errReplaced) {
 		file, at, err = f.openAt(ctx, name, Place{})
 	}
+
 	if err != nil {
 		return 0, err
 	}
 	defer f.close(file)
+
 	counted, _ := f.counted.Load(name)
 	end, _ := counted.(Place)
 	if _, err := (&part{}).read(file, end, 0); err != nil || end.Line < at.Line {
 		end = at
 	}
+
 	end, err = seek(ctx, file, end, Latest())
 	f.counted.Store(name, end)
 	return end.Line - at.Line, err
@@ -174,20 +194,25 @@ func (f *Folder) Read(ctx context.Context, name string, from Place, each func([]
 		return err
 	}
 	defer f.close(file)
+
 	info, err := file.Stat()
 	if err != nil {
 		return err //nolint:wrapcheck // It names the path.
 	}
+
 	for p := (&part{}); at.Offset < info.Size() && ctx.Err() == nil; {
 		lines, err := p.next(file, at)
 		if len(lines) == 0 || err != nil {
 			return err
 		}
+
 		if err := each(lines); err != nil {
 			return err
 		}
+
 		at = lines[len(lines)-1].After()
 	}
+
 	return ctx.Err()
 }
 
@@ -197,5 +222,6 @@ func (f *Folder) End(ctx context.Context, name string) (Place, error) {
 	if err == nil {
 		f.close(file)
 	}
+
 	return end, err
 }

@@ -43,10 +43,12 @@ func (f *Folder) Follow(ctx context.Context, name string, from Place) (*Follower
 		if err := follower.find(ctx); err != nil {
 			return nil, err
 		}
+
 		if follower.file == nil && !background.Pause(ctx, retryInterval) {
 			return nil, ctx.Err()
 		}
 	}
+
 	return follower, nil
 }
 
@@ -60,20 +62,26 @@ func (f *Follower) Next(ctx context.Context) ([]Line, error) {
 		if err := f.find(ctx); err != nil {
 			return nil, err
 		}
+
 		lines, err := f.read()
 		open := f.folder.open.Load()
 		if 4*open > 3*f.folder.maxOpen {
-			f.close() // Other followers need descriptors, and the caller may be slow to handle the lines.
+			// Other followers need descriptors, and the caller may be slow to handle the lines.
+			f.close()
 		}
+
 		if lines != nil || err != nil {
 			return lines, err
 		}
+
 		pause := pollInterval + time.Duration(open)*pollPause
 		if f.file == nil {
 			pause = retryInterval
 		}
+
 		background.Pause(ctx, pause)
 	}
+
 	return nil, ctx.Err()
 }
 
@@ -82,24 +90,33 @@ func (f *Follower) read() ([]Line, error) {
 	if f.file == nil {
 		return nil, nil
 	}
+
 	info, err := f.file.Stat()
 	if err != nil || info.Size() == f.size {
 		return nil, err //nolint:wrapcheck // It names the file.
 	}
+
 	if f.last == nil {
 		f.last = &part{}
 	}
+
 	lines, err := f.last.next(f.file, f.at)
 	switch {
 	case errors.Is(err, errReplaced):
 		f.close()
-		return nil, nil // It was truncated.
+
+		// It was truncated.
+		return nil, nil
 	case lines != nil:
-		f.at, f.changed = lines[len(lines)-1].After(), time.Time{}
+		f.at = lines[len(lines)-1].After()
+		f.changed = time.Time{}
 	case err == nil:
 		f.size = info.Size()
-		f.last = nil // There may be thousands of followers.
+
+		// There may be thousands of followers.
+		f.last = nil
 	}
+
 	return lines, err
 }
 
@@ -113,11 +130,15 @@ func (f *Follower) find(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	file, at, err := f.folder.openAt(ctx, f.name, f.at)
 	switch replaced := errors.Is(err, errReplaced); {
 	case err == nil:
 		f.close()
-		f.file, f.at, f.size, f.changed = file, at, -1, time.Time{}
+		f.file = file
+		f.at = at
+		f.size = -1
+		f.changed = time.Time{}
 		f.folder.reading.Store(f.name, true)
 		f.info, err = file.Stat()
 		return err //nolint:wrapcheck // It names the file.
@@ -133,8 +154,10 @@ func (f *Follower) find(ctx context.Context) error {
 		f.at = Place{}
 		return f.find(ctx)
 	default:
-		f.close() // It was read to its end.
+		// It was read to its end.
+		f.close()
 	}
+
 	return nil
 }
 

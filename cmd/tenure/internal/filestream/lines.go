@@ -50,6 +50,7 @@ func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 	if err != nil {
 		return nil, err //nolint:wrapcheck // It names the file.
 	}
+
 	before := min(at.Offset, hashSize)
 	p.begin = at.Offset - before
 	length := int(before + min(size, max(0, info.Size()-at.Offset)))
@@ -58,12 +59,14 @@ func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 	if err == nil || errors.Is(err, io.EOF) {
 		_, err = file.ReadAt(p.head[:], 0)
 	}
+
 	switch p.data = p.data[:n]; {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, err //nolint:wrapcheck // It names the file.
 	case int64(n) < before || p.place(at.Line, at.Offset) != at:
 		return nil, errReplaced
 	}
+
 	return p.data[before:], nil
 }
 
@@ -76,12 +79,14 @@ func (p *part) complete(file *os.File, at Place) (text []byte, from Place, err e
 		if err != nil {
 			return nil, at, err
 		}
+
 		zeros := len(text) - len(bytes.TrimLeft(text, "\x00"))
 		switch end := bytes.LastIndexByte(text, '\n') + 1; {
 		case end > 0:
 			return text[:end], at, nil
 		case int64(len(text)) < size:
-			return nil, at, nil // The last line is not complete.
+			// The last line is not complete.
+			return nil, at, nil
 		case zeros > 0:
 			at = p.place(at.Line, at.Offset+int64(zeros))
 		case size < MaxLine:
@@ -99,14 +104,17 @@ func (p *part) next(file *os.File, at Place) ([]Line, error) {
 	if len(text) == 0 || err != nil {
 		return nil, err
 	}
+
 	p.lines = p.lines[:0]
-	number, offset := at.Line, at.Offset
+	number := at.Line
+	offset := at.Offset
 	for line := range bytes.Lines(text) {
 		offset += int64(len(line))
 		line = bytes.TrimSuffix(bytes.TrimSuffix(bytes.TrimLeft(line, "\x00"), []byte("\n")), []byte("\r"))
 		p.lines = append(p.lines, Line{number, offset, line, p})
 		number++
 	}
+
 	return p.lines, nil
 }
 
@@ -114,18 +122,22 @@ func (p *part) next(file *os.File, at Place) ([]Line, error) {
 // earlier, it returns the place after the last complete line.
 func seek(ctx context.Context, file *os.File, from, to Place) (Place, error) {
 	for p := (&part{}); ctx.Err() == nil; {
-		if to == Latest() { // Counting newlines is faster, and each member does this for all its files.
+		// Counting newlines is faster, and each member does this for all its files.
+		if to == Latest() {
 			text, at, err := p.complete(file, from)
 			if len(text) == 0 || err != nil {
 				return from, err
 			}
+
 			from = p.place(at.Line+int64(bytes.Count(text, []byte("\n"))), at.Offset+int64(len(text)))
 			continue
 		}
+
 		lines, err := p.next(file, from)
 		if len(lines) == 0 || err != nil {
 			return from, err
 		}
+
 		after := slices.IndexFunc(lines, func(l Line) bool { return l.Number >= to.Line || l.Offset > to.Offset })
 		switch after {
 		case 0:
@@ -136,6 +148,7 @@ func seek(ctx context.Context, file *os.File, from, to Place) (Place, error) {
 			return lines[after-1].After(), nil
 		}
 	}
+
 	return from, ctx.Err()
 }
 
@@ -147,10 +160,13 @@ func (p *part) place(line, offset int64) Place {
 	at := Place{Line: line, Offset: offset}
 	if size := min(offset, hashSize); size > 0 {
 		hash := fnv.New64a()
-		_, _ = hash.Write(p.head[:size]) // It never fails.
+
+		// It never fails.
+		_, _ = hash.Write(p.head[:size])
 		_, _ = hash.Write(p.data[offset-size-p.begin : offset-p.begin])
 		at.hash = hash.Sum64()
 	}
+
 	return at
 }
 
@@ -184,6 +200,7 @@ func (p Place) String() string {
 	if p.hash == 0 {
 		return strconv.FormatInt(p.Offset, 10)
 	}
+
 	return fmt.Sprintf("%d@%016x", p.Offset, p.hash)
 }
 
@@ -196,11 +213,14 @@ func Parse(line int64, text string) (Place, error) {
 	if hasHash {
 		p.hash, hashErr = strconv.ParseUint(hash, 16, 64)
 	}
+
 	switch {
 	case errors.Join(err, hashErr) != nil || line < 0 || p.Offset < 0:
 		return Place{}, fmt.Errorf("%q is not an offset in a file", text)
 	case !hasHash && line != Unknown && p.Offset > 0:
-		return AtLine(line), nil // An operator has set both. Only a hash could show that they belong together.
+		// An operator has set both. Only a hash could show that they belong together.
+		return AtLine(line), nil
 	}
+
 	return p, nil
 }

@@ -42,21 +42,27 @@ type Credentials struct {
 // connection string is not an error.
 func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
 	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
-	hub, used := Credentials{File: cmp.Or(file, lookup(fileVariable))}, fileVariable
+	hub := Credentials{File: cmp.Or(file, lookup(fileVariable))}
+	used := fileVariable
 	if hub.File == "" {
-		hub.ConnectionString, used = lookup(variable), variable
+		hub.ConnectionString = lookup(variable)
+		used = variable
 	}
+
 	if hub.File != "" {
 		text, err := os.ReadFile(hub.File)
 		if err != nil {
 			return hub, &problem.Error{Kind: problem.Usage, What: "the file with the connection string cannot be read", Err: err,
 				Do: "Check --connection-string-file or " + fileVariable + "."}
 		}
+
 		hub.ConnectionString = string(text)
 	}
+
 	if file == "" && hub.ConnectionString != "" {
 		log.Info("environment variable used", zap.String("variable", used))
 	}
+
 	hub.ConnectionString = trim.Space(hub.ConnectionString)
 	return hub, nil
 }
@@ -81,6 +87,7 @@ func (c Credentials) Open(group tenure.Group, ownerID string, authFailures *auth
 	if err == nil && authFailures != nil {
 		client.AuthFailures = authFailures
 	}
+
 	return client, err
 }
 
@@ -97,30 +104,37 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 			return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
 				"Write it in full, such as NAME.servicebus.windows.net.")
 		}
+
 		credential, err := azidentity.NewDefaultAzureCredential(nil)
 		if err != nil {
 			return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
 		}
+
 		client, err := hubclient.NewClient(namespace, group.Stream, group.Name, credential, options)
 		if err != nil {
 			return nil, err
 		}
+
 		openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
 			o.Client = *options
 			return eventhubs.New(namespace, group.Stream, group.Name, credential, &o)
 		}
+
 		return &Client{Client: client, OpenStream: openStream, Endpoint: client.Address()}, nil
 	}
 
 	parsed, err := azeventhubs.ParseConnectionString(c.ConnectionString)
 	if err != nil {
-		return nil, invalidConnectionString(c.ConnectionString) // The SDK's error can quote a key if a semicolon is missing.
+		// The SDK's error can quote a key if a semicolon is missing.
+		return nil, invalidConnectionString(c.ConnectionString)
 	}
+
 	of := record.FoldGroup(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
 	if namespace != "" && of != record.FoldGroup(group).Namespace {
 		return nil, problem.Misuse(fmt.Sprintf("the connection string is for %s, but the group belongs to %s", of, namespace),
 			"Give the connection string of "+namespace+".")
 	}
+
 	name := group.Stream
 	if parsed.EntityPath != nil {
 		if !strings.EqualFold(name, *parsed.EntityPath) {
@@ -128,20 +142,30 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 				fmt.Sprintf("the group's event hub is %q, but the connection string is for %q", name, *parsed.EntityPath),
 				"Use the connection string of that event hub or of the namespace.")
 		}
-		name = "" // The SDK rejects a name given twice.
+
+		// The SDK rejects a name given twice.
+		name = ""
 	}
-	open, stream, from := hubclient.NewClientFromConnectionString, eventhubs.FromConnectionString, c.ConnectionString
+
+	open := hubclient.NewClientFromConnectionString
+	stream := eventhubs.FromConnectionString
+	from := c.ConnectionString
 	if c.File != "" {
-		open, stream, from = hubclient.NewClientFromFile, eventhubs.FromFile, c.File
+		open = hubclient.NewClientFromFile
+		stream = eventhubs.FromFile
+		from = c.File
 	}
+
 	client, err := open(from, name, group.Name, options)
 	if err != nil {
 		return nil, invalidConnectionString(c.ConnectionString)
 	}
+
 	openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
 		o.Client = *options
 		return stream(from, name, group.Name, &o)
 	}
+
 	address := cmp.Or(client.Address(), parsed.FullyQualifiedNamespace)
 	return &Client{Client: client, OpenStream: openStream, Endpoint: address}, nil
 }
@@ -155,6 +179,7 @@ func invalidConnectionString(text string) error {
 			break
 		}
 	}
+
 	return problem.Misuse("the connection string cannot be read"+missing,
 		"Copy the full connection string of the Event Hubs namespace or hub, without quotation marks: "+
 			"Endpoint=sb://NAME.servicebus.windows.net/;SharedAccessKeyName=...;SharedAccessKey=... "+

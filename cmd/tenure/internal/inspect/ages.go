@@ -19,16 +19,21 @@ type writeTime struct {
 func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
 	next := make(writeTimes, len(s.Written))
 	for id, revision := range s.Written {
-		was, at := w[id], now
+		was := w[id]
+		at := now
 		switch stated := s.Checkpoints[id].LastModifiedTime; {
 		case revision == was.revision:
 			at = was.at
-		case w != nil && revision > was.revision: // It has changed since the previous snapshot.
-		case stated.Before(now): // It is older than the first snapshot, or etcd was restored.
+		case w != nil && revision > was.revision:
+			// It has changed since the previous snapshot.
+		case stated.Before(now):
+			// It is older than the first snapshot, or etcd was restored.
 			at = stated
 		}
+
 		next[id] = writeTime{revision, at}
 	}
+
 	return next
 }
 
@@ -41,5 +46,6 @@ func (h *History) CheckpointAges(now time.Time) map[string]time.Duration {
 			ages[id] = max(0, now.Sub(written.at))
 		}
 	}
+
 	return ages
 }

@@ -29,9 +29,11 @@ func Spans(advice string) (all []Span) {
 		all = append(all, Span{Text: advice[end:at[2]]}, Span{Text: advice[at[2]:at[3]], Code: true})
 		end = at[3]
 	}
+
 	if end < len(advice) {
 		all = append(all, Span{Text: advice[end:]})
 	}
+
 	return all
 }
 
@@ -41,27 +43,33 @@ func wrapAdvice(advice string, width int) (lines []string) {
 	if width == 0 {
 		return []string{advice}
 	}
+
 	const glue = "\n" // stands in for spaces in commands; printable text has no line breaks
 	var glued strings.Builder
 	for _, span := range Spans(advice) {
 		if span.Code {
 			span.Text = strings.ReplaceAll(span.Text, " ", glue)
 		}
+
 		_, _ = glued.WriteString(span.Text)
 	}
+
 	words := strings.Split(glued.String(), " ")
 	for i, word := range words {
 		words[i] = strings.ReplaceAll(word, glue, " ")
 	}
+
 	for _, line := range fill(words, width) {
 		if ansi.StringWidth(line) <= width {
 			lines = append(lines, line)
 			continue
 		}
+
 		const indent, continued = "  ", ` \`
 		parts := fill(arguments.FindAllString(line, -1), width-len(indent)-len(continued))
 		lines = append(lines, strings.Split(strings.Join(parts, continued+"\n"+indent), "\n")...)
 	}
+
 	return lines
 }
 
@@ -74,5 +82,6 @@ func fill(words []string, width int) (lines []string) {
 			lines = append(lines, word)
 		}
 	}
+
 	return lines
 }

@@ -28,10 +28,12 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	f := Finding{Severity: Problem, About: "etcd"}
 	switch {
 	case e.Blocked != nil:
-		f.What, f.Do = e.Blocked.What, e.Blocked.Do
+		f.What = e.Blocked.What
+		f.Do = e.Blocked.Do
 		if !e.Since.IsZero() {
 			f.What += ", since " + e.Since.Format(time.TimeOnly)
 		}
+
 		f.What += ". No checkpoint is stored, and no partition moves."
 	case e.Silent != nil:
 		f.What = fmt.Sprintf("etcd has not answered for %v. This is how it was at %s.",
@@ -40,7 +42,9 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 	case e.ReadOnly != nil && slices.ContainsFunc(all, func(v *View) bool {
 		return v.Summary.Unowned > 0 && v.Summary.Members == 0
 	}):
-		f.What, f.Do = e.ReadOnly.What+". If the fleet runs as the same user, it cannot work.", e.ReadOnly.Do
+		f.What = e.ReadOnly.What + ". If the fleet runs as the same user, it cannot work."
+		f.Do = e.ReadOnly.Do
 	}
+
 	return f
 }

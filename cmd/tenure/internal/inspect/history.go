@@ -49,6 +49,7 @@ func (h *History) Add(s *groups.Snapshot, now time.Time) {
 		all := slices.Concat(h.changes, lists.Map(added, ShortNames(h.last, s).Change))
 		h.changes = slices.Clone(all[max(0, len(all)-changesKept):])
 	}
+
 	h.last, h.latest = s, sync.OnceValue(func() *View { return New(s) })
 	h.names = sync.OnceValue(func() Names { return ShortNames(s) })
 }
@@ -67,14 +68,19 @@ func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 
 	v := h.latest().Measure(lags, h.rates.all(at))
 	if h.next != nil && at.Sub(h.nextSince) >= settleTime {
-		h.before, h.next = h.next, nil
+		h.before = h.next
+		h.next = nil
 	}
+
 	if h.next == nil {
-		h.next, h.nextSince = v, at
+		h.next = v
+		h.nextSince = at
 	}
+
 	before := h.before
 	if before == nil {
 		before = &View{Snapshot: new(groups.Snapshot)}
 	}
+
 	return Live{v, h.names(), v.Findings(before, at), h.changes}
 }

@@ -22,13 +22,17 @@ func (l *Load) Text() string {
 	if l == nil {
 		return "-"
 	}
+
 	return fmt.Sprintf("%.0f%%", 100*l.Share)
 }
 
 // addLoads adds the loads of partitions and members, unless too few events arrive to compare them.
 func (v *View) addLoads() {
-	s, sum, weight := v.Snapshot, 0.0, 0.0
-	arrivals, byMember := make(map[string]int64), make(map[string]int64)
+	s := v.Snapshot
+	sum := 0.0
+	weight := 0.0
+	arrivals := make(map[string]int64)
+	byMember := make(map[string]int64)
 	for id, c := range s.Checkpoints {
 		_, paused := s.Controls.Paused[id]
 		_, finished := s.Controls.Finished[id]
@@ -38,20 +42,25 @@ func (v *View) addLoads() {
 			sum += float64(*c.Arrivals)
 		}
 	}
+
 	for _, m := range s.Members {
 		weight += float64(max(1, m.Weight))
 	}
+
 	members := float64(len(s.Members))
 	if sum < plan.MinArrivals*max(1, members) || members == 0 {
 		return
 	}
+
 	for i := range v.Partitions {
 		if n, known := arrivals[v.Partitions[i].ID]; known {
 			v.Partitions[i].Load = &Load{n, round(float64(n) / sum * members)}
 		}
 	}
+
 	for i := range v.Members {
-		if m := &v.Members[i]; m.Weight > 0 { // Otherwise it is not a member.
+		// Otherwise it is not a member.
+		if m := &v.Members[i]; m.Weight > 0 {
 			n := byMember[m.OwnerID]
 			m.Load = &Load{n, round(float64(n) / sum * weight / float64(m.Weight))}
 		}

@@ -47,6 +47,7 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 		if !c.Position.HasSequenceNumber() || (isSparse && !counted.Is(c.Position)) {
 			continue
 		}
+
 		_, byMember := s.Members[c.OwnerID]
 		byOperator := c.OwnerID != "" && !byMember && s.Ownerships[id].OwnerID == ""
 		was, known := before[id]
@@ -54,13 +55,16 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 			(!was.isNew || c.Position.SequenceNumber() < was.position) {
 			was = rate{c.Position.SequenceNumber(), now, before != nil, 0, UnknownRate}
 		}
+
 		if passed := now.Sub(was.at); c.Position.SequenceNumber() > was.position && passed >= minSpan {
 			latest := float64(c.Position.SequenceNumber()-was.position) / passed.Seconds()
 			if was.perSecond != UnknownRate {
 				latest += (was.perSecond - latest) * math.Exp(-passed.Seconds()/rateSpan.Seconds())
 			}
+
 			was = rate{c.Position.SequenceNumber(), now, true, passed, latest}
 		}
+
 		(*r)[id] = was
 	}
 }
@@ -73,11 +77,13 @@ func (r *rates) all(now time.Time) map[string]float64 {
 		if of.perSecond == UnknownRate {
 			limit = idleAfter
 		}
+
 		all[id] = of.perSecond
 		if now.Sub(of.at) > limit {
 			all[id] = 0
 		}
 	}
+
 	return all
 }
 
@@ -89,6 +95,7 @@ func PerSecond(rate float64) string {
 	case rate > 0 && rate < 10:
 		return fmt.Sprintf("%.1f", rate)
 	}
+
 	return screen.Number(int(math.Round(rate)))
 }
 
@@ -102,8 +109,10 @@ func sumRates(rates []float64) (sum float64) {
 			sum += rate
 		}
 	}
+
 	if unknown > 0 && unknown == len(rates) {
 		return UnknownRate
 	}
+
 	return sum
 }

@@ -18,14 +18,17 @@ func (v *View) restores(now time.Time) (all []Finding) {
 		if text == "" {
 			continue
 		}
+
 		mark, _ := ledger.Decode(text)
 		if now.Sub(mark.Rewound) < restoreShown {
 			rewound = append(rewound, p.ID)
 		}
+
 		if now.Sub(mark.Missing) < restoreShown {
 			missing = append(missing, p.ID)
 		}
 	}
+
 	group := v.Summary.Group
 	if len(missing) > 0 {
 		all = append(all, Finding{
@@ -35,6 +38,7 @@ func (v *View) restores(now time.Time) (all []Finding) {
 				"reset " + Quoted(group) + " --all --to earliest --force",
 		})
 	}
+
 	if len(rewound) > 0 {
 		all = append(all, Finding{
 			Note, group, "the database has lost events within the last day, as after a restore, and these partitions " +
@@ -42,5 +46,6 @@ func (v *View) restores(now time.Time) (all []Finding) {
 			"Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
 		})
 	}
+
 	return all
 }

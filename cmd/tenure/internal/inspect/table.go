@@ -67,6 +67,7 @@ func (t *Table) Fit(width int, keep string) {
 		if t.Width() <= width {
 			return
 		}
+
 		if head != keep {
 			t.Drop(head)
 		}
@@ -82,8 +83,10 @@ func (t *Table) Width() (width int) {
 				widest = max(widest, ansi.StringWidth(row[column]))
 			}
 		}
+
 		width += widest + 2
 	}
+
 	return width
 }
 
@@ -93,6 +96,7 @@ func countOrDash(n int) string {
 	if n == 0 {
 		return "-"
 	}
+
 	return strconv.Itoa(n)
 }
 
@@ -119,6 +123,7 @@ func (p *Page) line(indent int, text string) {
 		if i > 0 {
 			line = strings.Repeat(" ", indent) + line
 		}
+
 		_, _ = p.WriteString(line + "\n")
 	}
 }
@@ -128,16 +133,21 @@ func (p *Page) line(indent int, text string) {
 func Wrap(text string, width, indent int) (lines []string) {
 	for width > 0 && ansi.StringWidth(text) > width {
 		end := strings.LastIndex(ansi.Truncate(text, width+1, ""), " ")
-		if strings.TrimSpace(text[:max(0, end)]) == "" { // The first word is too long.
+
+		// The first word is too long.
+		if strings.TrimSpace(text[:max(0, end)]) == "" {
 			if end = strings.Index(strings.TrimLeft(text, " "), " ") + len(text) - len(strings.TrimLeft(text, " ")); end < 1 {
 				break
 			}
 		}
-		lines, text = append(lines, text[:end]), text[end+1:]
+
+		lines = append(lines, text[:end])
+		text = text[end+1:]
 		if len(lines) == 1 {
 			width = max(1, width-indent)
 		}
 	}
+
 	return append(lines, text)
 }
 
@@ -149,6 +159,7 @@ func (p *Page) Findings(all []Finding) {
 		if f.Do == "" {
 			continue
 		}
+
 		for _, line := range wrapAdvice(screen.Printable(f.Do), min(p.Width, max(1, p.Width-indent))) {
 			_, _ = p.WriteString(strings.Repeat(" ", indent) + line + "\n")
 		}
@@ -165,12 +176,15 @@ func (p *Page) Troubles(now time.Time, views ...*View) {
 			if len(views) > 1 {
 				f.What = f.About + ": " + f.What
 			}
+
 			all = append(all, f)
 		}
 	}
+
 	if len(all) == 0 {
 		return
 	}
+
 	p.Linef("")
 	p.Findings(all[:min(most, len(all))])
 	if len(all) > most {
@@ -187,17 +201,20 @@ func (p *Page) Table(t Table) {
 		!slices.ContainsFunc(t.Rows, func(row []string) bool { return row[columns-1] != "" }) {
 		columns--
 	}
+
 	rows := lists.Map(t.Rows, func(row []string) []string { return lists.Map(row[:columns], screen.Printable) })
 	lines := p.grid(t.Head[:columns], rows)
 	tooLong := func(line string) bool { return p.Width > 0 && ansi.StringWidth(line) > p.Width }
 	for ; columns > 1 && slices.ContainsFunc(lines, tooLong); lines = p.grid(t.Head[:columns], rows) {
 		columns--
 	}
+
 	for i, line := range lines {
 		p.Linef("%s", line)
 		if i == 0 {
 			continue
 		}
+
 		const indent = 4
 		if below := slices.DeleteFunc(slices.Clone(rows[i-1][columns:]), func(cell string) bool {
 			return cell == "" || cell == "-"
@@ -220,12 +237,15 @@ func Ago(now, then time.Time) string {
 	if then.IsZero() {
 		return ""
 	}
+
 	return span(max(0, now.Sub(then))) // clocks differ
 }
 
 // span formats a duration in at most two units.
 func span(d time.Duration) string {
-	seconds, minutes, hours := int(d.Seconds()), int(d.Minutes()), int(d.Hours())
+	seconds := int(d.Seconds())
+	minutes := int(d.Minutes())
+	hours := int(d.Hours())
 	switch {
 	case seconds < 60:
 		return fmt.Sprintf("%ds", seconds)
@@ -234,6 +254,7 @@ func span(d time.Duration) string {
 	case hours < 24:
 		return fmt.Sprintf("%dh%02dm", hours, minutes%60)
 	}
+
 	return fmt.Sprintf("%dd%02dh", hours/24, hours%24)
 }
 
@@ -267,12 +288,14 @@ func Near(name string, names []string) []string {
 		case strings.Contains(other, folded) && len(folded) > 2:
 			distance = min(distance, 2)
 		}
+
 		if short := strings.TrimPrefix(folded, ellipsis); len(short) >= shortestName && strings.HasSuffix(other, "-"+short) {
 			distances[n] = 0 // as screens show it
 		} else if distance <= max(1, len(name)/3) && (digits(name) == "" || digits(name) == digits(n)) {
 			distances[n] = distance
 		}
 	}
+
 	near := Sorted(distances)
 	slices.SortStableFunc(near, func(a, b string) int { return distances[a] - distances[b] })
 	return near[:min(len(near), 3)]
@@ -285,6 +308,7 @@ func Unknown(what, name, where string, names []string, list string) error {
 	if near := Near(name, names); len(near) > 0 {
 		do = "Did you mean " + strings.Join(near, " or ") + "? " + do
 	}
+
 	return problem.Misuse(fmt.Sprintf("there is no %s %q %s", what, name, where), do)
 }
 
@@ -293,5 +317,6 @@ func Some(names []string, most int) string {
 	if len(names) <= most {
 		return strings.Join(names, " ")
 	}
+
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], " "), len(names)-most)
 }

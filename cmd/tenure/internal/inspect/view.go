@@ -50,6 +50,7 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 			measured.Lag = max(0, measured.Lag) + *lag
 		}
 	}
+
 	all := make([]float64, 0, len(v.Partitions))
 	byOwner := make(map[string][]float64)
 	for i := range measured.Partitions {
@@ -65,14 +66,19 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 		if p.Condition.State == Quiet && p.Lag != nil && *p.Lag == 0 {
 			p.Condition = Condition{}
 		}
+
 		if rate, known := rates[p.ID]; known {
 			p.Rate = rate
 		}
-		all, byOwner[p.OwnerID] = append(all, p.Rate), append(byOwner[p.OwnerID], p.Rate)
+
+		all = append(all, p.Rate)
+		byOwner[p.OwnerID] = append(byOwner[p.OwnerID], p.Rate)
 	}
+
 	for i := range measured.Members {
 		measured.Members[i].Rate = sumRates(byOwner[measured.Members[i].OwnerID])
 	}
+
 	measured.Rate = sumRates(all)
 	measured.markAttention()
 	return &measured
@@ -100,7 +106,8 @@ func (v *View) markAttention() {
 // whyUnassigned explains why partitions of the group are not assigned to any member.
 func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 	var unavailable []string // members that accept no partitions
-	present, clients := 0, false
+	present := 0
+	clients := false
 	for _, m := range members {
 		present++
 		switch {
@@ -115,6 +122,7 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 			unavailable = append(unavailable, m.OwnerID+" is full")
 		}
 	}
+
 	see := "See: tenure member list " + Quoted(s.Group.String())
 	switch {
 	case present == 0 && clients:
@@ -140,6 +148,7 @@ func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
 		unavailable = append(unavailable[:maxNamed],
 			fmt.Sprintf("and the other %d members are not available either", present-maxNamed))
 	}
+
 	return Finding{Severity: Problem, What: strings.Join(unavailable, ", "), Do: see}
 }
 

@@ -61,6 +61,7 @@ func (l *Connections) add(client netip.Prefix, closeConnection func()) *connecti
 	added := &connection{limit: l, client: client, close: closeConnection}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	added.resize(1)
 	return added
 }
@@ -68,6 +69,7 @@ func (l *Connections) add(client netip.Prefix, closeConnection func()) *connecti
 func (c *connection) remove() {
 	c.limit.mu.Lock()
 	defer c.limit.mu.Unlock()
+
 	c.resize(0)
 }
 
@@ -80,15 +82,20 @@ func (c *connection) resize(count int) {
 	if count > 0 {
 		l.connections = append(l.connections, c)
 	}
-	all, byClient := 0, make(map[netip.Prefix]int)
+
+	all := 0
+	byClient := make(map[netip.Prefix]int)
 	for _, c := range l.connections {
 		all += c.count
 		byClient[c.client] += c.count
 	}
-	if all > l.max && len(l.connections) > 1 { // A single connection may exceed the limit.
+
+	// A single connection may exceed the limit.
+	if all > l.max && len(l.connections) > 1 {
 		largest := slices.MaxFunc(l.connections, func(a, b *connection) int {
 			return cmp.Or(cmp.Compare(byClient[a.client], byClient[b.client]), cmp.Compare(a.count, b.count))
 		})
+
 		largest.close()
 		largest.resize(0)
 	}
@@ -103,13 +110,16 @@ func (l *Connections) Attach(server *http.Server) {
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		raw := conn
 		if secure, ok := conn.(*tls.Conn); ok {
-			raw = secure.NetConn() // Closing it does not wait for the client.
+			// Closing it does not wait for the client.
+			raw = secure.NetConn()
 		}
+
 		setBuffers(raw)
 		added := l.add(Network(conn.RemoteAddr()), func() { _ = raw.Close() })
 		open.Store(conn, added)
 		return context.WithValue(ctx, connectionKey{}, added)
 	}
+
 	server.ConnState = func(conn net.Conn, state http.ConnState) {
 		if ended, found := open.Load(conn); found && state == http.StateClosed {
 			open.Delete(conn)
@@ -122,7 +132,8 @@ func (l *Connections) Attach(server *http.Server) {
 // does not read, and charges them to the container.
 func setBuffers(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer)) // It may be closed already.
+		// It may be closed already.
+		_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer))
 	}
 }
 
@@ -131,6 +142,7 @@ func ClientOf(ctx context.Context) netip.Prefix {
 	if c, found := ctx.Value(connectionKey{}).(*connection); found {
 		return c.client
 	}
+
 	return netip.Prefix{}
 }
 
@@ -140,6 +152,7 @@ func Charge(ctx context.Context, bytes int) {
 	if c, found := ctx.Value(connectionKey{}).(*connection); found {
 		c.limit.mu.Lock()
 		defer c.limit.mu.Unlock()
+
 		if c.count > 0 {
 			c.resize(1 + bytes/bytesPerConnection)
 		}
@@ -153,6 +166,7 @@ func Network(client net.Addr) netip.Prefix {
 	if !ok { // a unix socket
 		return netip.Prefix{}
 	}
+
 	address := tcp.AddrPort().Addr().Unmap().WithZone("")
 	bits := address.BitLen()
 	switch {
@@ -161,6 +175,8 @@ func Network(client net.Addr) netip.Prefix {
 	case address.Is6() && !address.IsPrivate():
 		bits = 64
 	}
-	network, _ := address.Prefix(bits) // It only fails if the address has fewer bits.
+
+	// It only fails if the address has fewer bits.
+	network, _ := address.Prefix(bits)
 	return network
 }

@@ -67,6 +67,7 @@ func NewGate(ctx context.Context, listener net.Listener, config GateConfig) net.
 		Listener: listener, config: config, waiting: NewConnections(config.MaxWaiting),
 		accepted: make(chan accepted), closed: make(chan struct{}),
 	}
+
 	g.stop = background.Start(ctx, g.run)
 
 	return g
@@ -101,10 +102,13 @@ func (g *gate) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		conn, err := g.Listener.Accept()
 		if err != nil {
-			g.deliver(ctx, accepted{err: err}) // The server decides whether to try again.
+			// The server decides whether to try again.
+			g.deliver(ctx, accepted{err: err})
 			continue
 		}
-		_ = conn.SetDeadline(time.Now().Add(g.config.Timeout)) // If it is closed, the read fails.
+
+		// If it is closed, the read fails.
+		_ = conn.SetDeadline(time.Now().Add(g.config.Timeout))
 
 		// A connection whose header has already arrived does not wait. Otherwise the connections that are queued behind
 		// it could evict it before its goroutine has run.
@@ -174,8 +178,12 @@ func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
 	refusal.ProtoMinor = 1
 	refusal.Close = true
 	var response bytes.Buffer
-	_ = refusal.Write(&response)        // It writes to memory.
-	_, _ = conn.Write(response.Bytes()) // It fails only if the client is gone.
+
+	// It writes to memory.
+	_ = refusal.Write(&response)
+
+	// It fails only if the client is gone.
+	_, _ = conn.Write(response.Bytes())
 
 	return false
 }
@@ -189,6 +197,7 @@ func (g *gate) check(header []byte) *http.Response {
 	if err != nil {
 		return &http.Response{StatusCode: http.StatusBadRequest}
 	}
+
 	request.Body = http.NoBody
 
 	return g.config.Refuse(request)
@@ -201,7 +210,8 @@ func (g *gate) finish(ctx context.Context, conn net.Conn, header []byte, isAdmit
 		return
 	}
 
-	_ = conn.SetDeadline(time.Time{}) // If it is closed, the server's read fails.
+	// If it is closed, the server's read fails.
+	_ = conn.SetDeadline(time.Time{})
 	setBuffers(conn)
 	g.deliver(ctx, accepted{conn: &admitted{Conn: conn, unread: header}})
 }

@@ -26,8 +26,10 @@ func BoundQueue(listener *net.TCPListener) error {
 			syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_RCVBUF, queuedBuffer),
 			syscall.Listen(fd, maxQueued),
 		)
+
 		deferAccept(fd)
 	})
+
 	if err != nil {
 		return fmt.Errorf("limit the queue of connections: %w", err)
 	}

@@ -20,6 +20,7 @@ func ReadLine(from *bufio.Reader, limit int) ([]byte, error) {
 		if isLong = isLong || len(line)+len(part) > limit; !isLong {
 			line = append(line, part...)
 		}
+
 		switch {
 		case errors.Is(err, bufio.ErrBufferFull):
 		case err == nil && isLong:
@@ -36,5 +37,6 @@ func Truncate(text string) string {
 	if len(text) <= maxBytes {
 		return text
 	}
+
 	return strings.ToValidUTF8(text[:maxBytes], "") + "…"
 }

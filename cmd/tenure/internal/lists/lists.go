@@ -9,6 +9,7 @@ func Map[T, U any](all []T, to func(T) U) []U {
 	for i, value := range all {
 		mapped[i] = to(value)
 	}
+
 	return mapped
 }
 
@@ -23,5 +24,6 @@ func KeyBy[K comparable, T any](all []T, key func(T) K) map[K]T {
 	for _, value := range all {
 		keyed[key(value)] = value
 	}
+
 	return keyed
 }

@@ -54,6 +54,7 @@ func (p *Page) handle(do func(who string, request *http.Request) error) http.Han
 				http.Error(response, err.Error(), http.StatusUnauthorized)
 				return
 			}
+
 			// The server's timeouts are meant for unauthenticated clients. Changes have their own timeouts.
 			connection := http.NewResponseController(response)
 			_ = errors.Join(connection.SetReadDeadline(time.Time{}), connection.SetWriteDeadline(time.Time{}))
@@ -62,9 +63,11 @@ func (p *Page) handle(do func(who string, request *http.Request) error) http.Han
 				if _, known := errors.AsType[*problem.Error](err); known || errors.Is(err, tenure.ErrInvalidArgument) {
 					status = http.StatusBadRequest
 				}
+
 				http.Error(response, err.Error(), status)
 				return
 			}
+
 			writeJSON(response, map[string]string{"name": who})
 		}))
 }
@@ -78,49 +81,61 @@ func (p *Page) change(who string, request *http.Request) error {
 	if kind, _, err := mime.ParseMediaType(request.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return rejectf("the Content-Type must be application/json")
 	}
+
 	var r changeRequest
 	decoder := json.NewDecoder(http.MaxBytesReader(nil, request.Body, maxChangeBytes))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&r); err != nil {
 		return rejectf("the request cannot be decoded: %v", err)
 	}
+
 	group, err := p.Read(r.Group)
 	if err != nil {
 		return rejectf("%v", err)
 	}
+
 	now := p.Groups.Of(group)
 	if now == nil {
 		return rejectf("there is no group %s", r.Group)
 	}
+
 	ctx, cancel := context.WithTimeout(request.Context(), changeTimeout)
 	defer cancel()
+
 	if r.Seconds < 0 || r.Seconds > int64(365*24*time.Hour/time.Second) {
 		return rejectf("a change can last up to a year, not %d s", r.Seconds)
 	}
-	r.SetBy, r.ExpiresAt = who, time.Time{}
+
+	r.SetBy = who
+	r.ExpiresAt = time.Time{}
 	if r.Seconds > 0 {
 		r.ExpiresAt = time.Now().Add(time.Duration(r.Seconds) * time.Second)
 	}
+
 	for _, id := range r.Names {
 		if owner := now.Snapshot.Ownerships[id].OwnerID; r.Action == "release" && owner != r.Owner {
 			return rejectf("partition %s has moved: its owner is %q now", id, owner)
 		}
 	}
+
 	err = r.Apply(ctx, p.Store, now.Snapshot)
 	if errors.Is(err, tenure.ErrOutcomeUnknown) {
 		// The operator canceled the change or saw an error, so it must not take effect later.
 		undoing, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 		defer cancel()
+
 		if undoErr := r.Undo(undoing, p.Store, now.Snapshot); undoErr != nil {
 			return fmt.Errorf("etcd has not answered, and may still make the change: %w", undoErr)
 		}
 	}
+
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("etcd has not answered within %v; nothing was changed", changeTimeout)
 	case err != nil:
 		return err
 	}
+
 	p.Logins.Log.Info("changed", zap.String("by", who), zap.Stringer("group", group), zap.String("action", r.Action),
 		zap.Strings("names", r.Names), zap.String("to", r.OwnerID), zap.String("reason", r.Reason))
 	return nil

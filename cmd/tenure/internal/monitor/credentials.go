@@ -47,13 +47,16 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
-			if client, err := hub.Open(group, "", s.AuthFailures); err == nil { // It is for the group's hub.
+			// It is for the group's hub.
+			if client, err := hub.Open(group, "", s.AuthFailures); err == nil {
 				return client, nil
 			}
 		}
 	}
+
 	switch {
 	case !s.Identity:
 		return nil, fmt.Errorf("%w for event hub %s in %s: see tenure monitor --help", errNoConnectionString,
@@ -61,10 +64,12 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 	case !azure.MatchString(strings.ToLower(group.Namespace)):
 		return nil, fmt.Errorf("%s is %w, and must not receive an Azure identity token", group.Namespace, errNotAzure)
 	}
+
 	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
 	if err != nil {
 		return nil, err // not client, which would be a nil pointer in an interface
 	}
+
 	return client, nil
 }
 
@@ -74,23 +79,30 @@ func (s Secrets) hubs() ([]hubconn.Credentials, error) {
 	if s.Folder == "" {
 		return all, nil
 	}
+
 	files, err := os.ReadDir(s.Folder)
 	if err != nil {
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
 			err = failed.Err // /replicas is public, and the path may be a misplaced connection string.
 		}
+
 		return nil, fmt.Errorf("list the files in --connection-string-dir: %w", err)
 	}
+
 	for _, file := range files {
 		if strings.HasPrefix(file.Name(), ".") {
-			continue // Kubernetes keeps the versions of a Secret there.
+			// Kubernetes keeps the versions of a Secret there.
+			continue
 		}
+
 		hub := hubconn.Credentials{File: filepath.Join(s.Folder, file.Name())}
 		if text, err := os.ReadFile(hub.File); err == nil {
 			hub.ConnectionString = trim.Space(string(text))
 		}
+
 		all = append(all, hub)
 	}
+
 	return all, nil
 }
 

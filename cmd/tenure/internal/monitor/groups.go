@@ -40,6 +40,7 @@ func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func())
 		for _, s := range changed {
 			g.Update(s, time.Now())
 		}
+
 		loaded()
 	})
 }
@@ -52,15 +53,18 @@ func (g *Groups) followOne(ctx context.Context, store *groups.Store, group tenur
 	g.clear()
 	mirror, err := store.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
 	if err != nil {
-		return // The member logs why it cannot use etcd.
+		// The member logs why it cannot use etcd.
+		return
 	}
 	defer mirror.Close()
+
 	var last *groups.Snapshot
 	for mirror.Err() == nil {
 		if s := mirror.Snapshot(); s != last {
 			g.Update(s, time.Now())
 			last = s
 		}
+
 		if !background.Pause(ctx, updatePause) {
 			return
 		}
@@ -71,8 +75,10 @@ func (g *Groups) clear() {
 	if g.complete != nil {
 		g.complete.clear()
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	clear(g.all)
 }
 
@@ -81,19 +87,23 @@ func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
 	if g.complete != nil {
 		g.complete.update(s, now)
 	}
+
 	g.update(publicSnapshot(s), now)
 }
 
 func (g *Groups) update(s *groups.Snapshot, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.all[s.Group] == nil {
 		g.all[s.Group] = new(inspect.History)
 	}
+
 	g.all[s.Group].Add(s, now)
 	if s.IsEmpty() {
 		delete(g.all, s.Group)
 	}
+
 	g.updates++
 }
 
@@ -101,6 +111,7 @@ func (g *Groups) update(s *groups.Snapshot, now time.Time) {
 func (g *Groups) count() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	return g.updates
 }
 
@@ -108,9 +119,11 @@ func (g *Groups) count() int {
 func (g *Groups) Of(group tenure.Group) *inspect.View {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if h := g.all[group]; h != nil {
 		return h.Latest()
 	}
+
 	return nil
 }
 
@@ -118,11 +131,13 @@ func (g *Groups) Of(group tenure.Group) *inspect.View {
 func (g *Groups) All() (all []*inspect.View) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for _, h := range g.all {
 		if !h.Snapshot().Foreign {
 			all = append(all, h.Latest())
 		}
 	}
+
 	slices.SortFunc(all, func(a, b *inspect.View) int { return strings.Compare(a.Summary.Group, b.Summary.Group) })
 	return all
 }
@@ -131,9 +146,11 @@ func (g *Groups) All() (all []*inspect.View) {
 func (g *Groups) snapshots() (all []*groups.Snapshot) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for _, h := range g.all {
 		all = append(all, h.Snapshot())
 	}
+
 	return all
 }
 
@@ -141,9 +158,11 @@ func (g *Groups) snapshots() (all []*groups.Snapshot) {
 func (g *Groups) checkpointAges(group tenure.Group, now time.Time) map[string]time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if h := g.all[group]; h != nil {
 		return h.CheckpointAges(now)
 	}
+
 	return nil
 }
 
@@ -151,9 +170,11 @@ func (g *Groups) checkpointAges(group tenure.Group, now time.Time) map[string]ti
 func (g *Groups) live(group tenure.Group, lags map[string]*int64, at time.Time) inspect.Live {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if h := g.all[group]; h != nil {
 		return h.Live(lags, at)
 	}
+
 	return inspect.Live{View: new(inspect.View)}
 }
 

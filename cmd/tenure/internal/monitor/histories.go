@@ -62,9 +62,11 @@ func newHistories(page *Page) *histories {
 	h := &histories{
 		page: page, list: page.Store.ListMoves, scanning: semaphore.NewWeighted(1), seed: maphash.MakeSeed(),
 	}
+
 	for i := range h.queues {
 		h.queues[i] = semaphore.NewWeighted(1)
 	}
+
 	return h
 }
 
@@ -74,27 +76,35 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		http.Error(response, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	visible, err := h.page.audience(request)
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusUnauthorized)
 		return
 	}
-	id, now := request.URL.Query().Get("partition"), h.page.Groups.Of(group)
+
+	id := request.URL.Query().Get("partition")
+	now := h.page.Groups.Of(group)
 	if now == nil || !hasPartition(now, id) {
 		http.Error(response, fmt.Sprintf("there is no partition %.100q in the group", id), http.StatusNotFound)
 		return
 	}
+
 	of := tenure.Ownership{Group: group, PartitionID: id, Since: time.Now().Truncate(unownedTTL)}
 	if o := now.Snapshot.Ownerships[id]; o.OwnerID != "" {
-		of.OwnerID, of.Since = o.OwnerID, o.Since.UTC() // They stay the same when the owner renews its ownership.
+		// They stay the same when the owner renews its ownership.
+		of.OwnerID, of.Since = o.OwnerID, o.Since.UTC()
 	}
+
 	ctx, cancel := context.WithTimeout(request.Context(), historyTimeout)
 	defer cancel()
+
 	answer, err := h.get(ctx, limits.ClientOf(ctx), historyKey{of, visible != h.page.Groups})
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+
 	writeJSON(response, answer)
 }
 
@@ -104,35 +114,46 @@ func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey)
 	if answer, known := h.cache.Load(of); known {
 		return answer, nil
 	}
+
 	queue := h.queueOf(client)
 	if queue.Acquire(ctx, 1) != nil {
 		return nil, errScanning
 	}
+
 	defer queue.Release(1)
+
 	if h.scanning.Acquire(ctx, 1) != nil {
 		return nil, errScanning
 	}
+
 	began := time.Now()
 	defer func() { time.AfterFunc(scanPauseFactor*time.Since(began), func() { h.scanning.Release(1) }) }()
-	if answer, known := h.cache.Load(of); known { // Another request has filled the cache.
+
+	// Another request has filled the cache.
+	if answer, known := h.cache.Load(of); known {
 		return answer, nil
 	}
+
 	all, since, err := h.list(ctx, of.Group, of.PartitionID)
 	if err != nil {
 		return nil, err
 	}
+
 	if !of.errors {
 		all = publicMoves(all)
 	}
+
 	moves := inspect.Moves(all)
 	if now := h.page.Groups.Of(of.Group); now != nil {
 		moves = inspect.ShortNames(now.Snapshot).Moves(moves)
 	}
+
 	answer := map[string]any{"moves": slices.Clone(moves[max(0, len(moves)-maxMoves):]), "since": since}
 	if h.size++; h.size > maxHistories {
 		h.cache.Clear()
 		h.size = 1
 	}
+
 	h.cache.Store(of, answer)
 	return answer, nil
 }

@@ -139,6 +139,7 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	if len(group.String()) > maxNames {
 		return nil, fmt.Errorf("there is no event hub with such a long name: %.100s…", group.String())
 	}
+
 	own := h.groups.Of(group) != nil
 	one := h.hub(hubOf(group), own)
 	select {
@@ -147,21 +148,26 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for event hub %s: %w", group.Stream, context.Cause(ctx))
 	}
+
 	if time.Since(one.queriedAt) >= hubInterval {
 		one.queriedAt = time.Now()
 		bounded, cancel := context.WithTimeout(h.ctx, hubTimeout)
 		defer cancel()
+
 		log := h.log
 		if !own {
 			log = h.unknownLog
 			defer h.unknown.Add(limits.ClientOf(ctx), cancel)()
 		}
+
 		one.err = h.query(bounded, group, one, log)
 		if one.err != nil || !own {
-			h.close(one.client) // The credentials may have been replaced. The next query reads them again.
+			// The credentials may have been replaced. The next query reads them again.
+			h.close(one.client)
 			one.client = nil
 		}
 	}
+
 	return one.latest.Load(), one.err
 }
 
@@ -170,15 +176,19 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 func (h *Hubs) hub(name hubName, own bool) *hub {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.hubs[name] == nil {
 		tooMany := len(h.hubs) >= maxHubs
 		maps.DeleteFunc(h.hubs, func(_ hubName, one *hub) bool {
 			return !one.own && len(one.turn) == 0 && (tooMany || time.Since(one.askedAt) > hubIdleTimeout)
 		})
+
 		h.hubs[name] = &hub{turn: make(chan struct{}, 1)}
 	}
+
 	one := h.hubs[name]
-	one.own, one.askedAt = one.own || own, time.Now()
+	one.own = one.own || own
+	one.askedAt = time.Now()
 	return one
 }
 
@@ -188,13 +198,16 @@ func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 	if h == nil {
 		return nil
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if one := h.hubs[hubOf(group)]; one != nil {
 		if ends := one.latest.Load(); ends != nil && time.Since(ends.At) <= endsTTL {
 			return ends.Lags[group]
 		}
 	}
+
 	return nil
 }
 
@@ -208,32 +221,40 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, one *hub, log *zap
 				return err
 			}
 		}
+
 		ends, err = endsOf(ctx, one.client, log)
 		return err
 	})
+
 	if err != nil {
 		if (one.err == nil || one.err.Error() != err.Error()) && h.ctx.Err() == nil {
 			log.Warn("reading an event hub's lag failed (will retry)", zap.String("namespace", group.Namespace),
 				zap.String("event_hub", limits.Truncate(group.Stream)), zap.Error(err))
 		}
+
 		return err
 	}
+
 	ends.Lags = make(map[tenure.Group]map[string]*int64)
 	for _, v := range all {
 		ends.Revision = max(ends.Revision, v.Snapshot.Revision)
 	}
+
 	for _, v := range all {
 		if of := v.Snapshot.Group; hubOf(of) == hubOf(group) {
 			ends.Lags[of] = lagsAt(v.Snapshot, ends)
 		}
 	}
+
 	if before := one.latest.Load(); before != nil {
 		ends.Arrived = ends.arrivedSince(before)
 	}
+
 	one.past = append(one.past, ends)
 	for len(one.past) > 2 && ends.At.Sub(one.past[1].At) >= arrivalSpan {
 		one.past = slices.Delete(one.past, 0, 1)
 	}
+
 	ends.Arrivals = ends.since(one.past[0])
 	one.latest.Store(ends)
 	return nil
@@ -246,6 +267,7 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the partitions: %w", err)
 	}
+
 	ends.Stream = hubclient.GenerationOf(properties)
 	var mu sync.Mutex
 	queries, ctx := errgroup.WithContext(ctx)
@@ -257,13 +279,16 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 				if err != nil {
 					return fmt.Errorf("read the end of partition %s: %w", id, err)
 				}
+
 				mu.Lock()
 				defer mu.Unlock()
+
 				ends.Partitions[id] = partition
 				return nil
 			})
 		})
 	}
+
 	return ends, queries.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
@@ -272,10 +297,13 @@ func (e *Ends) since(before *Ends) map[string]float64 {
 	if e == before {
 		return nil
 	}
-	arrivals, passed := make(map[string]float64), e.At.Sub(before.At).Minutes()
+
+	arrivals := make(map[string]float64)
+	passed := e.At.Sub(before.At).Minutes()
 	for id, arrived := range e.arrivedSince(before) {
 		arrivals[id] = float64(arrived) / passed
 	}
+
 	return arrivals
 }
 
@@ -288,6 +316,7 @@ func (e *Ends) arrivedSince(before *Ends) map[string]int64 {
 			all[id] = arrived
 		}
 	}
+
 	return all
 }
 
@@ -298,7 +327,9 @@ func (h *Hubs) follow(ctx context.Context) {
 	for pause := time.Duration(0); background.Pause(ctx, pause); {
 		var queries errgroup.Group
 		queries.SetLimit(hubConcurrency)
-		pause = time.Second // Do not wait a whole interval after the start.
+
+		// Do not wait a whole interval after the start.
+		pause = time.Second
 		for _, v := range h.groups.All() {
 			if group := v.Snapshot.Group; IsHub(group) && ctx.Err() == nil {
 				pause = hubInterval
@@ -308,6 +339,7 @@ func (h *Hubs) follow(ctx context.Context) {
 				})
 			}
 		}
+
 		_ = queries.Wait()
 	}
 }
@@ -318,10 +350,12 @@ func (h *Hubs) Close() {
 	h.mu.Lock()
 	for _, one := range h.hubs {
 		h.running.Go(func() {
-			one.turn <- struct{}{} // Never released, because the hub is no longer used.
+			// Never released, because the hub is no longer used.
+			one.turn <- struct{}{}
 			h.close(one.client)
 		})
 	}
+
 	h.mu.Unlock()
 	timelimit.NewCalls(closeTimeout, func(int) {}).Do(h.running.Wait)
 }
@@ -331,10 +365,13 @@ func (h *Hubs) close(client Hub) {
 	if client == nil {
 		return
 	}
+
 	_ = background.Contain(h.log, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
-		return client.Close(ctx) // The hub was only read, so the error does not matter.
+
+		// The hub was only read, so the error does not matter.
+		return client.Close(ctx)
 	})
 }
 

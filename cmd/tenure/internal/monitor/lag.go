@@ -26,6 +26,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 		// The checkpoint may be past the end merely because it is newer than the query.
 		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
+
 	// The record was validated.
 	processed, _, _ := seqset.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
@@ -39,6 +40,7 @@ func lagsAt(s *groups.Snapshot, ends *Ends) map[string]*int64 {
 			lags[id] = &lag
 		}
 	}
+
 	return lags
 }
 
@@ -63,17 +65,21 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 		if paused || finished {
 			continue
 		}
+
 		lag, err := lagOf(s, ends, id)
 		if err != nil {
 			return needed, err
 		}
+
 		c := s.Checkpoints[id]
 		isNewer := c.Position.HasSequenceNumber() && c.Position.SequenceNumber() > partition.LastEnqueuedSequenceNumber &&
 			s.Revision > ends.Revision && (c.Position.Generation() == "" || c.Position.Generation() == ends.Stream)
 		needed.busy = needed.busy || lag > 0 || ends.Arrived[id] > 0 || isNewer
 		if before := ends.Lags[s.Group][id]; before != nil {
-			lag = min(lag, *before) // The checkpoint may be newer, and belong to a hub that was since recreated.
+			// The checkpoint may be newer, and belong to a hub that was since recreated.
+			lag = min(lag, *before)
 		}
+
 		// Events blocked behind a failing event with the same key would not keep another replica busy. The last replica
 		// must keep running, though.
 		_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
@@ -82,11 +88,14 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 			if ends.Arrived == nil {
 				return needed, errLagUnknown
 			}
+
 			lag = max(lag-ends.Arrived[id], 0)
 		}
+
 		needed.lag += min(float64(lag)/float64(of.lag), 1)
 		needed.load += min(ends.Arrivals[id]/float64(max(1, of.load)), 1)
 	}
+
 	return needed, nil
 }
 
@@ -102,6 +111,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 		if paused || p.Condition.HasEnded() {
 			continue
 		}
+
 		if lags[p.ID] == nil {
 			return 0, fmt.Errorf("no owner has published the lag of partition %s", p.ID)
 		}
@@ -111,6 +121,7 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)
 		}
+
 		needed += min(float64(lag)/float64(lagPerReplica), 1)
 	}
 

@@ -33,17 +33,23 @@ func (l *Logins) name(request *http.Request) (string, error) {
 		if name := l.Tokens().Name(secret); name != "" {
 			return name, nil
 		}
+
 		background.Pause(request.Context(), failureDelay)
 		return "", errors.New("the token is unknown")
 	}
+
 	if request.TLS != nil && len(request.TLS.VerifiedChains) > 0 {
-		if err := l.TLS.VerifyConnection(*request.TLS); err != nil { // The CA may have changed.
+		// The CA may have changed.
+		if err := l.TLS.VerifyConnection(*request.TLS); err != nil {
 			return "", err //nolint:wrapcheck // The error is complete.
 		}
+
 		if name := request.TLS.VerifiedChains[0][0].Subject.CommonName; name != "" {
 			return name, nil
 		}
+
 		return "", errors.New("the client certificate has no common name")
 	}
+
 	return "", errNoLogin
 }

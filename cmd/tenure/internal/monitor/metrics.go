@@ -26,7 +26,8 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	m.Quota.collect(to)
 	now := time.Now()
 	for _, v := range m.Groups.All() {
-		s, sum := v.Snapshot, v.Summary
+		s := v.Snapshot
+		sum := v.Summary
 		of := prometheus.Labels{"group": sum.Group}
 		gauge(to, "group_partitions", "Partitions of the group.", float64(sum.Partitions), of)
 		gauge(to, "group_partitions_owned", "Partitions of the group that have an owner.", float64(sum.Owned), of)
@@ -38,44 +39,53 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 			gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished-sum.Failed), of)
 			gauge(to, "group_parts_failed", "Parts of the job that have failed permanently.", float64(sum.Failed), of)
 		}
+
 		gauge(to, "group_members", "Members of the group, and SDK clients that own partitions.",
 			float64(sum.Members+sum.Clients), of)
 		if sum.Planner != "" || sum.Unplanned {
 			gauge(to, "group_planner", "1 if one of the members is the planner. It exists while the group has members.",
 				flag(!sum.Unplanned), of)
 		}
+
 		gauge(to, "group_corrupt_records", "Records of the group that cannot be decoded.", float64(sum.Corrupt), of)
 		ages := m.Groups.checkpointAges(s.Group, now)
 		for _, p := range v.Partitions {
 			if p.Condition.HasEnded() {
 				continue
 			}
+
 			partition := prometheus.Labels{"group": sum.Group, "partition": p.ID}
 			if age, known := ages[p.ID]; known {
 				gauge(to, "partition_checkpoint_age_seconds",
 					"Time since the partition's checkpoint was written. Finished partitions have none.",
 					age.Seconds(), partition)
 			}
+
 			if p.Load != nil {
 				gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to the average member.",
 					p.Load.Share, partition)
 			}
 		}
+
 		for _, m := range v.Members {
 			if m.Load != nil {
 				gauge(to, "member_load_ratio", "Events that arrive for the member, relative to its share.", m.Load.Share,
 					prometheus.Labels{"group": sum.Group, "member": m.OwnerID})
 			}
 		}
+
 		lags := m.Hubs.lagsOf(s.Group)
 		if lags == nil {
 			lags = s.Lags()
 		}
+
 		for id, lag := range lags {
 			events := float64(*lag)
 			if _, paused := s.Controls.Paused[id]; paused {
-				events = 0 // No member can reduce it, so it must not raise alerts.
+				// No member can reduce it, so it must not raise alerts.
+				events = 0
 			}
+
 			gauge(to, "partition_lag_events", lagHelp, events, prometheus.Labels{"group": sum.Group, "partition": id})
 		}
 	}
@@ -86,6 +96,7 @@ func flag(is bool) float64 {
 	if is {
 		return 1
 	}
+
 	return 0
 }
 

@@ -84,14 +84,17 @@ func GroupPage(
 	if publicErrors {
 		groups.KeepErrors()
 	}
+
 	page := &Page{Groups: groups, Pulse: pulse, Store: store, Read: read, PublicErrors: publicErrors}
 	page.follow = func(ctx context.Context) {
 		defer background.Start(ctx, pulse.Follow)()
+
 		_ = background.Contain(log, func() error {
 			groups.followOne(ctx, store, group)
 			return nil
 		})
 	}
+
 	return page
 }
 
@@ -99,15 +102,19 @@ func GroupPage(
 func (p *Page) Routes() map[string]http.Handler {
 	assets, err := fs.Sub(files, "page")
 	if err != nil {
-		panic(err) // The directory is embedded.
+		// The directory is embedded.
+		panic(err)
 	}
+
 	static := http.FileServerFS(assets)
 	only := func(enabled bool, handler http.Handler) http.Handler {
 		if enabled {
 			return handler
 		}
+
 		return nil
 	}
+
 	return map[string]http.Handler{
 		"GET /{$}":      static,
 		"GET /page.js":  static,
@@ -128,9 +135,11 @@ func (p *Page) Handler() http.Handler {
 			mux.Handle(pattern, handler)
 		}
 	}
+
 	p.states = make(map[view]state)
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		header := response.Header()
+
 		// Names come from etcd and may contain HTML. Browsers run only the page's own scripts and styles.
 		header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "+
 			"img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
@@ -161,18 +170,23 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 			return
 		}
 	}
+
 	groups, err := p.audience(request)
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusUnauthorized)
 		return
 	}
+
 	now := p.latest(groups, group)
 	limits.Charge(request.Context(), len(now.text))
 	defer limits.Charge(request.Context(), 0)
+
 	response.Header().Set("Content-Type", "application/json")
 	response.Header().Set("Content-Encoding", "gzip")
 	response.Header().Set("ETag", now.etag)
-	http.ServeContent(response, request, "", time.Time{}, bytes.NewReader(now.text)) // The page may have it already.
+
+	// The page may have it already.
+	http.ServeContent(response, request, "", time.Time{}, bytes.NewReader(now.text))
 }
 
 // latest returns the state of one of the groups, or of all for the zero value.
@@ -180,29 +194,38 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	of := view{group, groups != p.Groups}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.follow != nil && (p.idle == nil || !p.idle.Reset(followTimeout)) {
 		ctx, end := context.WithCancel(p.Store.Context())
 		p.idle = time.AfterFunc(followTimeout, end)
 		p.Store.Go(func() { p.follow(ctx) })
 	}
-	etcd, last := p.Pulse.State(), p.states[of]
+
+	etcd := p.Pulse.State()
+	last := p.states[of]
 	now := state{at: time.Now(), updates: groups.count(), since: etcd.Since}
 	if age := now.at.Sub(last.at); age < last.minTTL ||
 		age < refreshInterval && now.updates == last.updates && now.since.Equal(last.since) {
 		return last
 	}
+
 	shown := p.content(groups, group, etcd, now.at)
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
 	encoder := json.NewEncoder(screen.QuotingIntegers(compressed))
-	_ = errors.Join(encoder.Encode(shown), compressed.Close()) // Plain values always encode.
+
+	// Plain values always encode.
+	_ = errors.Join(encoder.Encode(shown), compressed.Close())
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
 	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
 	maps.DeleteFunc(p.states, func(_ view, old state) bool { return now.at.Sub(old.at) > refreshInterval })
-	if group == (tenure.Group{}) || shown.Group != nil { // Anyone can request any name.
+
+	// Anyone can request any name.
+	if group == (tenure.Group{}) || shown.Group != nil {
 		p.states[of] = now
 	}
+
 	return now
 }
 
@@ -262,6 +285,7 @@ func ownersIn(changes []inspect.Change) (ids []string) {
 			ids = append(ids, *c.PreviousOwner)
 		}
 	}
+
 	return ids
 }
 
@@ -271,17 +295,24 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 	if banner := etcd.Banner(at, all...); banner.What != "" {
 		now.Banner = new(findingRowOf(banner))
 	}
+
 	if etcd.Silent != nil {
-		now.Etcd, at = etcd.Last, etcd.Last // Nothing is known about the time since.
+		// Nothing is known about the time since.
+		now.Etcd = etcd.Last
+		at = etcd.Last
 	}
+
 	for _, v := range all {
 		of := v.Snapshot.Group
 		if group != (tenure.Group{}) && group != of {
 			continue
 		}
+
 		live := groups.live(of, p.Hubs.lagsOf(of), at)
 		row := groupRow{live.Summary, live.Summary.Status(), live.Lag}
-		row.Revision = 0 // It changes with each checkpoint.
+
+		// It changes with each checkpoint.
+		row.Revision = 0
 		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.IsTrouble))
 		if group == of {
 			now.Group, now.Rate, now.Changes, now.Findings = &row, live.Rate, live.Changes, lists.Map(found, findingRowOf)
@@ -292,19 +323,26 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 					Partition: p, Rate: p.Rate, Moved: live.Names.In(p.Moved()), Why: live.Names.In(live.Why(p, at)),
 					Ended: p.Condition.HasEnded(),
 				}
+
 				row.State, row.Condition.Reason = live.Names.In(p.State), live.Names.In(p.Condition.Reason)
 				if found := live.Of(p, at); len(found) > 0 {
 					row.Next = inspect.Spans(found[0].Do)
 				}
+
 				return row
 			})
+
 			return now
 		}
-		if len(found) > 0 && !row.NeedsAttention { // Otherwise the notes already mention it.
+
+		// Otherwise the notes already mention it.
+		if len(found) > 0 && !row.NeedsAttention {
 			row.Notes = strings.TrimSuffix(found[0].What+"; "+row.Notes, "; ")
 			row.NeedsAttention = found[0].Severity == inspect.Problem
 		}
+
 		now.Groups = append(now.Groups, row)
 	}
+
 	return now
 }

@@ -48,6 +48,7 @@ func (p *Pulse) Follow(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		p.note(asked, now)
 		pause = pulseInterval
 		if now.Silent != nil {
@@ -60,11 +61,14 @@ func (p *Pulse) Follow(ctx context.Context) {
 func (p *Pulse) note(asked time.Time, now inspect.Etcd) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	before := p.now
-	now.Last, now.Since = asked, before.Since
+	now.Last = asked
+	now.Since = before.Since
 	if now.Silent != nil {
 		now.Last = before.Last
 	}
+
 	if is := trouble(now); is != trouble(before) {
 		now.Since = asked
 		if is == "" {
@@ -75,6 +79,7 @@ func (p *Pulse) note(asked time.Time, now inspect.Etcd) {
 				zap.Error(now.Silent))
 		}
 	}
+
 	p.now = now
 }
 
@@ -86,6 +91,7 @@ func trouble(e inspect.Etcd) string {
 	case e.Silent != nil:
 		return "etcd does not answer"
 	}
+
 	return ""
 }
 
@@ -93,9 +99,11 @@ func trouble(e inspect.Etcd) string {
 func (p *Pulse) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if time.Since(p.now.Last) > staleAfter {
 		return fmt.Errorf("%w: its last answer was at %s", errNotCurrent, p.now.Last.Format(time.TimeOnly))
 	}
+
 	return nil
 }
 
@@ -103,5 +111,6 @@ func (p *Pulse) Err() error {
 func (p *Pulse) State() inspect.Etcd {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	return p.now
 }

@@ -35,7 +35,8 @@ type Quota struct {
 func (q *Quota) Follow(ctx context.Context) {
 	for pause := time.Duration(0); background.Pause(ctx, pause); pause = sampleInterval {
 		if err := q.sample(ctx); err != nil && ctx.Err() == nil {
-			q.Log.Debug("etcd's history not examined", zap.Error(err)) // The pulse reports an outage.
+			// The pulse reports an outage.
+			q.Log.Debug("etcd's history not examined", zap.Error(err))
 		}
 	}
 }
@@ -43,13 +44,16 @@ func (q *Quota) Follow(ctx context.Context) {
 func (q *Quota) sample(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
+
 	previous, _ := q.forecast()
 	s, err := cluster.TakeSample(ctx, q.Store.Client, q.Store.Keys.Prefix+"/", q.Groups.snapshots(), previous.Sample)
 	if err != nil {
 		return err
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.samples = append(q.samples, s)
 	q.samples = slices.Delete(q.samples, 0, max(0, len(q.samples)-samplesKept))
 	return nil
@@ -58,9 +62,11 @@ func (q *Quota) sample(ctx context.Context) error {
 func (q *Quota) forecast() (f cluster.Forecast, known bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if len(q.samples) == 0 {
 		return f, false
 	}
+
 	return cluster.NewForecast(q.samples[0], q.samples[len(q.samples)-1]), true
 }
 
@@ -69,6 +75,7 @@ func (q *Quota) collect(to chan<- prometheus.Metric) {
 	if !known {
 		return
 	}
+
 	gauge(to, "etcd_compacts", "1 if etcd has compacted its history, and has room for the retained history to double.",
 		flag(f.Compacts()), nil)
 	gauge(to, "etcd_quota_remaining_seconds",

@@ -27,24 +27,30 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 			return s, fmt.Errorf("%.100q is unknown: the parameters are group, lagPerReplica and loadPerReplica", name)
 		}
 	}
+
 	if s.group, err = p.Read(query.Get("group")); err != nil {
 		return s, fmt.Errorf("group: %w", err)
 	}
+
 	number := func(name, unit string) (n int64) {
 		text := query.Get(name)
 		if n, err = strconv.ParseInt(text, 10, 64); err != nil || n < 1 {
 			err = fmt.Errorf("%s must be a number of %s above 0, not %.100q", name, unit, text)
 		}
+
 		return n
 	}
+
 	s.lag = number("lagPerReplica", "events")
 	if err == nil && query.Has("loadPerReplica") {
 		s.load = number("loadPerReplica", "events per minute")
 	}
+
 	if err == nil && s.load > 0 && !IsHub(s.group) {
 		err = fmt.Errorf("loadPerReplica is only for event hubs, and %q is not the group of one: write "+
 			"NAMESPACE/HUB/GROUP with the full namespace", query.Get("group"))
 	}
+
 	return s, err
 }
 
@@ -58,15 +64,18 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 		status = http.StatusServiceUnavailable
 		needed, err = p.needed(request.Context(), s)
 	}
+
 	if err != nil {
 		// KEDA logs only the status.
 		p.Hubs.unknownLog.Warn("request for replicas failed", zap.String("error", limits.Truncate(err.Error())))
 		if errors.Is(err, errHubFailed) {
 			err = errHubFailed
 		}
+
 		http.Error(response, err.Error(), status)
 		return
 	}
+
 	writeJSON(response, map[string]float64{"replicas": needed})
 }
 
@@ -82,24 +91,30 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	ends, err := p.Hubs.Ends(ctx, s.group)
 	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, errNotAzure)
 	switch {
-	case lacksCredentials && s.load == 0: // The namespace may also name a Kafka cluster.
+	case lacksCredentials && s.load == 0:
+		// The namespace may also name a Kafka cluster.
 		needed, unknown := p.neededByOwners(s)
 		if unknown != nil {
 			return 0, fmt.Errorf("%w, and %w", unknown, err)
 		}
+
 		return needed, nil
 	case errors.Is(err, errNoConnectionString):
 		return 0, err
 	case err != nil:
 		return 0, fmt.Errorf("%w: %w", errHubFailed, err)
 	}
+
 	if err := p.Pulse.Err(); err != nil {
 		return 0, err
 	}
-	now := &groups.Snapshot{Group: s.group} // The fleet may never have run.
+
+	// The fleet may never have run.
+	now := &groups.Snapshot{Group: s.group}
 	if v := p.Groups.Of(s.group); v != nil {
 		now = v.Snapshot
 	}
+
 	found, err := demandOf(now, ends, s)
 	switch {
 	case err != nil:
@@ -109,12 +124,15 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	case ends.Arrived == nil && len(now.Ownerships) > 0:
 		return 0, errLagUnknown
 	}
+
 	if s.load == 0 {
 		return found.lag, nil
 	}
+
 	if ends.Arrivals == nil {
 		return 0, errors.New("the rate of arriving events is known 30 s after the first request")
 	}
+
 	return max(found.lag, found.load), nil
 }
 

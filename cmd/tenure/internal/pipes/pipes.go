@@ -11,14 +11,17 @@ import (
 // MaxFiles returns this process's limit on open files.
 func MaxFiles() int {
 	var limit unix.Rlimit
-	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)    // It cannot fail.
+
+	// It cannot fail.
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
 	return int(min(uint64(limit.Cur), math.MaxInt32)) //nolint:unconvert // It is signed on some systems.
 }
 
 // Control calls f with the descriptor of an open file. Unlike [os.File.Fd], it does not make the descriptor blocking.
 func Control(file syscall.Conn, f func(fd int)) {
 	if conn, err := file.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { f(int(fd)) }) // The file is open.
+		// The file is open.
+		_ = conn.Control(func(fd uintptr) { f(int(fd)) })
 	}
 }
 
@@ -29,5 +32,6 @@ func IsClosed(end syscall.Conn) (closed bool) {
 		_, err := unix.Poll(poll, 0)
 		closed = err == nil && poll[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0
 	})
+
 	return closed
 }

@@ -42,9 +42,11 @@ func (e *Error) Error() string {
 	if e.Err != nil {
 		message += ": " + e.Err.Error()
 	}
+
 	if e.Do != "" {
 		message += "\n  " + e.Do
 	}
+
 	return message
 }
 
@@ -55,6 +57,7 @@ func KindOf(err error) Kind {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return max(e.Kind, Failure)
 	}
+
 	return Failure
 }
 

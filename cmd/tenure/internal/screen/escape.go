@@ -36,6 +36,7 @@ func Escape(text []byte) []byte {
 			escaped = fmt.Appendf(append(escaped, text[copied:i]...), `\u%04x`, r)
 			copied = i + size
 		}
+
 		i += size
 	}
 

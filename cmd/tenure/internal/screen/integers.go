@@ -36,6 +36,7 @@ func QuoteIntegers(text []byte) []byte {
 		if err != nil {
 			return append(quoted, text[copied:]...)
 		}
+
 		if token.Kind() != jsontext.KindNumber {
 			continue
 		}
@@ -60,6 +61,7 @@ func Integers() *json.Marshalers {
 			if n > record.MaxSafeInteger {
 				return to.WriteToken(jsontext.String(strconv.FormatUint(n, 10)))
 			}
+
 			return to.WriteToken(jsontext.Uint(n))
 		}),
 	)

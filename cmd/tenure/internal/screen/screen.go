@@ -28,6 +28,7 @@ func Count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
+
 	return Number(n) + " " + many
 }
 
@@ -41,6 +42,7 @@ func Printable(text string) string {
 		case isUnsafe(r):
 			return unicode.ReplacementChar
 		}
+
 		return r
 	}, text)
 }
@@ -67,6 +69,7 @@ func (i Ink) Name(name, text string) string {
 	if n < 0 || text == "" {
 		return text
 	}
+
 	return lipgloss.NewStyle().Foreground(lipgloss.Color(colours()[n%len(colours())])).Render(text)
 }
 
@@ -79,13 +82,15 @@ func (i Ink) Faint(text string) string { return i.draw(text, lipgloss.NewStyle()
 // Chosen returns the selected line of a list with inverted colors. Callers must also mark it in another way, because
 // there may be no colors.
 func (i Ink) Chosen(text string) string {
-	return i.draw(ansi.Strip(text), lipgloss.NewStyle().Reverse(true)) // The end of a colour would end the inversion.
+	// The end of a colour would end the inversion.
+	return i.draw(ansi.Strip(text), lipgloss.NewStyle().Reverse(true))
 }
 
 func (i Ink) draw(text string, style lipgloss.Style) string {
 	if i.Names == nil || text == "" {
 		return text
 	}
+
 	return style.Render(text)
 }
 
@@ -105,6 +110,7 @@ func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 			widths[i] = max(widths[i], ansi.StringWidth(row[i]))
 		}
 	}
+
 	line := func(cells []string) string {
 		var text strings.Builder
 		for i, cell := range cells {
@@ -119,8 +125,10 @@ func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 				text.WriteString(cell)
 			}
 		}
+
 		return Cut(strings.TrimRight(text.String(), " "), width)
 	}
+
 	heads := lists.Map(columns, func(c Column) string { return c.Head })
 	return append([]string{ink.Faint(line(heads))}, lists.Map(rows, line)...)
 }
@@ -149,6 +157,7 @@ func Move(key string, from, rows, page int) int {
 	case "end", "G":
 		to = rows
 	}
+
 	return max(0, min(to, rows-1))
 }
 
@@ -165,11 +174,14 @@ func Show(ctx context.Context, terminal Terminal, model tea.Model) error {
 	if !term.IsTerminal(int(os.Stdin.Fd())) {
 		options = append(options, tea.WithInput(nil))
 	}
+
 	program := tea.NewProgram(model, options...)
 	defer context.AfterFunc(ctx, program.Quit)()
+
 	if _, err := program.Run(); err != nil {
 		return fmt.Errorf("draw on the terminal: %w", err)
 	}
+
 	return nil
 }
 

@@ -35,15 +35,18 @@ func checkSignature(r *http.Request, key []byte) error {
 		return blobUnauthenticated("want a Shared Key signature for the account %q; "+
 			"SAS tokens and Azure identities are not supported", BlobAccount)
 	}
+
 	query, err := parseQuery(r)
 	if err != nil {
 		return err
 	}
+
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(stringToSign(r, query)))
 	if !hmac.Equal([]byte(signature), base64.StdEncoding.AppendEncode(nil, mac.Sum(nil))) {
 		return blobUnauthenticated("the signature does not match; check AccountKey in the connection string")
 	}
+
 	return nil
 }
 
@@ -53,6 +56,7 @@ func checkDate(r *http.Request, now time.Time) error {
 		return blobUnauthenticated("x-ms-date is %.40q, want a time within %v of %s",
 			dateOf(r), maxSkew, now.UTC().Format(http.TimeFormat))
 	}
+
 	return nil
 }
 
@@ -76,39 +80,49 @@ func checkSignedSince(r *http.Request, start, now time.Time) error {
 }
 
 func dateOf(r *http.Request) string {
-	return cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date")) // The Java SDK sends Date.
+	// The Java SDK sends Date.
+	return cmp.Or(r.Header.Get("X-Ms-Date"), r.Header.Get("Date"))
 }
 
 // stringToSign returns the canonical form of a request. It covers everything that [parseBlobRequest] reads. Of a
 // repeated header, both use only the first value.
 func stringToSign(r *http.Request, query map[string]string) string {
-	header, length, date := r.Header.Get, "", ""
+	header := r.Header.Get
+	length := ""
+	date := ""
 	if r.ContentLength > 0 {
 		length = strconv.FormatInt(r.ContentLength, 10)
 	}
+
 	if header("X-Ms-Date") == "" {
 		date = header("Date")
 	}
+
 	lines := []string{ //nolint:prealloc // A literal shows the order that the specification requires.
 		r.Method, header("Content-Encoding"), header("Content-Language"), length, header("Content-Md5"),
 		header("Content-Type"), date, header("If-Modified-Since"), header("If-Match"), header("If-None-Match"),
 		header("If-Unmodified-Since"), header("Range"),
 	}
+
 	var names []string
 	for name := range r.Header {
 		if name = strings.ToLower(name); strings.HasPrefix(name, "x-ms-") {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		lines = append(lines, name+":"+header(name))
 	}
-	path, _, _ := strings.Cut(r.RequestURI, "?") // Clients sign the path as they escaped it.
+
+	// Clients sign the path as they escaped it.
+	path, _, _ := strings.Cut(r.RequestURI, "?")
 	lines = append(lines, "/"+BlobAccount+path)
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		lines = append(lines, name+":"+query[name])
 	}
+
 	return strings.Join(lines, "\n")
 }
 
@@ -118,13 +132,16 @@ func parseQuery(r *http.Request) (map[string]string, error) {
 	if err != nil {
 		return nil, blobInvalid("InvalidUri", "the query is malformed: %v", err)
 	}
+
 	query := make(map[string]string, len(all))
 	for name, values := range all {
 		if len(values) > 1 || strings.ContainsAny(name, ":\n") || strings.Contains(values[0], "\n") {
 			return nil, blobInvalid("InvalidQueryParameterValue",
 				"the query parameter %.40q is repeated or contains a separator", name)
 		}
+
 		query[name] = values[0]
 	}
+
 	return query, nil
 }

@@ -77,6 +77,7 @@ func (c *blobClient) admit(q *blobRequest) error {
 			claims:     make(map[string]claimOutcome),
 			records:    make(map[string]tenure.Ownership),
 		}
+
 		c.blobGroups[q.Group] = g
 	}
 
@@ -85,6 +86,7 @@ func (c *blobClient) admit(q *blobRequest) error {
 		if len(g.claims) == maxPartitions {
 			return blobUnsupported("the client already uses %d partitions of the group, which is the limit", maxPartitions)
 		}
+
 		g.claims[q.PartitionID] = succeeded
 	}
 
@@ -197,6 +199,7 @@ func (c *blobClient) noteContainer(ctx context.Context, group tenure.Group, cont
 	if isNew {
 		noted[container] = true
 	}
+
 	c.blobMu.Unlock()
 
 	if !isNew {
@@ -241,6 +244,7 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 		if c.sdk.takesOffers {
 			l.offer()
 		}
+
 		l.expireExcess()
 	}
 
@@ -249,6 +253,7 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 		if o.OwnerID == "" {
 			o.LastModifiedTime = l.at.Add(-etcdstore.ExpiredAge)
 		}
+
 		blobs = append(blobs, ownershipBlob(*o, o.LastModifiedTime))
 	}
 
@@ -266,6 +271,7 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 	if g.term != nil && g.term != l.term {
 		g.holdOffUntil = time.Now().Add(c.keeper.TTL())
 	}
+
 	g.term = l.term
 
 	// This includes the client's own: the store does not reclaim a partition whose pending checkpoint has already found
@@ -321,6 +327,7 @@ func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([
 			blobs = append(blobs, checkpointBlob(cp))
 		}
 	}
+
 	return blobs, err
 }
 
@@ -329,9 +336,11 @@ func (c *blobClient) readCheckpoint(ctx context.Context, group tenure.Group, id 
 	if c.sdk.probesCheckpoints {
 		read = c.processorStore.PeekCheckpoint
 	}
+
 	cp, found, err := read(ctx, group, id)
 	if err == nil && !found {
 		err = blobNotFound()
 	}
+
 	return checkpointBlob(cp), err
 }

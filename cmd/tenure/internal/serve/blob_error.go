@@ -46,6 +46,7 @@ func blobErrorOf(err error) *blobError {
 	if known, ok := errors.AsType[*blobError](err); ok {
 		return known
 	}
+
 	switch {
 	case errors.Is(err, tenure.ErrOwnershipLost), errors.Is(err, tenure.ErrCheckpointConflict):
 		return blobRejected("%v", err)
@@ -56,5 +57,6 @@ func blobErrorOf(err error) *blobError {
 	case errors.Is(err, tenure.ErrCorruptRecord):
 		return &blobError{http.StatusConflict, "CorruptRecord", err.Error()}
 	}
+
 	return &blobError{http.StatusServiceUnavailable, "ServerBusy", err.Error()}
 }

@@ -64,6 +64,7 @@ func parseBlobRequest(r *http.Request) (blobRequest, error) {
 	if err != nil {
 		return blobRequest{}, err
 	}
+
 	path, found := strings.CutPrefix(r.URL.Path, "/"+BlobAccount+"/")
 	container, name, _ := strings.Cut(path, "/")
 	switch {
@@ -78,6 +79,7 @@ func parseBlobRequest(r *http.Request) (blobRequest, error) {
 	case name == "":
 		return parseRequestForContainer(r, container, query)
 	}
+
 	return parseRequestForBlob(r, container, name, query)
 }
 
@@ -92,12 +94,14 @@ func parseRequestForContainer(r *http.Request, container string, query map[strin
 		case kindCheckpoint:
 			q.Operation = opListCheckpoints
 		}
+
 		return q, checkText("InvalidQueryParameterValue", "prefix", q.prefix)
 	case comp == "" && r.Method == http.MethodPut:
 		return blobRequest{status: http.StatusCreated}, nil
 	case comp == "" && isRead(r):
 		return blobRequest{status: http.StatusOK}, nil
 	}
+
 	return blobRequest{}, blobUnsupported(
 		"%.20s %.100q is not supported: a container can only be created, checked and listed",
 		r.Method, r.URL.RawQuery)
@@ -109,16 +113,21 @@ func parseRequestForBlob(r *http.Request, container, name string, query map[stri
 	if q.PartitionID == "" {
 		kind = ""
 	}
-	isProbe, isPut := strings.HasPrefix(name, probePrefix), r.Method == http.MethodPut
+
+	isProbe := strings.HasPrefix(name, probePrefix)
+	isPut := r.Method == http.MethodPut
 	if isPut && query["comp"] == "" {
 		q.status = http.StatusCreated
 	}
+
 	if isPut && kind == kindOwnership {
 		q.Operation = opClaim
 	}
+
 	if err := cmp.Or(checkText("InvalidResourceName", "the blob name", name), checkPlain(r, query)); err != nil {
 		return q, err
 	}
+
 	switch {
 	case q.Operation == opClaim:
 		return q, q.parseClaim(r.Header)
@@ -129,7 +138,8 @@ func parseRequestForBlob(r *http.Request, container, name string, query map[stri
 		q.Operation = opReadCheckpoint
 	case r.Method == http.MethodHead && kind == kindOwnership:
 		// Java asks whether the blob exists, and takes a partition over only if it does. The claim decides.
-	case isRead(r) && kind == "": // Clients look for checkpoints in older layouts.
+	case isRead(r) && kind == "":
+		// Clients look for checkpoints in older layouts.
 		return q, blobNotFound()
 	case isProbe && isPut:
 	case isProbe && r.Method == http.MethodDelete:
@@ -139,6 +149,7 @@ func parseRequestForBlob(r *http.Request, container, name string, query map[stri
 			"the Event Hubs SDKs, which write NAMESPACE/HUB/GROUP/ownership/ID and NAMESPACE/HUB/GROUP/checkpoint/ID",
 			r.Method, name)
 	}
+
 	return q, nil
 }
 
@@ -151,10 +162,12 @@ func (q *blobRequest) parseName(name string) (kind string) {
 	if len(parts) < 4 || len(parts) > 5 || parts[3] != kindOwnership && parts[3] != kindCheckpoint {
 		return ""
 	}
+
 	group := record.FoldGroup(tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]})
 	if validate.Group(group).Err() != nil {
 		return ""
 	}
+
 	q.Group, q.PartitionID = group, strings.Join(parts[4:], "")
 	return parts[3]
 }
@@ -166,26 +179,31 @@ func checkPlain(r *http.Request, query map[string]string) error {
 		return blobUnsupported("blob contents are not supported: the Blob gateway only stores ownerships and checkpoints, " +
 			"which are the metadata of empty block blobs")
 	}
+
 	for name, value := range query {
 		if name != "timeout" && (name != "comp" || value != "metadata") {
 			return blobUnsupported("%.40q is not supported: the Blob gateway only stores the metadata of blobs", name+"="+value)
 		}
 	}
+
 	return nil
 }
 
 func (q *blobRequest) parseClaim(header http.Header) error {
 	q.OwnerID = header.Get("X-Ms-Meta-Ownerid")
 	if etag := header.Get("If-Match"); etag != "" {
-		digits, found := strings.CutPrefix(strings.Trim(etag, `"`), "0x") // Some clients omit the quotes.
+		// Some clients omit the quotes.
+		digits, found := strings.CutPrefix(strings.Trim(etag, `"`), "0x")
 		revision, err := strconv.ParseUint(digits, 16, 63)
 		if !found || err != nil {
 			return blobRejected("If-Match is %.40q, want an etag from a listing or a claim", etag)
 		}
+
 		if revision > 0 {
 			q.ETag = strconv.FormatUint(revision, 10)
 		}
 	}
+
 	return checkText("InvalidMetadata", "ownerid", q.OwnerID)
 }
 
@@ -195,18 +213,23 @@ func (q *blobRequest) parseCheckpoint(header http.Header) error {
 			return blobUnsupported("%s is not supported for checkpoints: they are fenced by the partition's ownership", name)
 		}
 	}
-	number, offset := header.Get("X-Ms-Meta-Sequencenumber"), header.Get("X-Ms-Meta-Offset")
+
+	number := header.Get("X-Ms-Meta-Sequencenumber")
+	offset := header.Get("X-Ms-Meta-Offset")
 	var at tenure.Position
 	if !slices.Contains([]string{"", "None", "null", "undefined"}, number) { // how the SDKs print a missing value
 		n, err := strconv.ParseInt(number, 10, 64)
 		if err != nil {
 			return blobInvalid("InvalidMetadata", "sequencenumber is %.40q, want a 64-bit integer", number)
 		}
+
 		at = tenure.At(n)
 	}
+
 	if q.Position = record.CleanPosition(at.WithOffset(offset)); q.Position.IsZero() {
 		return blobInvalid("InvalidMetadata", "the checkpoint has no position, want sequencenumber, offset or both")
 	}
+
 	return checkText("InvalidMetadata", "offset", offset)
 }
 
@@ -216,5 +239,6 @@ func checkText(code, field, text string) error {
 		return blobInvalid(code, "%s is %.40q, want at most %d bytes of UTF-8 without control characters",
 			field, text, maxBlobText)
 	}
+
 	return nil
 }

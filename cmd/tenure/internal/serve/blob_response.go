@@ -57,6 +57,7 @@ func (q *blobRequest) respond(w http.ResponseWriter, b blob) {
 	header.Set("Content-Length", "0")
 	if q.Operation == opReadCheckpoint {
 		header.Set("X-Ms-Blob-Type", "BlockBlob")
+
 		// Clients take the case of metadata names from the headers, so these must not be canonicalized.
 		set := func(name, value string) { header["x-ms-meta-"+name] = []string{value} }
 		set("sequencenumber", strconv.FormatInt(*b.metadata.SequenceNumber, 10))
@@ -64,6 +65,7 @@ func (q *blobRequest) respond(w http.ResponseWriter, b blob) {
 			set("offset", *b.metadata.Offset)
 		}
 	}
+
 	w.WriteHeader(q.status)
 }
 
@@ -105,6 +107,7 @@ func (q *blobRequest) respondList(w http.ResponseWriter, blobs []blob) {
 				listedBlob{folder + b.partitionID, b.lastModified(), b.etag(), 0, "BlockBlob", b.metadata})
 		}
 	}
+
 	writeXML(w, q.status, page)
 }
 
@@ -117,7 +120,9 @@ func (e *blobError) respond(w http.ResponseWriter) {
 // response returns what [blobError.respond] writes, for a request that no [http.Server] handles.
 func (e *blobError) response(method string) *http.Response {
 	body := bytes.NewBufferString(xml.Header)
-	_ = xml.NewEncoder(body).Encode(errorBody{Code: e.Code, Message: e.Message}) // Strings can always be encoded.
+
+	// Strings can always be encoded.
+	_ = xml.NewEncoder(body).Encode(errorBody{Code: e.Code, Message: e.Message})
 
 	return &http.Response{
 		StatusCode:    e.Status,
@@ -131,6 +136,8 @@ func (e *blobError) response(method string) *http.Response {
 func writeXML(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/xml")
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, xml.Header) // A write fails only if the client is gone.
+
+	// A write fails only if the client is gone.
+	_, _ = io.WriteString(w, xml.Header)
 	_ = xml.NewEncoder(w).Encode(body)
 }

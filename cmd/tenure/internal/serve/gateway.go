@@ -96,6 +96,7 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
+
 	// Check the resolved address, because a host name can resolve to any address.
 	if resolved, _ := listener.Addr().(*net.TCPAddr); !resolved.IP.IsLoopback() {
 		return nil, errors.Join(fmt.Errorf("%s is not a loopback address: a gateway that several processes share cannot "+
@@ -127,19 +128,25 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	g := &gateway{server: s, options: options, opening: semaphore.NewWeighted(1), clients: make(map[sdk]*blobClient)}
 	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelRequests()
+
 	server := g.newHTTPServer(serving)
 	defer background.Start(serving, g.warnIfUnused)()
+
 	stopDraining := background.Start(serving, func(serving context.Context) {
 		select {
 		case <-ctx.Done():
 			g.drain(serving)
 		case <-serving.Done():
 		}
-		_ = server.Close() // Serve reports the listener's errors.
+
+		// Serve reports the listener's errors.
+		_ = server.Close()
 	})
+
 	err := server.Serve(limits.NewGate(serving, listener, limits.GateConfig{
 		Refuse: g.refuseStranger, MaxWaiting: maxWaitingConnections, MaxHeaderBytes: maxHeaderBytes, Timeout: helloTimeout,
 	}))
+
 	stopDraining()
 	cancelRequests()
 	g.requests.Lock()
@@ -148,14 +155,17 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	for _, c := range g.allClients() {
 		c.close(ctx, s.log)
 	}
+
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
+
 	return fmt.Errorf("accept connections: %w", err)
 }
 
 func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
-	errorLog, _ := zap.NewStdLogAt(g.server.log, zap.WarnLevel) // The level is valid.
+	// The level is valid.
+	errorLog, _ := zap.NewStdLogAt(g.server.log, zap.WarnLevel)
 	server := &http.Server{
 		Handler: g, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: transferTimeout, ErrorLog: errorLog,
 		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
@@ -167,6 +177,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 		g.connections.Store(conn, state)
 		return context.WithValue(ctx, connectionKey{}, state)
 	}
+
 	server.ConnState = func(conn net.Conn, next http.ConnState) {
 		if value, found := g.connections.Load(conn); found && next == http.StateClosed {
 			state, _ := value.(*connection)
@@ -175,6 +186,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 			g.connections.Delete(conn)
 		}
 	}
+
 	return server
 }
 
@@ -186,9 +198,11 @@ func (g *gateway) drain(ctx context.Context) {
 	if g.options.DrainTimeout == 0 || !isInUse() {
 		return
 	}
+
 	g.server.log.Info("waiting for the client to stop", zap.Duration("timeout", g.options.DrainTimeout))
 	ctx, cancel := context.WithTimeout(ctx, g.options.DrainTimeout)
 	defer cancel()
+
 	for isInUse() {
 		if !background.Pause(ctx, drainInterval) {
 			return
@@ -200,6 +214,7 @@ func (g *gateway) isConnected() bool {
 	for range g.connections.Range {
 		return true
 	}
+
 	return false
 }
 
@@ -214,6 +229,7 @@ func (g *gateway) warnIfUnused(ctx context.Context) {
 func (g *gateway) allClients() []*blobClient {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	return slices.Collect(maps.Values(g.clients))
 }
 
@@ -222,18 +238,24 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 	existing := func() *blobClient {
 		g.mu.Lock()
 		defer g.mu.Unlock()
+
 		return g.clients[of]
 	}
+
 	if c := existing(); c != nil {
 		return c, nil
 	}
+
 	if g.opening.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	defer g.opening.Release(1)
+
 	if c := existing(); c != nil {
 		return c, nil
 	}
+
 	info := clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID}
 	opened, err := g.server.openClient(ctx, info, etcdstore.ProcessorOptions{
 		NeedsOffset:     !of.startsWithoutOffset,
@@ -242,12 +264,15 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 		ConfirmRenewals: true,
 		ExpireSkipped:   of.renewsWhatItReads,
 	})
+
 	if err != nil {
 		return nil, err
 	}
+
 	g.server.log.Info("client connected", zap.String("client", of.language))
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.clients[of] = &blobClient{client: opened, sdk: of, blobGroups: make(map[tenure.Group]*blobGroup)}
 	return g.clients[of], nil
 }
@@ -256,14 +281,17 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.requests.RLock()
 	defer g.requests.RUnlock()
+
 	if g.closed {
-		panic(http.ErrAbortHandler) // The connection is already closed.
+		// The connection is already closed.
+		panic(http.ErrAbortHandler)
 	}
 
 	control := http.NewResponseController(w)
 	if refusal := g.authenticate(r); refusal != nil {
-		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
-		_ = control.SetReadDeadline(time.Now().Add(transferTimeout))  // net/http reads a part of the refused body.
+		// The connection may be closed.
+		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout))
+		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
 		w.Header().Set("Connection", "close")
 		refusal.respond(w)
 		return
@@ -278,11 +306,13 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 
-	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout)) // The connection may be closed.
+	// The connection may be closed.
+	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout))
 	if r.ContentLength != 0 {
 		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
 		w.Header().Set("Connection", "close")
 	}
+
 	w.Header().Set("X-Ms-Version", r.Header.Get("X-Ms-Version"))
 	switch {
 	case err != nil:
@@ -308,7 +338,8 @@ func (g *gateway) authenticate(r *http.Request) *blobError {
 	}
 
 	if err := checkDate(r, now); err != nil {
-		q, _ := parseBlobRequest(r) // It only matters whether the request is a claim.
+		// It only matters whether the request is a claim.
+		q, _ := parseBlobRequest(r)
 		return g.fail(r, &q, err)
 	}
 
@@ -321,8 +352,10 @@ func (g *gateway) refuseStranger(r *http.Request) *http.Response {
 		if refusal := g.authenticate(r); refusal != nil {
 			return refusal
 		}
+
 		return nil
 	})
+
 	if err != nil {
 		return blobErrorOf(err).response(r.Method)
 	}
@@ -337,19 +370,24 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	if q.Operation == opListNothing {
 		return nil, nil
 	}
+
 	if q.Operation == opAcknowledge {
 		return []blob{emptyBlob(time.Now())}, nil
 	}
+
 	c, err := g.client(ctx, sdkOf(r.UserAgent()))
 	if err == nil {
 		err = c.admit(q)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if q.Operation == opClaim || q.Operation == opWriteCheckpoint {
 		c.noteContainer(ctx, q.Group, q.Container)
 	}
+
 	switch q.Operation {
 	case opListOwnership:
 		return c.list(ctx, q.Group)
@@ -371,16 +409,19 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 
 // fail logs why a request failed, and returns the response.
 func (g *gateway) fail(r *http.Request, q *blobRequest, err error) *blobError {
-	response, level := blobErrorOf(err), zap.WarnLevel
+	response := blobErrorOf(err)
+	level := zap.WarnLevel
 	isLostClaim := q.Operation == opClaim && response.Status == http.StatusPreconditionFailed
 	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
 		level = zap.DebugLevel
 	}
+
 	g.server.log.Log(level, "request refused", zap.String("request", limits.Truncate(r.Method+" "+r.URL.Path)),
 		zap.String("reason", response.Message))
 	if q.Operation == opClaim {
 		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.
 		response = blobRejected("%s", response.Message)
 	}
+
 	return response
 }

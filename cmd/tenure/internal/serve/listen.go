@@ -40,29 +40,36 @@ func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error
 				"give a file path, such as unix:/run/tenure/clients.sock or unix:./%s", a.Listen,
 				cmp.Or(path, "clients.sock"))
 		}
+
 		if err := removeStaleSocket(ctx, path, log); err != nil {
 			return nil, err
 		}
+
 		return listenUnix(path)
 	}
+
 	config, err := a.TLS(tls.RequireAndVerifyClientCert, log)
 	if err != nil {
 		return nil, err
 	}
+
 	var options net.ListenConfig
 	listener, err := options.Listen(ctx, "tcp", a.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", a.Listen, err)
 	}
+
 	// Check the resolved address, because a host name can resolve to any address.
 	address, _ := listener.Addr().(*net.TCPAddr)
 	if !address.IP.IsLoopback() && (config == nil || a.ClientCA+a.Tokens == "") {
 		return nil, errors.Join(fmt.Errorf("other machines can reach %s: "+
 			"it needs a TLS certificate, and a client CA or tokens", listener.Addr()), listener.Close())
 	}
+
 	if config != nil {
 		listener = tlsListener{tls.NewListener(listener, config), config}
 	}
+
 	return listener, nil
 }
 
@@ -78,15 +85,18 @@ func listenUnix(path string) (net.Listener, error) {
 	// A later chmod would leave a window in which other users can connect.
 	before := syscall.Umask(0o177)
 	defer syscall.Umask(before)
+
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
+
 	listener.SetUnlinkOnClose(false)
 	created, err := os.Lstat(path)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), listener.Close())
 	}
+
 	return &unixListener{Listener: listener, path: path, created: created}, nil
 }
 
@@ -102,9 +112,11 @@ type unixListener struct {
 func (l *unixListener) Close() error {
 	l.removed.Do(func() {
 		if found, err := os.Lstat(l.path); err == nil && os.SameFile(found, l.created) {
-			_ = os.Remove(l.path) // Otherwise the next process removes it.
+			// Otherwise the next process removes it.
+			_ = os.Remove(l.path)
 		}
 	})
+
 	return l.Listener.Close() //nolint:wrapcheck // It names the path.
 }
 
@@ -117,6 +129,7 @@ func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error 
 	case info.Mode()&os.ModeSocket == 0:
 		return fmt.Errorf("%s exists and is not a socket", path)
 	}
+
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "unix", path)
 	switch {
@@ -126,7 +139,9 @@ func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error 
 		log.Info("deleting a stale socket", zap.String("file", path))
 		return os.Remove(path) //nolint:wrapcheck // It names the path.
 	}
-	return nil // Listening will report the error.
+
+	// Listening will report the error.
+	return nil
 }
 
 // stdio is a connection over standard input and output.
@@ -142,12 +157,14 @@ func Stdio() (Conn, error) { //nolint:ireturn // Callers only need the interface
 	if term.IsTerminal(in) {
 		return nil, errors.New("standard input is a terminal")
 	}
+
 	for _, fd := range []int{in, out} {
 		// Deadlines need non-blocking files.
 		if err := syscall.SetNonblock(fd, true); err != nil {
 			return nil, fmt.Errorf("prepare standard input and output: %w", err)
 		}
 	}
+
 	return stdio{os.NewFile(in, "stdin"), os.NewFile(out, "stdout")}, nil
 }
 

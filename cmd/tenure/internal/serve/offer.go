@@ -20,6 +20,7 @@ func (l *listing) offer() {
 	if len(l.own) != 1 {
 		return
 	}
+
 	client := slices.Collect(maps.Keys(l.own))[0]
 
 	others := l.byOwner()
@@ -32,6 +33,7 @@ func (l *listing) offer() {
 		if l.entries[id] == nil {
 			l.entries[id] = &tenure.Ownership{PartitionID: id}
 		}
+
 		l.entries[id].OwnerID = client
 		l.entries[id].LastModifiedTime = l.own[client]
 		count++
@@ -40,12 +42,14 @@ func (l *listing) offer() {
 	unowned := slices.DeleteFunc(slices.Clone(l.ids), func(id string) bool {
 		return l.entries[id] != nil && l.entries[id].OwnerID != ""
 	})
+
 	first := 0
 	for owner, entries := range others {
 		if owner < client {
 			first += max(share-len(entries), 0)
 		}
 	}
+
 	for i := 0; i < len(unowned) && count < share; i++ {
 		give(unowned[(first+i)%len(unowned)])
 	}
@@ -82,9 +86,11 @@ func (l *listing) hideUnclaimable(ids []string, fallback string) {
 			counts[e.OwnerID]++
 		}
 	}
+
 	if len(counts) == 0 {
 		counts[fallback] = 0
 	}
+
 	for _, id := range ids {
 		var poorest string
 		for owner, count := range counts {
@@ -92,6 +98,7 @@ func (l *listing) hideUnclaimable(ids []string, fallback string) {
 				poorest = owner
 			}
 		}
+
 		counts[poorest]++
 		l.entries[id] = &tenure.Ownership{PartitionID: id, OwnerID: poorest, LastModifiedTime: l.at}
 	}

@@ -23,6 +23,7 @@ func (p *pool) start(call func()) {
 		return
 	default:
 	}
+
 	select {
 	case p.idle <- call:
 	case p.slots <- struct{}{}:

@@ -58,15 +58,20 @@ func (r response) line() []byte {
 	if r.Result == (empty{}) && r.ID.Kind() == jsontext.KindNumber {
 		return slices.Concat([]byte(`{"jsonrpc":"2.0","id":`), r.ID, []byte(`,"result":{}}`+"\n"))
 	}
+
 	return r.encode()
 }
 
 func (r response) encode() []byte {
 	r.JSONRPC = jsonRPC
-	line, err := json.Marshal(r, jsontext.AllowInvalidUTF8(true)) // An error may quote anything.
+
+	// An error may quote anything.
+	line, err := json.Marshal(r, jsontext.AllowInvalidUTF8(true))
 	if err != nil {
-		panic(err) // All types that are sent can be encoded.
+		// All types that are sent can be encoded.
+		panic(err)
 	}
+
 	return append(line, '\n')
 }
 
@@ -127,10 +132,12 @@ func (n *number) UnmarshalJSON(text []byte) error {
 	if len(text) > 1 && text[0] == '"' {
 		digits = text[1 : len(text)-1]
 	}
+
 	i, err := strconv.ParseInt(string(digits), 10, 64)
 	if err != nil {
 		return fmt.Errorf("sequence_number is %.40s, want a 64-bit integer", text)
 	}
+
 	*n = number(i)
 	return nil
 }
@@ -199,6 +206,7 @@ func milliseconds(requested int64, usual, least, most time.Duration) time.Durati
 	if requested <= 0 {
 		return usual
 	}
+
 	return max(least, time.Duration(min(requested, most.Milliseconds()))*time.Millisecond)
 }
 
@@ -258,6 +266,7 @@ func failureOf(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
+
 	for _, known := range []struct {
 		target error
 		kind   failure
@@ -280,5 +289,6 @@ func failureOf(err error) *failure {
 			return known.kind.failf("%v", err)
 		}
 	}
+
 	return internalError.failf("%v", err)
 }

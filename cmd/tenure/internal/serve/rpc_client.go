@@ -38,33 +38,41 @@ func (s *Server) openRPCClient(ctx context.Context, hello *helloParams) (*rpcCli
 		PreviousSession: hello.PreviousSession,
 		ExpireSkipped:   true,
 	})
+
 	if err != nil {
 		return nil, err
 	}
+
 	return &rpcClient{client: c, namespace: hello.Namespace, previous: make(map[partition]previousOwnership)}, nil
 }
 
 // resume reclaims the ownerships of the client's previous session that are still its own or unowned, and returns them.
 func (c *rpcClient) resume(ctx context.Context, previous ownerships) (ownerships, error) {
-	claims, etags := previous, make(map[partition]string, len(previous.Ownerships))
+	claims := previous
+	etags := make(map[partition]string, len(previous.Ownerships))
 	c.previousMu.Lock()
 	claims.Ownerships = lists.Filter(previous.Ownerships, func(o ownership) bool {
 		at := c.partition(o)
 		if _, isDuplicate := etags[at]; isDuplicate {
-			return false // The names differ only in case.
+			// The names differ only in case.
+			return false
 		}
+
 		etags[at], c.previous[at] = o.ETag, previousOwnership{lost: true}
 		c.processorStore.Resume(tenure.Ownership{Group: at.group, PartitionID: at.id, OwnerID: o.OwnerID, ETag: o.ETag})
 		return o.OwnerID != "" && o.ETag != ""
 	})
+
 	c.previousMu.Unlock()
 	won, err := c.claim(ctx, claims)
 	c.previousMu.Lock()
 	defer c.previousMu.Unlock()
+
 	for _, o := range won.Ownerships {
 		at := c.partition(o)
 		c.previous[at] = previousOwnership{oldETag: etags[at], newETag: o.ETag}
 	}
+
 	return won, err
 }
 
@@ -77,23 +85,30 @@ func (c *rpcClient) claim(ctx context.Context, requested ownerships) (ownerships
 		at := c.partition(o)
 		claims[i] = tenure.Ownership{Group: at.group, PartitionID: at.id, OwnerID: o.OwnerID, ETag: o.ETag}
 		if p := c.previous[at]; p.oldETag != "" && p.oldETag == o.ETag {
-			claims[i].ETag = p.newETag // The client has not listed the ownerships since it reconnected.
+			// The client has not listed the ownerships since it reconnected.
+			claims[i].ETag = p.newETag
 		}
+
 		names[at] = o
 	}
+
 	c.previousMu.Unlock()
 	won, err := withLease(ctx, c, func() ([]tenure.Ownership, error) {
 		return c.processorStore.ClaimOwnership(ctx, claims)
 	})
+
 	c.previousMu.Lock()
 	defer c.previousMu.Unlock()
+
 	result := make([]ownership, len(won))
 	for i, o := range won {
 		at := partition{o.Group, o.PartitionID}
 		result[i] = names[at]
-		result[i].ETag, result[i].AgeMS = o.ETag, 0
+		result[i].ETag = o.ETag
+		result[i].AgeMS = 0
 		delete(c.previous, at)
 	}
+
 	return ownerships{Ownerships: result}, err
 }
 
@@ -103,6 +118,7 @@ func (c *rpcClient) list(ctx context.Context, of listParams) (ownerships, error)
 	if err != nil {
 		return ownerships{}, err
 	}
+
 	l.expireExcess()
 
 	return ownerships{Ownerships: lists.Map(l.sorted(), func(o *tenure.Ownership) ownership {
@@ -125,6 +141,7 @@ func (c *rpcClient) update(ctx context.Context, cp tenure.Checkpoint) error {
 		return ownershipLost.failf("%v: the client owned partition %q in its previous session and must claim it again",
 			tenure.ErrOwnershipLost, cp.PartitionID)
 	}
+
 	return c.processorStore.UpdateCheckpoint(ctx, cp)
 }
 
@@ -134,16 +151,20 @@ func withLease[T any](ctx context.Context, c *rpcClient, call func() (T, error))
 	lost := func(reason error) error {
 		return leaseLost.failf("the lease was lost, and the partitions may have other owners: %v", reason)
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
+
 	_, err = c.keeper.Term(waiting)
 	if err != nil && ctx.Err() == nil {
 		return result, lost(err)
 	}
+
 	result, err = call()
 	if reason := c.keeper.Err(); err != nil && reason != nil && ctx.Err() != nil {
 		return result, lost(reason)
 	}
+
 	return result, err
 }
 

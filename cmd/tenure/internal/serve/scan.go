@@ -15,7 +15,9 @@ func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	if !s.skip(`{"jsonrpc":"2.0","id":`) {
 		return nil, p, false
 	}
-	digits, c := s.digits(), &p.Checkpoint
+
+	digits := s.digits()
+	c := &p.Checkpoint
 	s.expect(`,"method":"update_checkpoint","params":{"checkpoint":{`)
 	c.Namespace = s.text(`"fully_qualified_namespace":"`)
 	c.EventHub = s.text(`,"eventhub_name":"`)
@@ -24,13 +26,16 @@ func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	if s.skip(`,"sequence_number":`) {
 		c.SequenceNumber = new(number(s.integer()))
 	}
+
 	if s.skip(`,"offset":`) {
 		c.Offset = new(s.text(`"`))
 	}
+
 	s.expect("}")
 	if s.skip(`,"timeout_ms":`) {
 		p.TimeoutMS = s.integer()
 	}
+
 	s.expect("}}\n")
 	return jsontext.Value(digits), p, !s.unusual && s.rest == ""
 }
@@ -56,6 +61,7 @@ func (s *scanner) text(start string) string {
 	for n < len(s.rest) && s.rest[n] >= ' ' && s.rest[n] <= '~' && s.rest[n] != '"' && s.rest[n] != '\\' {
 		n++
 	}
+
 	text := s.rest[:n]
 	s.rest = s.rest[n:]
 	s.expect(`"`)
@@ -68,9 +74,12 @@ func (s *scanner) digits() string {
 	for n < len(s.rest) && s.rest[n] >= '0' && s.rest[n] <= '9' {
 		n++
 	}
+
 	digits := s.rest[:n]
 	s.rest = s.rest[n:]
-	s.unusual = s.unusual || n == 0 || n > 1 && digits[0] == '0' // JSON has no leading zeros.
+
+	// JSON has no leading zeros.
+	s.unusual = s.unusual || n == 0 || n > 1 && digits[0] == '0'
 	return digits
 }
 

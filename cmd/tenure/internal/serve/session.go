@@ -69,19 +69,24 @@ type session struct {
 // Serve serves a client until its connection closes or ctx is canceled. Set remote for a network connection: if it
 // breaks without a goodbye, the client may still be running, so it keeps its partitions until the session times out.
 func (s *Server) Serve(ctx context.Context, conn Conn, remote bool) {
-	defer func() { _ = conn.Close() }() // It may already be closed.
+	// It may already be closed.
+	defer func() { _ = conn.Close() }()
+
 	ctx, stopReading := context.WithCancelCause(ctx)
 	defer stopReading(nil)
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })()
+
 	sess := &session{
 		server: s, conn: conn, lines: bufio.NewReaderSize(conn, maxHello), log: s.log,
 		timeout: helloTimeout, stopReading: stopReading,
 		calls: newPool(maxCalls), lastUpdates: make(map[partition]chan struct{}),
 	}
 	defer sess.calls.close()
+
 	if from, ok := conn.(net.Conn); ok {
 		sess.network = limits.Network(from.RemoteAddr())
 	}
+
 	sess.serve(ctx, remote)
 }
 
@@ -89,22 +94,30 @@ func (s *session) serve(ctx context.Context, remote bool) {
 	if !s.handshake(ctx) {
 		return
 	}
+
 	s.log.Info("client connected", zap.Duration("session_timeout", s.timeout))
+
 	// Calls outlive ctx, so that checkpoints that the client has already sent are still stored. They do so only briefly,
 	// because handleCalls may be blocked on one.
 	callCtx, cancelCalls := timelimit.ForCleanup(ctx)
 	err := background.Contain(s.log, func() error { return s.handleCalls(ctx, callCtx) })
 	if errors.Is(err, io.EOF) && remote {
 		s.log.Info("connection lost, the client keeps its partitions until the session times out")
-		_ = s.conn.Close() // This frees the descriptor while the session waits.
+
+		// This frees the descriptor while the session waits.
+		_ = s.conn.Close()
 		background.Pause(ctx, s.timeout)
 	}
+
 	s.close(ctx)
 	cancelCalls()
 	s.calls.wait()
-	if err != nil && !errors.Is(err, io.EOF) { // Otherwise the client has disconnected or said goodbye.
+
+	// Otherwise the client has disconnected or said goodbye.
+	if err != nil && !errors.Is(err, io.EOF) {
 		s.write(response{Method: notifyEnded, Params: endedParams{reasonOf(err)}})
 	}
+
 	s.log.Info("session ended", zap.String("reason", reasonOf(err)))
 }
 
@@ -113,12 +126,14 @@ func (s *session) serve(ctx context.Context, remote bool) {
 func (s *session) close(ctx context.Context) {
 	waiting, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
+
 	for _, done := range s.lastUpdates {
 		select {
 		case <-done:
 		case <-waiting.Done():
 		}
 	}
+
 	s.client.close(ctx, s.log)
 }
 
@@ -132,6 +147,7 @@ func reasonOf(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "the service is stopping"
 	}
+
 	return err.Error()
 }
 
@@ -142,64 +158,81 @@ func (s *session) handshake(ctx context.Context) bool {
 		s.stopReading(errors.New("too many unauthenticated clients"))
 	})
 	defer authenticated()
+
 	line, err := s.readLine(ctx, maxHello)
 	if errors.Is(err, limits.ErrLineTooLong) {
 		s.respond(nil, nil, invalidRequest.failf("the first call: %v", err))
 	}
+
 	if err != nil {
 		return false
 	}
+
 	var hello helloParams
 	call, failed := parse(line)
 	if failed == nil && call.Method != methodHello {
 		failed = invalidRequest.failf("the first call must be %q, not %q", methodHello, call.Method)
 	}
+
 	if failed == nil {
 		failed = s.server.checkHello(s.conn, call.Params, &hello)
 	}
+
 	fields := []zap.Field{
 		zap.String("client", limits.Truncate(hello.Client.Language)),
 		zap.String("host", limits.Truncate(hello.Client.Host)),
 		zap.Int("process", hello.Client.ProcessID),
 	}
+
 	if failed == nil {
 		authenticated()
 		s.lines = bufio.NewReaderSize(s.lines, 64<<10)
 		opening, cancel := context.WithTimeout(ctx, hello.duration())
 		defer cancel()
+
 		s.log = s.log.With(fields...)
 		if s.client, err = s.server.openRPCClient(opening, &hello); err != nil {
 			failed = failureOf(err)
 		}
 	}
+
 	if failed != nil {
 		s.server.log.Warn("client rejected",
 			append(fields, zap.String("reason", limits.Truncate(failed.Message)))...)
 		s.respond(call.ID, nil, failed)
 		return false
 	}
+
 	s.timeout = milliseconds(hello.SessionTimeoutMS, defaultSessionTimeout, minSessionTimeout, maxSessionTimeout)
-	s.token, s.authenticatedAt = hello.Token, time.Now()
+	s.token = hello.Token
+	s.authenticatedAt = time.Now()
 	s.respond(call.ID, helloResult{
 		Protocol: Protocol, Version: s.server.options.Version, SessionTimeoutMS: s.timeout.Milliseconds(),
 		Session: s.client.processorStore.SessionID(),
 	}, nil)
+
 	return true
 }
 
 // readLine returns the next line. It fails if the line does not arrive within the session timeout, or with
 // [limits.ErrLineTooLong].
 func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
-	if s.lines.Buffered() == 0 { // The timeout starts when the session starts waiting for the client.
-		_ = s.conn.SetReadDeadline(time.Now().Add(s.timeout)) // Regular files have no deadlines, and never block.
+	// The timeout starts when the session starts waiting for the client.
+	if s.lines.Buffered() == 0 {
+		// Regular files have no deadlines, and never block.
+		_ = s.conn.SetReadDeadline(time.Now().Add(s.timeout))
 	}
-	if ctx.Err() != nil { // This deadline may have replaced the one that Serve set when ctx was canceled.
+
+	// This deadline may have replaced the one that Serve set when ctx was canceled.
+	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	line, err := limits.ReadLine(s.lines, limit)
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	return line, err
 }
 
@@ -207,10 +240,12 @@ func (s *session) readLine(ctx context.Context, limit int) ([]byte, error) {
 // The calls run with callCtx.
 func (s *session) handleCalls(ctx, callCtx context.Context) error {
 	defer s.startHeld(callCtx)
+
 	for {
 		if !s.hasLine() {
 			s.startHeld(callCtx)
 		}
+
 		line, err := s.readLine(ctx, maxLine)
 		switch {
 		case errors.Is(err, limits.ErrLineTooLong):
@@ -219,34 +254,40 @@ func (s *session) handleCalls(ctx, callCtx context.Context) error {
 		case err != nil:
 			return err
 		}
+
 		if now := time.Now(); now.Sub(s.authenticatedAt) > reauthenticateInterval {
 			s.authenticatedAt = now
 			if failed := s.server.authenticate(s.conn, s.token); failed != nil {
 				return failed
 			}
 		}
+
 		if id, p, isUpdate := scanUpdate(line); isUpdate {
 			s.hold(id, p)
 			continue
 		}
+
 		call, failed := parse(line)
 		if failed != nil {
 			s.respond(call.ID, nil, failed)
 			continue
 		}
+
 		if call.Method == methodGoodbye {
 			s.startHeld(callCtx)
 			s.close(ctx)
 			s.respond(call.ID, empty{}, nil)
 			return nil
 		}
+
 		s.dispatch(callCtx, call)
 	}
 }
 
 // hasLine reports whether the next line can be read without waiting for the client.
 func (s *session) hasLine() bool {
-	buffered, _ := s.lines.Peek(s.lines.Buffered()) // Peeking at buffered bytes cannot fail.
+	// Peeking at buffered bytes cannot fail.
+	buffered, _ := s.lines.Peek(s.lines.Buffered())
 	return bytes.IndexByte(buffered, '\n') >= 0
 }
 
@@ -257,14 +298,18 @@ func parse(line []byte) (request, *failure) {
 		if !jsontext.Value(line).IsValid() {
 			return request{}, parseError.failf("the line is not valid JSON: %v", err)
 		}
+
 		return request{}, invalidRequest.failf("the line is not a request: %v", err)
 	}
+
 	if id := call.ID; len(id) == 0 || id[0] != '"' && id[0] != '-' && (id[0] < '0' || id[0] > '9') {
 		return request{}, invalidRequest.failf("the request has no valid id; it must be a number or a string")
 	}
+
 	if call.JSONRPC != jsonRPC {
 		return call, invalidRequest.failf("jsonrpc is %q, want %q", call.JSONRPC, jsonRPC)
 	}
+
 	return call, nil
 }
 
@@ -277,6 +322,7 @@ func bind[P interface{ duration() time.Duration }, R any](
 	return func(ctx context.Context) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, p.duration())
 		defer cancel()
+
 		return method(ctx, p)
 	}, err
 }
@@ -308,14 +354,17 @@ func (s *session) dispatch(ctx context.Context, call request) {
 		s.respond(call.ID, nil, unknownMethod.failf("unknown method %q", call.Method))
 		return
 	}
+
 	if err != nil {
 		s.respond(call.ID, nil, invalidParams.failf("the parameters of %s: %v", call.Method, err))
 		return
 	}
+
 	s.startHeld(ctx)
 	s.calls.start(func() { s.answer(call.ID, func() (any, error) { return work(ctx) }) })
 	if call.Method == methodResume {
-		s.calls.wait() // Later calls depend on its outcome.
+		// Later calls depend on its outcome.
+		s.calls.wait()
 	}
 }
 
@@ -326,6 +375,7 @@ func (s *session) answer(id jsontext.Value, call func() (any, error)) {
 		result, err = call()
 		return err
 	})
+
 	s.respond(id, result, err)
 }
 
@@ -334,6 +384,7 @@ func (s *session) respond(id jsontext.Value, result any, err error) {
 	if id == nil {
 		id = jsontext.Value("null")
 	}
+
 	if err != nil {
 		s.write(response{ID: id, Error: failureOf(err)})
 	} else {
@@ -359,19 +410,27 @@ func (s *session) write(r response) {
 	} else if mayWait {
 		return
 	}
+
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	s.mu.Lock()
 	lines := s.unsent
 	s.unsent = nil
 	s.mu.Unlock()
-	if len(lines) == 0 { // Another call has written them.
+
+	// Another call has written them.
+	if len(lines) == 0 {
 		return
 	}
-	if s.broken { // Otherwise each response would block on a hung client, and could follow a partial line.
+
+	// Otherwise each response would block on a hung client, and could follow a partial line.
+	if s.broken {
 		return
 	}
-	_ = s.conn.SetWriteDeadline(time.Now().Add(s.timeout)) // See readLine.
+
+	// See readLine.
+	_ = s.conn.SetWriteDeadline(time.Now().Add(s.timeout))
 	if _, err := s.conn.Write(lines); err != nil {
 		s.broken = true
 		s.stopReading(fmt.Errorf("the client is not reading its responses: %w", err))

@@ -31,6 +31,7 @@ func (s *session) hold(id jsontext.Value, p updateParams) {
 			Group: at.group, PartitionID: at.id,
 		}, (*int64)(c.SequenceNumber), c.Offset),
 	}
+
 	s.lastUpdates[at], s.held = u.done, append(s.held, u)
 }
 
@@ -42,9 +43,11 @@ func (s *session) startHeld(ctx context.Context) {
 		for n < len(rest) && rest[n].timeout == rest[0].timeout {
 			n++
 		}
+
 		s.startUpdates(ctx, rest[:n])
 		rest = rest[n:]
 	}
+
 	clear(s.held)
 	s.held = s.held[:0]
 }
@@ -77,13 +80,17 @@ func (s *session) updateInOrder(ctx context.Context, u *update) {
 		case <-u.previous:
 		case <-ctx.Done():
 			s.respond(u.id, nil, unavailable.failf("an earlier checkpoint of the partition is still being written"))
-			<-u.previous // The next checkpoint must not overtake that one either.
+
+			// The next checkpoint must not overtake that one either.
+			<-u.previous
 			close(u.done)
 			return
 		}
 	}
+
 	s.answer(u.id, func() (any, error) {
 		defer close(u.done)
+
 		return empty{}, s.client.update(ctx, u.at)
 	})
 }

@@ -91,6 +91,7 @@ func Listen(
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
+
 	return serve(ctx, listener, access, authFailures, log), nil
 }
 
@@ -101,15 +102,19 @@ func serve(
 		url: "http://" + listener.Addr().String(), registry: prometheus.NewRegistry(), served: make(chan struct{}),
 		authFailures: authFailures,
 	}
+
 	s.source.Store(&Source{Ready: func() error { return errors.New("the process is starting") }})
 	s.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.health = health.NewHandler(&health.Options{Gatherer: s.registry})
-	_ = s.health.Add("", process{s}) // The first member without metrics is always valid.
+
+	// The first member without metrics is always valid.
+	_ = s.health.Add("", process{s})
 	mux := http.NewServeMux()
 	for pattern, handler := range s.Routes() {
 		mux.Handle(pattern, handler)
 	}
+
 	mux.HandleFunc("/", s.page)
 	s.server = &http.Server{
 		Handler:           http.MaxBytesHandler(access.checkHost(mux), maxBodyBytes),
@@ -118,17 +123,21 @@ func serve(
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 	}
+
 	limits.NewConnections(connectionLimit).Attach(s.server)
 	if access.TLS != nil {
 		s.url = "https://" + listener.Addr().String()
 		listener = tls.NewListener(listener, access.TLS)
 	}
+
 	go func() {
 		defer close(s.served)
+
 		if err := s.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			log.Error("serving metrics and probes failed", zap.Error(err))
 		}
 	}()
+
 	log.Info("serving /metrics, /healthz and /readyz", zap.Stringer("address", listener.Addr()))
 	return s
 }
@@ -154,6 +163,7 @@ type countedResponse struct {
 func (r countedResponse) Write(text []byte) (int, error) {
 	limits.Charge(r.request.Context(), cap(text))
 	defer limits.Charge(r.request.Context(), 0)
+
 	return r.ResponseWriter.Write(text) //nolint:wrapcheck // It is an io.Writer.
 }
 
@@ -165,11 +175,13 @@ func (a Access) checkHost(next http.Handler) http.Handler {
 	if own, err := os.Hostname(); err == nil {
 		allowed = append(slices.Clone(allowed), own)
 	}
+
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		host := strings.ToLower(request.Host)
 		if name, _, err := net.SplitHostPort(host); err == nil {
 			host = name
 		}
+
 		_, err := netip.ParseAddr(strings.Trim(host, "[]"))
 		if err == nil || !strings.Contains(host, ".") ||
 			slices.ContainsFunc([]string{".localhost", ".svc", ".svc.cluster.local"}, func(local string) bool {
@@ -182,6 +194,7 @@ func (a Access) checkHost(next http.Handler) http.Handler {
 			next.ServeHTTP(response, request)
 			return
 		}
+
 		http.Error(response, fmt.Sprintf("the host name %.100q is not allowed: use the IP address, localhost or, in a "+
 			"cluster, NAME.NAMESPACE.svc, or start tenure with this name in --allowed-hosts", host),
 			http.StatusMisdirectedRequest)
@@ -204,6 +217,7 @@ func (s *Server) SetSource(source Source) {
 	if s == nil {
 		return
 	}
+
 	s.source.Store(&source)
 	s.registry.MustRegister(source.Metrics)
 }
@@ -213,7 +227,9 @@ func (s *Server) Close() {
 	if s == nil {
 		return
 	}
-	_ = s.server.Close() // An error concerns only the connections that it closes.
+
+	// An error concerns only the connections that it closes.
+	_ = s.server.Close()
 	<-s.served
 }
 
@@ -224,6 +240,7 @@ func (p process) Alive(ctx context.Context) (err error) {
 	if alive := p.source.Load().Alive; alive != nil {
 		err = alive(ctx)
 	}
+
 	return errors.Join(err, p.authFailures.Err())
 }
 
@@ -236,5 +253,6 @@ func (s *Server) page(response http.ResponseWriter, request *http.Request) {
 		page.ServeHTTP(response, request)
 		return
 	}
+
 	http.NotFound(response, request)
 }

@@ -51,8 +51,10 @@ func (l *lastLines) add(line []byte) {
 	if text == "" {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.lines = append(l.lines[max(0, len(l.lines)+1-lastSearched):], text)
 }
 
@@ -63,11 +65,14 @@ func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 	case <-l.read:
 	case <-time.After(closeTimeout):
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.lines) == 0 {
 		return ended
 	}
+
 	// Redact before truncating, because a secret can span lines.
 	lines := strings.Split(secrets.Hide(strings.Join(l.lines, "\n")), "\n")
 	cause := lines[len(lines)-1]
@@ -76,14 +81,17 @@ func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 			cause = line
 		}
 	}
+
 	shown := lines[max(0, len(lines)-lastShown):]
 	if len(lines) == 1 {
 		shown = nil
 	}
+
 	all := []string{ended + ": " + displayLine(cause)}
 	for _, line := range shown {
 		all = append(all, displayLine(line))
 	}
+
 	return strings.Join(all, "\n")
 }
 
@@ -130,6 +138,7 @@ func NewPrefixedOutput(
 			return slices.Concat(begin, bytes.TrimSuffix(line, []byte("\n")), []byte("\n"))
 		}
 	}
+
 	return o
 }
 
@@ -154,25 +163,31 @@ func NewRawOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 // open returns a worker's descriptors 1 and 2. The caller must call started once the guard has its copies or has failed
 // to start. tail receives the last lines of standard error.
 func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.File, started func(), err error) {
-	format, worker := o.formatFor(partition), o.workers.Add(1)
+	format := o.formatFor(partition)
+	worker := o.workers.Add(1)
 	stdout, err = o.newPipe(func(line []byte) { o.stdout.write(worker, format(line)) }, func() {})
 	if err != nil {
 		return nil, nil, nil, err
 	}
+
 	printing := timelimit.NewCalls(stderrTimeout, func(dropped int) {
 		o.stderr.write(worker, format(fmt.Appendf(nil,
 			"tenure: %d lines are missing, because nobody read standard error\n", dropped)))
 	})
+
 	stderr, err = o.newPipe(func(line []byte) {
 		tail.add(line)
 		text := format(line)
 		printing.Do(func() { o.stderr.write(worker, text) })
 	}, func() { close(tail.read) })
+
 	if err != nil {
 		return nil, nil, nil, errors.Join(err, stdout.Close())
 	}
+
 	return stdout, stderr, func() {
-		_ = stdout.Close() // The worker has copies, and nothing was written.
+		// The worker has copies, and nothing was written.
+		_ = stdout.Close()
 		_ = stderr.Close()
 	}, nil
 }
@@ -184,10 +199,12 @@ func prefix(partition string, all []string, color bool) string {
 	for _, other := range all {
 		width = max(width, utf8.RuneCountInString(other))
 	}
+
 	prefix := fmt.Sprintf("%-*s | ", width, partition)
 	if color {
 		prefix = fmt.Sprintf("\x1b[%dm%s\x1b[0m", firstColor+max(slices.Index(all, partition), 0)%colors, prefix)
 	}
+
 	return prefix
 }
 
@@ -198,12 +215,15 @@ func (o *Output) newPipe(write func(line []byte), ended func()) (*os.File, error
 	if err != nil {
 		return nil, fmt.Errorf("make a pipe: %w", err)
 	}
+
 	o.copying.Go(func() {
 		defer ended()
 		defer reader.Close() //nolint:errcheck // It was only read.
 		defer context.AfterFunc(o.closing, func() { _ = reader.SetReadDeadline(time.Now()) })()
+
 		copyLines(reader, write)
 	})
+
 	return writer, nil
 }
 
@@ -215,13 +235,17 @@ func copyLines(from io.Reader, write func(line []byte)) {
 		if errors.Is(err, bufio.ErrBufferFull) && len(line)+lines.Size() <= maxLineSize {
 			continue
 		}
+
 		if len(line) > 0 {
 			write(line)
 		}
+
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return
 		}
-		if line = line[:0]; cap(line) > 2*lines.Size() { // There may be thousands of workers.
+
+		// There may be thousands of workers.
+		if line = line[:0]; cap(line) > 2*lines.Size() {
 			line = nil
 		}
 	}
@@ -243,8 +267,10 @@ func jsonLine(first, line []byte) []byte {
 		case len(object) == 0:
 			return append(first, '}', '\n')
 		}
+
 		return append(append(append(first, ','), line[1:]...), '\n')
 	}
+
 	text, _ := json.Marshal(string(line)) //nolint:errchkjson // Every string can be encoded.
 	return append(append(append(first, `,"msg":`...), text...), '}', '\n')
 }
@@ -254,12 +280,15 @@ func (o *Output) Close() {
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
+
 		o.copying.Wait()
 	}()
+
 	select {
 	case <-copied:
 	case <-time.After(closeTimeout):
 	}
+
 	o.cancel()
 }
 
@@ -277,16 +306,20 @@ type sink struct {
 func (s *sink) write(worker int64, line []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.broken {
 		return
 	}
+
 	if s.open != 0 && s.open != worker {
 		line = slices.Concat([]byte("\n"), line)
 	}
+
 	s.open = worker
 	if bytes.HasSuffix(line, []byte("\n")) {
 		s.open = 0
 	}
+
 	if _, err := s.w.Write(line); err != nil {
 		s.broken = true
 		s.failed(err)

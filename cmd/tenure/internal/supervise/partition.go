@@ -41,6 +41,7 @@ func (s *Supervisor) Handler() balancer.Handler {
 		if errors.Is(err, ErrStopped) {
 			return nil
 		}
+
 		return err
 	}
 }
@@ -52,6 +53,7 @@ func (s *Supervisor) JobHandler() job.Handler {
 		if errors.Is(err, ErrStopped) {
 			return false, nil
 		}
+
 		return err == nil, err
 	})
 }
@@ -67,7 +69,8 @@ func (p streamPartition) Draining() <-chan struct{}           { return p.drainin
 func (p streamPartition) Checkpoint(at tenure.Position) error { return p.Partition.Checkpoint(at) }
 
 func (p streamPartition) Mark(at tenure.Position) error {
-	p.Partition.Mark(at) // If the position cannot be stored, the member fails the handler.
+	// If the position cannot be stored, the member fails the handler.
+	p.Partition.Mark(at)
 	return nil
 }
 

@@ -26,19 +26,25 @@ func newWorkerPipe(workerReads bool) (workerPipe, error) {
 	if err != nil {
 		return workerPipe{}, fmt.Errorf("make a pipe: %w", err)
 	}
+
 	p := workerPipe{ours: reader, theirs: writer}
 	if workerReads {
 		p = workerPipe{ours: writer, theirs: reader}
 	}
+
 	if self, err := os.Readlink("/proc/self"); err == nil {
 		moved, fd, err := toHighDescriptor(p.ours)
 		if err != nil {
 			p.close()
 			return workerPipe{}, fmt.Errorf("make a pipe: %w", err)
 		}
+
 		p.ours = moved
-		p.path = fmt.Sprintf("/proc/%s/fd/%d", self, fd) // Either end opens both.
+
+		// Either end opens both.
+		p.path = fmt.Sprintf("/proc/%s/fd/%d", self, fd)
 	}
+
 	return p, nil
 }
 
@@ -53,9 +59,11 @@ func toHighDescriptor(file *os.File) (moved *os.File, fd int, err error) {
 			fd, err = unix.FcntlInt(uintptr(old), unix.F_DUPFD_CLOEXEC, half)
 		}
 	})
+
 	if err != nil {
 		return nil, 0, err //nolint:wrapcheck // The caller wraps it.
 	}
+
 	_ = file.Close() // fd is a copy.
 	return os.NewFile(uintptr(fd), file.Name()), fd, nil
 }
@@ -88,14 +96,17 @@ func (r *reports) Read(p []byte) (n int, err error) {
 		if n > 0 {
 			return n, nil
 		}
+
 		select {
 		case <-r.exited:
 			return r.readRest(p)
 		default:
 		}
+
 		if !errors.Is(err, io.EOF) {
 			return 0, err //nolint:wrapcheck // It is an io.Reader.
 		}
+
 		select {
 		case <-r.exited:
 		case <-time.After(reopenInterval):
@@ -113,5 +124,6 @@ func (r *reports) readRest(p []byte) (n int, err error) {
 	case n <= 0:
 		return 0, io.EOF
 	}
+
 	return n, nil
 }

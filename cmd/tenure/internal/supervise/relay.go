@@ -65,6 +65,7 @@ func outcomeOf(err error) (outcome, string) {
 		errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		result = rejected
 	}
+
 	return result, strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
@@ -112,29 +113,36 @@ func (r *relay) readLines(from io.Reader) {
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				r.log.Warn("closed descriptor 3, which a process outside the worker's process group had open")
 			}
+
 			if len(line) > 0 {
 				r.log.Warn("ignored worker's last line on descriptor 3, which has no newline",
 					zap.String("line", r.shown(string(line))))
 				r.noteInvalid(line)
 			}
+
 			r.end(&r.ended)
 			return
 		}
+
 		var parsed report
 		if err == nil {
 			parsed, err = parseReport(bytes.TrimSuffix(line, []byte("\n")))
 		}
+
 		if parsed.done && !r.acceptsDone {
 			err = errUnexpectedDone
 		}
+
 		if parsed.failure != nil && !r.acceptsFailure {
 			err = errUnexpectedFailure
 		}
+
 		if err != nil {
 			r.log.Warn("worker wrote an invalid checkpoint to descriptor 3",
 				zap.String("line", r.shown(string(line))), zap.String("error", r.shown(err.Error())))
 			r.noteInvalid(line)
 		}
+
 		r.addLine(parsed, err)
 	}
 }
@@ -148,6 +156,7 @@ func (r *relay) noteInvalid(line []byte) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.done = false
 	r.failure = &failure{text: "it has reported a failure in an invalid line"}
 }
@@ -163,14 +172,17 @@ func (r *relay) shown(text string) string {
 func (r *relay) addLine(line report, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for len(r.runs) >= maxRuns {
 		if !r.runs[0].isFinal() {
 			r.changed.Wait()
 			continue
 		}
+
 		r.firstLine += r.runs[0].lines
 		r.runs = r.runs[1:]
 	}
+
 	next := run{lines: 1}
 	switch {
 	case err != nil:
@@ -197,6 +209,7 @@ func (r *relay) appendRun(next run) {
 		r.runs[n-1].lines += next.lines
 		return
 	}
+
 	r.runs = append(r.runs, next)
 }
 
@@ -204,6 +217,7 @@ func (r *relay) appendRun(next run) {
 func (r *relay) end(what *bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	*what = true
 	r.changed.Broadcast()
 }
@@ -213,13 +227,16 @@ func (r *relay) end(what *bool) {
 func (r *relay) saveCheckpoints(p Partition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for {
 		for r.newest == nil && !r.ended {
 			r.changed.Wait()
 		}
+
 		if r.ended {
 			return
 		}
+
 		next := r.newest
 		r.newest = nil
 		r.setOutcome(queued, writing, "")
@@ -229,6 +246,7 @@ func (r *relay) saveCheckpoints(p Partition) {
 			r.log.Warn("worker's checkpoint not stored", zap.Stringer("position", next),
 				zap.String("outcome", string(result)), zap.String("reason", reason))
 		}
+
 		r.mu.Lock()
 		r.setOutcome(writing, result, reason)
 	}
@@ -240,10 +258,13 @@ func (r *relay) setOutcome(from, to outcome, reason string) {
 	r.runs = r.runs[:0]
 	for _, lines := range all {
 		if lines.outcome == from {
-			lines.outcome, lines.reason = to, reason
+			lines.outcome = to
+			lines.reason = reason
 		}
+
 		r.appendRun(lines)
 	}
+
 	r.changed.Broadcast()
 }
 
@@ -251,9 +272,11 @@ func (r *relay) setOutcome(from, to outcome, reason string) {
 func (r *relay) nextLine() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if len(r.runs) > 0 {
 		return 0
 	}
+
 	return r.firstLine
 }
 
@@ -261,16 +284,20 @@ func (r *relay) nextLine() int {
 // EOF, or all of the worker's processes have exited.
 func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 	defer to.Close() //nolint:errcheck // The worker need not read its answers.
+
 	for text := r.nextAnswers(); len(text) > 0; {
 		n, err := to.Write(text)
 		if text = text[n:]; len(text) == 0 {
 			text = r.nextAnswers()
 			continue
 		}
+
 		if !errors.Is(err, syscall.EPIPE) {
 			return
 		}
-		select { // A launcher's child may open the descriptor later.
+
+		// A launcher's child may open the descriptor later.
+		select {
 		case <-time.After(reopenInterval):
 		case <-exited:
 			return
@@ -283,20 +310,24 @@ func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 func (r *relay) nextAnswers() (text []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for !r.ended && !r.answered && (len(r.runs) == 0 || !r.runs[0].isFinal()) {
 		r.changed.Wait()
 	}
+
 	for left := answersPerWrite; left > 0 && !r.ended && len(r.runs) > 0 && r.runs[0].isFinal(); left-- {
 		next := &r.runs[0]
 		text = fmt.Appendf(text, "%s %d", next.outcome, r.firstLine)
 		if next.reason != "" {
 			text = append(append(text, ' '), next.reason...)
 		}
+
 		text = append(text, '\n')
 		r.firstLine++
 		if next.lines--; next.lines == 0 {
 			r.runs = r.runs[1:]
 		}
 	}
+
 	return text
 }

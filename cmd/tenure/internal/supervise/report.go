@@ -55,7 +55,9 @@ func mentionsFailure(line []byte) bool { return bytes.Contains(line, []byte(`"fa
 func decodeReport(line []byte) (r report, _ error) {
 	// A misspelled name would otherwise store a checkpoint without that field.
 	var all map[string]jsontext.Value
-	_ = json.Unmarshal(line, &all) // Decode reports any error.
+
+	// Decode reports any error.
+	_ = json.Unmarshal(line, &all)
 	for name := range all {
 		if !slices.Contains([]string{"sequence_number", "offset", "done", "failed", "error", "retry_after"}, name) {
 			return r, fmt.Errorf("unknown field %s", name)
@@ -66,6 +68,7 @@ func decodeReport(line []byte) (r report, _ error) {
 	if err != nil {
 		return r, err
 	}
+
 	if err := found.checkFailure(); err != nil {
 		return r, err
 	}
@@ -74,6 +77,7 @@ func decodeReport(line []byte) (r report, _ error) {
 	if found.SequenceNumber != nil {
 		r.at = tenure.At(*found.SequenceNumber)
 	}
+
 	if found.Offset != nil {
 		r.at = r.at.WithOffset(string(*found.Offset))
 	}
@@ -85,6 +89,7 @@ func decodeReport(line []byte) (r report, _ error) {
 		return r, errors.New("the offset contains a NUL character, which cannot be passed to the next worker in its " +
 			"environment")
 	}
+
 	return r, nil
 }
 
@@ -111,6 +116,7 @@ func (f *reportFields) checkFailure() error {
 	case f.RetryAfter < 0 || f.RetryAfter > maxRetryAfter:
 		return fmt.Errorf("retry_after is %v, want 0 to %d seconds", f.RetryAfter, maxRetryAfter)
 	}
+
 	return nil
 }
 
@@ -119,6 +125,7 @@ func (f *reportFields) failure() *failure {
 	if f.Failed == "" {
 		return nil
 	}
+
 	return &failure{kind: f.Failed, text: f.Error, retryAfter: time.Duration(f.RetryAfter * float64(time.Second))}
 }
 
@@ -139,5 +146,6 @@ func (f *failure) mark(err error) error {
 	case f.kind == failedTransient:
 		return tenure.Transient(err)
 	}
+
 	return err
 }

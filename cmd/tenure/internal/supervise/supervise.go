@@ -79,6 +79,7 @@ func New(options Options) *Supervisor {
 	inherited := slices.DeleteFunc(slices.Clone(options.Environment), func(variable string) bool {
 		return strings.HasPrefix(variable, variablePrefix)
 	})
+
 	return &Supervisor{
 		options: options,
 		guard: guard.New(options.GuardPath, slices.Concat(options.GuardArgs, []string{options.Path}, options.Args),
@@ -101,18 +102,21 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	if err := s.awaitTurn(ctx, p); err != nil {
 		return err
 	}
+
 	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.ID())))
 	if err != nil {
 		<-s.queued
 		return err
 	}
 	defer w.close()
+
 	w.startRelay()
 	w.running.Go(func() {
 		w.awaitStart()
 		<-s.queued
 		w.endUnusedAnswers()
 	})
+
 	drained := w.awaitExit(ctx)
 	w.awaitCheckpoints()
 	return w.conclude(ctx, drained)
@@ -128,8 +132,10 @@ func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
 		case <-p.Draining():
 		}
 	}
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	return ErrStopped
 }

@@ -19,14 +19,17 @@ func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 		text, _ := os.ReadFile(thread + "/syscall") //nolint:gosec // In /proc.
 		var call, fd, second, third, timeout uint64 // the number of the system call, and its arguments
 		if _, err := fmt.Sscan(string(text), &call, &fd, &second, &third, &timeout); err != nil {
-			return false // The thread is running.
+			// The thread is running.
+			return false
 		}
+
 		switch call {
 		case unix.SYS_READ:
 			from, err := os.Stat(fmt.Sprint(thread, "/fd/", fd))
 			if err != nil || !os.SameFile(from, pipe) {
 				return false
 			}
+
 			reads = true
 		case unix.SYS_FUTEX:
 			if timeout != 0 {
@@ -41,6 +44,7 @@ func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 			return false
 		}
 	}
+
 	return reads
 }
 
@@ -53,6 +57,7 @@ func wakesItself(thread string, epoll uint64) bool {
 		files[filepath.Base(fd)] = file
 		ends[file]++
 	}
+
 	info, err := os.ReadFile(fmt.Sprint(thread, "/fdinfo/", epoll))
 	for line := range strings.Lines(string(info)) {
 		if fields := strings.Fields(line); fields[0] == "tfd:" {
@@ -62,5 +67,6 @@ func wakesItself(thread string, epoll uint64) bool {
 			}
 		}
 	}
+
 	return err == nil
 }

@@ -64,29 +64,38 @@ func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) 
 		finishes: s.options.Finishes, waitedFor: s.options.Finishes && !s.options.Interruptible,
 		relay: newRelay(log, s.secrets), saved: make(chan struct{}), stderrTail: newLastLines(), secrets: s.secrets,
 	}
+
 	w.relay.acceptsDone = s.options.Interruptible
 	w.relay.acceptsFailure = s.options.Finishes
-	s.secrets.Reread() // The worker reads its files now, and they may change before it fails.
+
+	// The worker reads its files now, and they may change before it fails.
+	s.secrets.Reread()
 	defer func() {
 		if err != nil {
 			w.close()
 			err = fmt.Errorf("start the worker: %w", err)
 		}
 	}()
+
 	if w.checkpoints, err = newWorkerPipe(false); err != nil {
 		return w, err
 	}
+
 	if w.answers, err = newWorkerPipe(true); err != nil {
 		return w, err
 	}
+
 	stdout, stderr, started, err := s.options.Output.open(p.ID(), w.stderrTail)
 	if err != nil {
 		return w, err
 	}
+
 	w.process, err = s.guard.Start(s.environment(p, w.from, w.checkpoints, w.answers),
 		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.LeaseRemaining)
 	started()
-	_ = w.checkpoints.theirs.Close() // The guard has copies, and nothing was written.
+
+	// The guard has copies, and nothing was written.
+	_ = w.checkpoints.theirs.Close()
 	_ = w.answers.theirs.Close()
 	return w, err
 }
@@ -109,13 +118,16 @@ func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints
 	if start.SequenceNumber() != beforeFirst {
 		add("SEQUENCE_NUMBER", strconv.FormatInt(start.SequenceNumber(), 10))
 	}
+
 	if start.Offset() != "" {
 		add("OFFSET", start.Offset())
 	}
+
 	if checkpoints.path != "" {
 		add("CHECKPOINTS", checkpoints.path)
 		add("ANSWERS", answers.path)
 	}
+
 	return variables
 }
 
@@ -123,8 +135,10 @@ func (w *worker) startRelay() {
 	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, exited: w.process.Done()}) })
 	w.running.Go(func() {
 		defer close(w.saved)
+
 		w.relay.saveCheckpoints(w.partition)
 	})
+
 	w.running.Go(func() { w.relay.writeAnswers(w.answers.ours, w.process.Done()) })
 }
 
@@ -148,14 +162,18 @@ func (w *worker) endUnusedAnswers() {
 		case <-w.process.Done():
 			return
 		}
+
 		next := w.relay.nextLine()
 		if next > 0 && !w.onlyAwaitsAnswers() {
 			next = 0
 		}
-		if next > 0 && next == before { // One check is not enough, because the worker keeps running during it.
+
+		// One check is not enough, because the worker keeps running during it.
+		if next > 0 && next == before {
 			w.relay.end(&w.relay.answered)
 			return
 		}
+
 		before = next
 	}
 }
@@ -166,9 +184,11 @@ func (w *worker) onlyAwaitsAnswers() bool {
 	if pipes.IsClosed(w.checkpoints.ours) {
 		return !pipes.IsClosed(w.answers.ours)
 	}
+
 	if !w.finishes && !isDraining(w.partition) {
 		return false
 	}
+
 	pipe, err := w.answers.ours.Stat()
 	return err == nil && onlyReads(w.process.Pid(), pipe)
 }
@@ -176,23 +196,28 @@ func (w *worker) onlyAwaitsAnswers() bool {
 // awaitExit waits until the worker's process group has exited, and reports whether the partition was draining. It
 // signals the worker when ctx is canceled, and on a drain unless w.waitedFor is set.
 func (w *worker) awaitExit(ctx context.Context) (drained bool) {
-	done, draining := w.process.Done(), w.partition.Draining()
+	done := w.process.Done()
+	draining := w.partition.Draining()
 	select {
 	case <-done:
 	case <-ctx.Done():
 	case <-draining:
 		drained = ctx.Err() == nil
 	}
+
 	if drained {
 		w.drain(ctx)
 	}
-	if ctx.Err() != nil && (!drained || w.waitedFor) { // SIGTERM has not been sent yet.
+
+	// SIGTERM has not been sent yet.
+	if ctx.Err() != nil && (!drained || w.waitedFor) {
 		w.process.Terminate()
 		select {
 		case <-done:
 		case <-time.After(w.stopTimeout):
 		}
 	}
+
 	w.process.Kill() // the processes that are left
 	<-done
 	return drained
@@ -207,6 +232,7 @@ func (w *worker) drain(ctx context.Context) {
 	} else {
 		w.process.Terminate()
 	}
+
 	select {
 	case <-w.process.Done():
 	case <-ctx.Done():
@@ -216,15 +242,19 @@ func (w *worker) drain(ctx context.Context) {
 // awaitCheckpoints returns when everything that the worker wrote to descriptor 3 has been read and no checkpoint is
 // being written. The newest checkpoint may still be queued.
 func (w *worker) awaitCheckpoints() {
-	_ = w.checkpoints.ours.SetReadDeadline(time.Now()) // A process that has left the worker's group may have it open.
+	// A process that has left the worker's group may have it open.
+	_ = w.checkpoints.ours.SetReadDeadline(time.Now())
 	<-w.saved
 }
 
 // conclude stores the queued checkpoint, or passes it to the partition's release, and returns the result of
 // [Supervisor.Handle].
 func (w *worker) conclude(ctx context.Context, drained bool) error {
-	ended, last := w.process.Err(), w.relay.newest
-	announced := w.relay.failure != nil // It counts whatever the exit status is, and even during a drain.
+	ended := w.process.Err()
+	last := w.relay.newest
+
+	// It counts whatever the exit status is, and even during a drain.
+	announced := w.relay.failure != nil
 	done := w.relay.done || (w.waitedFor && ended == nil && !announced)
 	if !done && !drained && !announced {
 		select {
@@ -245,6 +275,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		if last != nil {
 			w.log.Warn("worker's last checkpoint discarded, the partition is lost", zap.Stringer("position", last))
 		}
+
 		return context.Cause(ctx)
 	case done:
 		w.log.Info("worker finished")
@@ -257,13 +288,16 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 				w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
 			}
 		}
+
 		return w.failure(ended)
 	}
+
 	if last != nil {
 		if err := w.partition.Mark(*last); err != nil {
 			w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
 		}
 	}
+
 	return result
 }
 
@@ -276,6 +310,7 @@ func (w *worker) failure(ended error) error {
 		if announced.text != "" {
 			what += ": " + screen.Printable(w.relay.shown(announced.text))
 		}
+
 		return announced.mark(errors.New(w.stderrTail.explain(what, w.secrets)))
 	case ended != nil:
 		w.secrets.Reread()
@@ -283,6 +318,7 @@ func (w *worker) failure(ended error) error {
 	case w.finishes:
 		return errUnreported
 	}
+
 	return errExited
 }
 

@@ -22,10 +22,12 @@ func Choose(
 ) (group string, err error) {
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
+
 	c := &chooser{ctx: ctx, list: list}
 	if err := screen.Show(ctx, terminal, c); err != nil {
 		return "", err
 	}
+
 	return c.opened, c.failed
 }
 
@@ -53,9 +55,11 @@ func (c *chooser) update(pause time.Duration) tea.Cmd {
 				c.failed = err
 				return tea.Quit
 			}
+
 			if err == nil {
 				c.groups = groups
 			}
+
 			return c.update(listInterval)
 		})
 	}
@@ -67,7 +71,8 @@ func (c *chooser) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:iretur
 	case event:
 		return c, msg()
 	case tea.WindowSizeMsg:
-		c.width, c.height = msg.Width, msg.Height
+		c.width = msg.Width
+		c.height = msg.Height
 	case tea.KeyPressMsg:
 		switch key := msg.String(); key {
 		case "q", "ctrl+c":
@@ -81,6 +86,7 @@ func (c *chooser) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:iretur
 			c.chosen = screen.Move(key, c.chosen, len(c.groups), c.height/2)
 		}
 	}
+
 	return c, nil
 }
 
@@ -88,12 +94,15 @@ func (c *chooser) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:iretur
 func (c *chooser) View() tea.View {
 	var ink screen.Ink
 	table := inspect.GroupTable(c.groups)
-	if table.Width() > c.width { // The notes matter more.
+
+	// The notes matter more.
+	if table.Width() > c.width {
 		table.Drop("PARTITIONS", "OWNED")
 		for _, row := range table.Rows {
 			row[0] = strings.Replace(row[0], ".servicebus.windows.net/", "…/", 1)
 		}
 	}
+
 	columns := lists.Map(table.Head, func(head string) screen.Column { return screen.Column{Head: head} })
 	chosen := min(c.chosen, len(table.Rows)-1)
 	const others = 5 // lines
@@ -103,6 +112,7 @@ func (c *chooser) View() tea.View {
 	if from < to {
 		rows[1+chosen-from] = ink.Chosen(">" + strings.TrimPrefix(rows[1+chosen-from], " "))
 	}
+
 	lines = append(append(lines, rows...), "", ink.Faint(" enter open  arrows select  q quit"))
 	lines = lists.Map(lines, func(line string) string { return screen.Cut(line, c.width) })
 	return screen.View("tenure top", strings.Join(lines, "\n"))

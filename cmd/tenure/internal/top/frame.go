@@ -47,6 +47,7 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	if f.etcd.Silent == nil {
 		head = append(head, f.line(ink))
 	}
+
 	trouble := f.trouble(width, height, ink)
 	head = append(append(head, f.hint(width, ink)), trouble...)
 	head = append(head, "")
@@ -62,6 +63,7 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	} else {
 		copy(body, f.grid(width, len(body), ink))
 	}
+
 	lines := slices.Concat(head, body, foot)
 	lines = lists.Map(lines[:min(len(lines), max(0, height))], func(line string) string { return screen.Cut(line, width) })
 	return strings.Join(lines, "\n")
@@ -76,6 +78,7 @@ func (f *frame) line(ink screen.Ink) string {
 	if f.Summary.Job {
 		return " " + f.Summary.Progress() + "   " + screen.Count(f.Summary.Members, "member", "members")
 	}
+
 	return fmt.Sprintf(" %s, %s owned   %s   %s events/s   %s",
 		screen.Count(f.Summary.Partitions, "partition", "partitions"), screen.Number(f.Summary.Owned),
 		screen.Count(f.Summary.Members, "member", "members"), inspect.PerSecond(f.Rate),
@@ -88,9 +91,11 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 	if f.owner != "" {
 		only = append(only, "owned by "+f.Names.Of(f.owner))
 	}
+
 	if f.filter != "" {
 		only = append(only, "with "+f.filter)
 	}
+
 	switch {
 	case f.typing:
 		return " filter: " + f.filter + "▏"
@@ -99,15 +104,20 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 		if i := slices.IndexFunc(f.Members, func(m inspect.Member) bool { return m.OwnerID == f.owner }); i >= 0 {
 			process = f.Members[i].Process()
 		}
+
 		return " only " + strings.Join(only, ", ") + ink.Faint("  (esc: all)  "+process)
 	case f.lagErr != nil:
 		first, _, _ := strings.Cut(f.lagErr.Error(), "\n")
 		return " " + ink.Strong("lag unknown: "+first)
 	}
+
 	hint := " " + ink.Strong(f.Summary.Notes())
-	if f.Summary.Planner != "" { // The notes report a missing planner.
+
+	// The notes report a missing planner.
+	if f.Summary.Planner != "" {
 		hint = screen.Justify(hint, ink.Faint(f.Names.In(f.Summary.PlannerText(f.at))), width-1)
 	}
+
 	return hint
 }
 
@@ -118,12 +128,14 @@ func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
 	if len(found) == 0 || f.tab == problems || height < enough {
 		return nil
 	}
+
 	page := f.page(width)
 	page.Findings(found[:1])
 	if lines = linesOf(page); len(lines) > most || len(found) > 1 {
 		lines = append(lines[:min(len(lines), most)], ink.Faint(fmt.Sprintf("          %s (press 4)",
 			screen.Count(len(found), "problem", "problems"))))
 	}
+
 	return lines
 }
 
@@ -132,14 +144,17 @@ func (f *frame) text(width int) []string {
 	if f.detail != nil {
 		return f.details(width)
 	}
+
 	if f.tab != problems {
 		return nil
 	}
+
 	page := f.page(width)
 	page.Findings(f.Found)
 	if len(f.Found) == 0 {
 		page.Linef("There are none.")
 	}
+
 	return linesOf(page)
 }
 
@@ -162,21 +177,26 @@ func (f *frame) grid(width, room int, ink screen.Ink) []string {
 	if len(t.rows) > room {
 		room--
 	}
+
 	pinned := max(0, min(t.pinned, room/2))
 	from, to := screen.Window(len(t.rows)-pinned, chosen-pinned, room-pinned)
 	rows := slices.Concat(t.rows[:pinned], t.rows[pinned+from:pinned+to])
 	for _, row := range rows {
 		for i, cell := range row {
-			row[i] = ink.Name(cell, cell) // Members have colours.
+			// Members have colours.
+			row[i] = ink.Name(cell, cell)
 		}
 	}
+
 	lines := screen.Grid(t.columns, rows, width, ink)
 	if line := 1 + chosen - from; len(rows) > 0 {
 		lines[line] = ink.Chosen(">" + strings.TrimPrefix(lines[line], " "))
 	}
+
 	if hidden := len(t.rows) - len(rows); hidden > 0 {
 		lines = append(lines, ink.Faint(fmt.Sprintf(" %d more", hidden)))
 	}
+
 	return lines
 }
 
@@ -186,14 +206,18 @@ func (f *frame) foot(height int, text bool, ink screen.Ink) []string {
 	if f.typing {
 		keys = " enter done  esc all"
 	}
-	const most, enough = 4, 18 // The table has priority.
+
+	// The table has priority.
+	const most, enough = 4, 18
 	if height < enough || f.tab == changes || text || len(f.Changes) == 0 {
 		return []string{ink.Faint(keys)}
 	}
+
 	lines := make([]string, min(most, max(1, height-enough-1)))
 	for i := range min(len(lines), len(f.Changes)) {
 		lines[i] = " " + f.Changes[len(f.Changes)-1-i].String()
 	}
+
 	return slices.Concat([]string{"", ink.Faint(" latest changes")}, lines, []string{ink.Faint(keys)})
 }
 
@@ -205,6 +229,7 @@ func (f *frame) details(width int) []string {
 	if i >= 0 {
 		page.Partition(f.View, f.Partitions[i], f.at)
 	}
+
 	switch {
 	case i < 0:
 		page.Linef("The group no longer has partition %s.", d.partition)
@@ -215,5 +240,6 @@ func (f *frame) details(width int) []string {
 	default:
 		page.Moves(d.moves, d.since, f.at)
 	}
+
 	return linesOf(page)
 }

@@ -45,10 +45,12 @@ type Config struct {
 func Run(ctx context.Context, config Config) error {
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
+
 	m := &model{Config: config, ctx: ctx}
 	if err := screen.Show(ctx, config.Terminal, m); err != nil {
 		return err
 	}
+
 	return m.failed
 }
 
@@ -78,6 +80,7 @@ func (m *model) tick() tea.Cmd {
 	if m.failed = m.Mirror.Err(); m.failed != nil {
 		return tea.Quit
 	}
+
 	pause := max(redrawInterval, redrawFactor*time.Since(began))
 	return tea.Tick(pause, func(time.Time) tea.Msg { return event(m.tick) })
 }
@@ -87,11 +90,13 @@ func (m *model) updateLags(pause time.Duration) tea.Cmd {
 	if m.Lags == nil {
 		return nil
 	}
+
 	return func() tea.Msg {
 		background.Pause(m.ctx, pause)
 		lags, err := m.Lags(m.ctx, m.Mirror.Snapshot())
 		return event(func() tea.Cmd {
-			m.lags, m.frame.lagErr = lags, err
+			m.lags = lags
+			m.frame.lagErr = err
 			return m.updateLags(lagInterval)
 		})
 	}
@@ -103,10 +108,13 @@ func (m *model) refresh(now time.Time) {
 		m.last = s
 		m.history.Add(s, now)
 	}
+
 	m.frame.at, m.frame.name, m.frame.etcd = now, m.Title(), m.Pulse()
 	if m.frame.etcd.Silent != nil {
-		m.frame.at = m.frame.etcd.Last // Nothing is known about the time since.
+		// Nothing is known about the time since.
+		m.frame.at = m.frame.etcd.Last
 	}
+
 	m.frame.Live = m.history.Live(m.lags, m.frame.at)
 	if banner := m.frame.etcd.Banner(now, m.frame.View); banner.What != "" {
 		m.frame.Found = append([]inspect.Finding{banner}, m.frame.Found...)
@@ -119,14 +127,17 @@ func (m *model) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:ireturn 
 	case event:
 		return m, msg()
 	case tea.WindowSizeMsg:
-		m.width, m.height = msg.Width, msg.Height
+		m.width = msg.Width
+		m.height = msg.Height
 	case tea.KeyPressMsg:
 		if m.frame.typing {
 			m.frame.editFilter(msg)
 			return m, nil
 		}
+
 		return m, m.press(msg.String())
 	}
+
 	return m, nil
 }
 
@@ -136,7 +147,8 @@ func (f *frame) editFilter(key tea.KeyPressMsg) {
 	case "enter":
 		f.typing = false
 	case "esc", "ctrl+c":
-		f.typing, f.filter = false, ""
+		f.typing = false
+		f.filter = ""
 	case "backspace":
 		if runes := []rune(f.filter); len(runes) > 0 {
 			f.filter = string(runes[:len(runes)-1])
@@ -144,6 +156,7 @@ func (f *frame) editFilter(key tea.KeyPressMsg) {
 	default:
 		f.filter += key.Text
 	}
+
 	f.chosen = 0
 }
 
@@ -154,15 +167,22 @@ func (m *model) press(key string) tea.Cmd {
 	case "q", "ctrl+c":
 		return tea.Quit
 	case "tab":
-		f.tab, f.chosen, f.detail, f.scroll = (f.tab+1)%tabs, 0, nil, 0
+		f.tab = (f.tab + 1) % tabs
+		f.chosen = 0
+		f.detail = nil
+		f.scroll = 0
 	case "1", "2", "3", "4":
-		f.tab, f.chosen, f.detail, f.scroll = tab(key[0]-'1'), 0, nil, 0
+		f.tab = tab(key[0] - '1')
+		f.chosen = 0
+		f.detail = nil
+		f.scroll = 0
 	case "s":
 		f.sort[f.tab] = f.table(m.width).next
 	case "r":
 		f.reversed[f.tab] = !f.reversed[f.tab]
 	case "/":
-		f.typing, f.detail = true, nil
+		f.typing = true
+		f.detail = nil
 	case "esc":
 		f.back()
 	case "enter":
@@ -174,6 +194,7 @@ func (m *model) press(key string) tea.Cmd {
 			f.chosen = screen.Move(key, f.chosen, len(f.table(m.width).rows), m.height/2)
 		}
 	}
+
 	return nil
 }
 
@@ -185,7 +206,9 @@ func (f *frame) back() {
 	case f.filter != "":
 		f.filter = ""
 	case f.owner != "":
-		f.owner, f.tab, f.chosen = "", members, 0
+		f.owner = ""
+		f.tab = members
+		f.chosen = 0
 	}
 }
 
@@ -196,19 +219,29 @@ func (m *model) open() tea.Cmd {
 	if f.detail != nil || f.tab >= changes || len(rows) == 0 {
 		return nil
 	}
+
 	name := rows[min(f.chosen, len(rows)-1)][0]
 	if f.tab == members {
-		f.owner, f.filter, f.tab, f.chosen = f.ownerIDs()[name], "", partitions, 0
+		f.owner = f.ownerIDs()[name]
+		f.filter = ""
+		f.tab = partitions
+		f.chosen = 0
 		return nil
 	}
+
 	d := &detail{partition: name}
-	f.detail, f.scroll = d, 0
+	f.detail = d
+	f.scroll = 0
 	return func() tea.Msg {
 		bounded, cancel := context.WithTimeout(m.ctx, 10*time.Second)
 		defer cancel()
+
 		moves, since, err := m.Store.ListMoves(bounded, m.Mirror.Snapshot().Group, name)
 		return event(func() tea.Cmd {
-			d.moves, d.since, d.err, d.loaded = inspect.Moves(moves), since, err, true
+			d.moves = inspect.Moves(moves)
+			d.since = since
+			d.err = err
+			d.loaded = true
 			return nil
 		})
 	}
@@ -225,5 +258,6 @@ func (m *model) ink() screen.Ink {
 	if m.Colours {
 		ink.Names = lists.Map(m.frame.Members, func(of inspect.Member) string { return m.frame.Names.Of(of.OwnerID) })
 	}
+
 	return ink
 }

@@ -42,6 +42,7 @@ func (f *frame) table(width int) (t table) {
 		all = f.PartitionTable(lists.Filter(f.Partitions, func(p inspect.Partition) bool {
 			return f.owner == "" || p.OwnerID == f.owner
 		}), true, f.at)
+
 		all = all.Named(f.Names)
 	case members:
 		all = inspect.MemberTable(f.Members, f.at)
@@ -55,6 +56,7 @@ func (f *frame) table(width int) (t table) {
 			all.Add(c.String())
 		}
 	}
+
 	t.next = all.Head[(max(0, slices.Index(all.Head, f.sort[f.tab]))+1)%len(all.Head)]
 	if f.tab == members {
 		const forShares = 14
@@ -63,43 +65,56 @@ func (f *frame) table(width int) (t table) {
 	} else {
 		all.Fit(width, f.sort[f.tab])
 	}
+
 	by := max(0, slices.Index(all.Head, f.sort[f.tab]))
 	for i, head := range all.Head {
-		isNumber := i > 0 // The first column has names, which may be numbers.
+		// The first column has names, which may be numbers.
+		isNumber := i > 0
 		for _, row := range all.Rows {
 			_, ok := number(row[i])
 			isNumber = isNumber && ok
 		}
+
 		if i == by {
 			head += "*"
 		}
+
 		t.columns = append(t.columns, screen.Column{Head: head, Right: isNumber})
 	}
-	filter, ids := strings.ToLower(f.filter), f.ownerIDs()
+
+	filter := strings.ToLower(f.filter)
+	ids := f.ownerIDs()
 	t.rows = lists.Filter(all.Rows, func(row []string) bool {
 		for i, cell := range row {
 			if !t.columns[i].Right && strings.Contains(strings.ToLower(cmp.Or(ids[cell], cell)+" "+cell), filter) {
 				return true
 			}
 		}
+
 		return false
 	})
-	if by > 0 { // Otherwise they are already sorted.
+
+	// Otherwise they are already sorted.
+	if by > 0 {
 		slices.SortStableFunc(t.rows, func(a, b []string) int {
 			if t.columns[by].Right {
 				x, _ := number(a[by])
 				y, _ := number(b[by])
 				return cmp.Compare(y, x)
 			}
+
 			return cmp.Or(-cmp.Compare(min(len(a[by]), 1), min(len(b[by]), 1)), inspect.Natural(a[by], b[by])) // "" is last
 		})
 	}
+
 	if f.reversed[f.tab] {
 		slices.Reverse(t.rows)
 	}
+
 	if f.tab == partitions {
 		t.pin(f.Partitions)
 	}
+
 	return t
 }
 
@@ -111,6 +126,7 @@ func (t *table) pin(all []inspect.Partition) {
 			fails[p.ID] = true
 		}
 	}
+
 	isPinned := func(row []string) bool { return fails[row[0]] }
 	first := lists.Filter(t.rows, isPinned)
 	t.pinned, t.rows = len(first), slices.Concat(first, slices.DeleteFunc(t.rows, isPinned))
@@ -122,6 +138,7 @@ func (f *frame) ownerIDs() map[string]string {
 	for _, m := range f.Members {
 		ids[f.Names.Of(m.OwnerID)] = m.OwnerID
 	}
+
 	return ids
 }
 
@@ -130,14 +147,18 @@ func number(cell string) (float64, bool) {
 	if cell == "" || cell == "-" {
 		return -1, true
 	}
+
 	days, rest, found := strings.Cut(cell, "d")
 	if !found {
-		days, rest = "0", cell
+		days = "0"
+		rest = cell
 	}
+
 	if age, err := time.ParseDuration(rest); err == nil {
 		n, err := strconv.Atoi(days)
 		return float64(n)*24*60*60 + age.Seconds(), err == nil
 	}
+
 	n, err := strconv.ParseFloat(strings.NewReplacer(",", "", "%", "").Replace(cell), 64)
 	return n, err == nil
 }
@@ -148,10 +169,12 @@ func (f *frame) addShares(to *inspect.Table, room int) {
 	if room < len(head) {
 		return
 	}
+
 	most := 1
 	for _, m := range f.Members {
 		most = max(most, len(m.Partitions))
 	}
+
 	to.Head = append(to.Head, head)
 	longest := min(room, 30)
 	for i, m := range f.Members {
@@ -159,6 +182,7 @@ func (f *frame) addShares(to *inspect.Table, room int) {
 		if m.Load != nil {
 			length = min(longest, int(float64(longest)/3*m.Load.Share))
 		}
+
 		to.Rows[i] = append(to.Rows[i], strings.Repeat("━", length))
 	}
 }

@@ -39,10 +39,12 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 	if err == nil {
 		path = strings.Trim(parsed.Path, "/")
 	}
+
 	if err != nil || parsed.Scheme != "https" && parsed.Scheme != "http" || parsed.Host == "" || path == "" {
 		// The error does not quote the address, which may contain a secret.
 		return nil, errors.New("want the URL of a container, such as https://ACCOUNT.blob.core.windows.net/CONTAINER")
 	}
+
 	c := &Container{name: parsed.Scheme + "://" + parsed.Host + "/" + path}
 	switch {
 	case parsed.Query().Get("sig") != "":
@@ -50,7 +52,8 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 	case connectionString != "":
 		c.client, err = container.NewClientFromConnectionString(connectionString, path[strings.LastIndex(path, "/")+1:], nil)
 		if err == nil {
-			its, _, _ := strings.Cut(c.client.URL(), "?") // A SAS token may follow.
+			// A SAS token may follow.
+			its, _, _ := strings.Cut(c.client.URL(), "?")
 			if strings.TrimSuffix(its, "/") != c.name {
 				return nil, fmt.Errorf("AZURE_STORAGE_CONNECTION_STRING is for %s, not for %s", its, c.name)
 			}
@@ -61,17 +64,21 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 			c.client, err = container.NewClient(c.name, identity, nil)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("create a client for %s: %w", c.name, err)
 	}
+
 	return c, nil
 }
 
 // explain returns a [problem.Error] for a failed request.
 func (c *Container) explain(ctx context.Context, err error) error {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
-		err = failed.Err // The text of a url.Error contains the SAS token.
+		// The text of a url.Error contains the SAS token.
+		err = failed.Err
 	}
+
 	switch {
 	case err == nil, ctx.Err() != nil:
 		return err
@@ -84,6 +91,7 @@ func (c *Container) explain(ctx context.Context, err error) error {
 			Do: "Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, read and write, " +
 				"or give this machine's identity the role Storage Blob Data Contributor."}
 	}
+
 	return &problem.Error{What: c.name + " cannot be used", Err: err}
 }
 
@@ -127,10 +135,12 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 	if err != nil {
 		return fmt.Errorf("create the blob store: %w", err)
 	}
+
 	found, err := c.list(ctx, names)
 	if err != nil {
 		return err
 	}
+
 	found.spellings[names], found.spellings[record.FoldGroup(names)] = true, true
 	writing, ctx := errgroup.WithContext(ctx)
 	writing.SetLimit(parallelWrites)
@@ -145,13 +155,16 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 					SequenceNumber:          record.NullableNumber(checkpoint.Position),
 					Offset:                  offsetOf(checkpoint.Position),
 				}, nil)
+
 				if err != nil {
 					return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return writing.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
@@ -185,13 +198,16 @@ func (c *Container) Read(ctx context.Context, group tenure.Group) (*Contents, er
 	if err != nil {
 		return nil, err
 	}
+
 	if len(found.problems) > 0 {
 		return nil, errors.Join(found.problems...)
 	}
+
 	found.Older = slices.DeleteFunc(found.Older, func(partition string) bool {
 		_, updated := found.Checkpoints[partition]
 		return updated
 	})
+
 	slices.SortFunc(found.Older, inspect.Natural)
 	return found, nil
 }
@@ -202,19 +218,24 @@ func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, er
 		group: group, spellings: make(map[tenure.Group]bool), names: make(map[string]string),
 		Checkpoints: make(map[string]tenure.Checkpoint), Owners: make(map[string]bool), Others: make(map[string]bool),
 	}
+
 	// A prefix would miss names in another case. Such containers rarely contain other blobs.
 	pages := c.client.NewListBlobsFlatPager(&container.ListBlobsFlatOptions{
 		Include: container.ListBlobsInclude{Metadata: true},
 	})
+
 	for pages.More() {
 		page, err := pages.NextPage(ctx)
 		if err != nil {
 			return nil, c.explain(ctx, err)
 		}
+
 		for _, item := range page.Segment.BlobItems {
-			found.addBlob(*item.Name, item.Metadata, *item.Properties.LastModified) // The service always sends these.
+			// The service always sends these.
+			found.addBlob(*item.Name, item.Metadata, *item.Properties.LastModified)
 		}
 	}
+
 	return found, nil
 }
 
@@ -224,12 +245,16 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 		l.Older = append(l.Older, partition)
 		return
 	}
+
 	parts := strings.Split(name, "/")
 	const fields = 5 // namespace, event hub, consumer group, kind, partition
 	if len(parts) != fields || parts[4] == "" {
-		return // Another program wrote the blob.
+		// Another program wrote the blob.
+		return
 	}
-	kind, partition := strings.ToLower(parts[3]), parts[4]
+
+	kind := strings.ToLower(parts[3])
+	partition := parts[4]
 	spelling := tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]}
 	switch isOurs := record.FoldGroup(spelling) == record.FoldGroup(l.group); {
 	case !isOurs && kind == "checkpoint":
@@ -237,7 +262,9 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 	case !isOurs:
 	case kind == "ownership":
 		l.spellings[spelling] = true
-		if owner := valueOf(metadata, "ownerid"); owner != nil { // Otherwise the partition was relinquished.
+
+		// Otherwise the partition was relinquished.
+		if owner := valueOf(metadata, "ownerid"); owner != nil {
 			l.Owners[*owner] = true
 			if modified.After(l.LatestClaim) {
 				l.LatestClaim = modified
@@ -258,11 +285,14 @@ func (l *Contents) addCheckpoint(name, partition string, metadata map[string]*st
 	if err != nil {
 		return err
 	}
+
 	if other, found := l.Checkpoints[partition]; found && !inspect.SamePosition(other, c) {
 		return fmt.Errorf("blob %q has a different position for the same partition: delete the older of the two blobs",
 			l.names[partition])
 	}
-	c.Group, c.PartitionID = l.group, partition
+
+	c.Group = l.group
+	c.PartitionID = partition
 	l.Checkpoints[partition], l.names[partition] = c, name
 	return nil
 }
@@ -275,15 +305,19 @@ func parseMetadata(metadata map[string]*string) (tenure.Checkpoint, error) {
 		if err != nil {
 			return c, fmt.Errorf("its sequencenumber is %q, not a decimal number", *text)
 		}
+
 		c.Position = tenure.At(number)
 	}
+
 	if offset := valueOf(metadata, "offset"); offset != nil {
 		c.Position = c.Position.WithOffset(*offset)
 	}
+
 	c = record.CleanCheckpoint(c)
 	if c.Position.IsZero() {
 		return c, errors.New("its metadata have neither sequencenumber nor offset")
 	}
+
 	return c, nil
 }
 
@@ -294,6 +328,7 @@ func valueOf(metadata map[string]*string, key string) *string {
 			return value
 		}
 	}
+
 	return nil
 }
 

@@ -45,9 +45,11 @@ func WriteLines(w io.Writer, s *groups.Snapshot) error {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
 	}
+
 	if err := out.Flush(); err != nil {
 		return fmt.Errorf("write the checkpoints: %w", err)
 	}
+
 	return nil
 }
 
@@ -69,6 +71,7 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
 			continue
 		}
+
 		c, err := parse(lines.Bytes())
 		switch first := seen[c.PartitionID]; {
 		case err != nil:
@@ -80,14 +83,18 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 			seen[c.PartitionID], all = number, append(all, c)
 			continue
 		}
+
 		invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
 	}
+
 	if err := lines.Err(); err != nil {
 		invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
 	}
+
 	if len(invalid) > 0 {
 		return nil, errors.Join(invalid...)
 	}
+
 	return all, nil
 }
 
@@ -99,6 +106,7 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 		if *n, ok = record.ParseInteger(string(bytes.Trim(value, `"`))); !ok {
 			return errors.New("not a decimal 64-bit integer")
 		}
+
 		return nil
 	})
 
@@ -106,6 +114,7 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	if err := json.Unmarshal(text, &l, json.RejectUnknownMembers(true), json.WithUnmarshalers(eitherForm)); err != nil {
 		return tenure.Checkpoint{}, fmt.Errorf("not a checkpoint: %w", err)
 	}
+
 	group, err := tenure.ParseGroup(l.Group)
 	switch {
 	case err != nil:
@@ -113,12 +122,15 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	case l.Partition == "":
 		return tenure.Checkpoint{}, errors.New("partition is missing")
 	}
+
 	c := record.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
 		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID,
 		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead, Ledger: l.Ledger,
 	}, l.SequenceNumber, l.Offset))
+
 	if !record.HasPosition(c) {
 		return tenure.Checkpoint{}, errors.New("it has neither sequence_number nor offset")
 	}
+
 	return c, nil
 }

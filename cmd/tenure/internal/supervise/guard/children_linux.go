@@ -43,8 +43,10 @@ func becomeSubreaper() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 func continueOnMessages(conn *net.UnixConn) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
-		return // The link is closed, and receive will return.
+		// The link is closed, and receive will return.
+		return
 	}
+
 	_ = raw.Control(func(fd uintptr) {
 		// None of these can fail for a socket.
 		_, _ = unix.FcntlInt(fd, unix.F_SETOWN, os.Getpid())
@@ -58,7 +60,9 @@ func continueOnMessages(conn *net.UnixConn) {
 // resumes.
 func sleepUntil(at time.Duration) {
 	until := unix.NsecToTimespec(at.Nanoseconds())
-	_ = unix.ClockNanosleep(clock, unix.TIMER_ABSTIME, &until, nil) // Signals may interrupt it.
+
+	// Signals may interrupt it.
+	_ = unix.ClockNanosleep(clock, unix.TIMER_ABSTIME, &until, nil)
 }
 
 // hasExited reports whether a child has exited. It does not reap the child, so that its PID cannot be reused.
@@ -77,10 +81,12 @@ func occupiedGroups(isWorker func(pid, group int) bool) (occupied func(group int
 		if err != nil || isWorker(pid, group) {
 			continue
 		}
+
 		if reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil); reaped != pid && group != pid {
 			groups[group] = true
 		}
 	}
+
 	return func(group int) bool { return groups[group] }
 }
 
@@ -92,6 +98,7 @@ func processes() (pids []int) {
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids
 }
 
@@ -102,11 +109,13 @@ func killStarting() {
 		if err != nil {
 			continue
 		}
+
 		_, rest, _ := bytes.Cut(stat, []byte("("+starterName+") "))
 		var state string
 		var parent int
 		if _, err := fmt.Sscan(string(rest), &state, &parent); err == nil && parent == os.Getpid() {
-			_ = unix.Kill(pid, unix.SIGKILL) // It exists until this process reaps it.
+			// It exists until this process reaps it.
+			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
 }
@@ -119,13 +128,16 @@ func killWithGuard(group int) (release func(), err error) {
 	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("make a pipe: %w", err)
 	}
+
 	for _, end := range ends {
 		// These calls cannot fail for an existing group.
 		_, _ = unix.FcntlInt(uintptr(end), unix.F_SETOWN, -group)
 		_, _ = unix.FcntlInt(uintptr(end), unix.F_SETSIG, int(unix.SIGKILL))
 		_, _ = unix.FcntlInt(uintptr(end), unix.F_SETFL, unix.O_ASYNC)
 	}
-	return func() { _ = errors.Join(unix.Close(ends[0]), unix.Close(ends[1])) }, nil // Nothing was written.
+
+	// Nothing was written.
+	return func() { _ = errors.Join(unix.Close(ends[0]), unix.Close(ends[1])) }, nil
 }
 
 // reapGroup waits for and reaps this process's children in a group that was killed.
@@ -146,11 +158,13 @@ func isBusy(pid int) bool {
 	if runnable || threads == "1" && len(readStart(first+"/children")) == 0 {
 		return runnable
 	}
+
 	for thread := range Threads(pid) {
 		if runnable, _ := stateOf(thread); runnable {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -160,8 +174,10 @@ func stateOf(thread string) (runnable bool, threads string) {
 	stat := readStart(thread + "/stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= numThreads {
-		return false, "" // It has exited.
+		// It has exited.
+		return false, ""
 	}
+
 	return fields[state] == "R", fields[numThreads]
 }
 
@@ -173,6 +189,7 @@ func readStart(path string) string {
 		return ""
 	}
 	defer unix.Close(fd) //nolint:errcheck // It was only read.
+
 	var start [512]byte
 	n, _ := unix.Read(fd, start[:])
 	return string(start[:max(n, 0)])

@@ -39,12 +39,15 @@ func hasExited(pid int) bool {
 		return false
 	}
 	defer unix.Close(queue) //nolint:errcheck // It was only read.
+
 	var watch unix.Kevent_t
 	unix.SetKevent(&watch, pid, unix.EVFILT_PROC, unix.EV_ADD|unix.EV_ONESHOT)
 	watch.Fflags = unix.NOTE_EXIT
 	var now unix.Timespec
 	n, err := unix.Kevent(queue, []unix.Kevent_t{watch}, make([]unix.Kevent_t, 1), &now)
-	return n > 0 || errors.Is(err, unix.ESRCH) // The kernel does not find a process that has exited.
+
+	// The kernel does not find a process that has exited.
+	return n > 0 || errors.Is(err, unix.ESRCH)
 }
 
 // occupiedGroups returns a function that reports whether a process group contains processes other than its leader. The

@@ -52,16 +52,19 @@ func New(path string, args, env []string, lock *os.File) *Guard {
 func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func() time.Duration) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.link == nil {
 		if err := g.startProcess(); err != nil {
 			return nil, err
 		}
 	}
+
 	g.lastID++
 	p := &Process{
 		link: g.link, id: g.lastID, remaining: remaining,
 		started: make(chan struct{}), done: make(chan struct{}),
 	}
+
 	g.workers[p.id] = p
 	g.link.order(message{Type: orderStart, Worker: p.id, Deadline: deadlineIn(remaining), Env: env, files: files[:]})
 	return p, nil
@@ -72,8 +75,10 @@ func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func(
 func (g *Guard) Close() {
 	g.mu.Lock()
 	if g.link != nil {
-		_ = g.link.conn.CloseWrite() // The guard may have closed the socket.
+		// The guard may have closed the socket.
+		_ = g.link.conn.CloseWrite()
 	}
+
 	g.mu.Unlock()
 	g.running.Wait()
 }
@@ -85,17 +90,22 @@ func (g *Guard) startProcess() error {
 		return err
 	}
 	defer theirs.Close() //nolint:errcheck // The guard has a copy.
+
 	inherited := []*os.File{theirs}
 	if g.lock != nil {
-		inherited = append(inherited, g.lock) // Workers do not inherit it, because they get another descriptor 4.
+		// Workers do not inherit it, because they get another descriptor 4.
+		inherited = append(inherited, g.lock)
 	}
+
 	process := &exec.Cmd{
 		Path: g.path, Args: g.args, Env: g.env, Stderr: os.Stderr, ExtraFiles: inherited,
 		SysProcAttr: &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C in a terminal does not reach the guard.
 	}
+
 	if err := process.Start(); err != nil {
 		return errors.Join(fmt.Errorf("start tenure-guard: %w", err), ours.Close())
 	}
+
 	l := newLink(ours, process.Process)
 	g.link = l
 	g.running.Go(func() { g.receiveReports(process, l) })
@@ -109,14 +119,17 @@ func socketPair() (ours *net.UnixConn, theirs *os.File, err error) {
 		unix.CloseOnExec(ends[0])
 		unix.CloseOnExec(ends[1])
 	}
+
 	syscall.ForkLock.RUnlock()
 	if err != nil {
 		return nil, nil, fmt.Errorf("make a pair of sockets: %w", err)
 	}
+
 	theirs = os.NewFile(uintptr(ends[1]), "link")
 	if ours, err = unixConn(ends[0]); err != nil {
 		return nil, nil, errors.Join(err, theirs.Close())
 	}
+
 	return ours, theirs, nil
 }
 
@@ -126,6 +139,7 @@ func Now() time.Duration {
 	if err := unix.ClockGettime(clock, &now); err != nil {
 		panic("guard: the clock cannot be read: " + err.Error())
 	}
+
 	return time.Duration(now.Nano())
 }
 
@@ -145,15 +159,23 @@ func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
 		if m.Type == reportEnded {
 			delete(g.workers, m.Worker)
 		}
+
 		g.mu.Unlock()
 		if p != nil { // nil if the guard had given up on the worker
 			p.apply(m)
 		}
 	})
+
 	stop()
-	_ = process.Process.Kill() // It has exited, or has closed its side of the link by mistake.
-	_ = process.Wait()         // ProcessState has the result.
-	_ = l.conn.Close()         // There is no peer.
+
+	// It has exited, or has closed its side of the link by mistake.
+	_ = process.Process.Kill()
+
+	// ProcessState has the result.
+	_ = process.Wait()
+
+	// There is no peer.
+	_ = l.conn.Close()
 	g.mu.Lock()
 	left := g.workers
 	g.link, g.workers = nil, make(map[int]*Process)
@@ -161,9 +183,13 @@ func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
 	for _, p := range left {
 		g.running.Go(func() { // in parallel, because a process that waits for a disk delays reapGroup
 			if pid := p.Pid(); pid != 0 {
-				_ = unix.Kill(-pid, unix.SIGKILL) // On Linux the kernel has already done so, unless it lacked permission.
-				reapGroup(pid)                    // If the supervisor is PID 1 of a container, it inherits the workers.
+				// On Linux the kernel has already done so, unless it lacked permission.
+				_ = unix.Kill(-pid, unix.SIGKILL)
+
+				// If the supervisor is PID 1 of a container, it inherits the workers.
+				reapGroup(pid)
 			}
+
 			p.apply(message{Type: reportEnded, Text: fmt.Sprintf("tenure-guard ended: %s", process.ProcessState)})
 		})
 	}
@@ -177,6 +203,7 @@ func (g *Guard) sendDeadlines(ctx context.Context, l *link) {
 		for id, p := range g.workers {
 			deadlines[id] = deadlineIn(p.remaining)
 		}
+
 		g.mu.Unlock()
 		if len(deadlines) > 0 {
 			l.order(message{Type: orderDeadlines, Deadlines: deadlines})

@@ -61,13 +61,17 @@ func newLink(conn *net.UnixConn, peer *os.Process) *link {
 func (l *link) send(m message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if m.files != nil {
 		l.rights = unix.UnixRights(lists.Map(m.files, func(file *os.File) int {
 			fd := int(file.Fd())
-			_ = unix.SetNonblock(fd, false) // Programs expect blocking descriptors.
+
+			// Programs expect blocking descriptors.
+			_ = unix.SetNonblock(fd, false)
 			return fd
 		})...)
 	}
+
 	_ = l.encoder.Encode(m) // receive notices when the other side has closed the socket.
 }
 
@@ -76,8 +80,11 @@ func (l *link) send(m message) {
 func (l *link) order(m message) {
 	stuck := time.AfterFunc(reapTimeout, func() { _ = l.peer.Kill() })
 	defer stuck.Stop()
+
 	l.send(m)
-	_ = l.peer.Signal(unix.SIGCONT) // It may have exited.
+
+	// It may have exited.
+	_ = l.peer.Signal(unix.SIGCONT)
 }
 
 // Write implements io.Writer for the encoder. It attaches the message's descriptors to the first write.
@@ -87,6 +94,7 @@ func (l *link) Write(text []byte) (int, error) {
 	if err == nil && n < len(text) {
 		_, err = l.conn.Write(text[n:])
 	}
+
 	return len(text), err
 }
 
@@ -103,6 +111,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	if err != nil {
 		return max(n, 0), err
 	}
+
 	controls, _ := unix.ParseSocketControlMessage(r.oob[:oobn]) // receive notices if there are too few files.
 	for i := range controls {
 		fds, _ := unix.ParseUnixRights(&controls[i])
@@ -110,6 +119,7 @@ func (r *reader) Read(p []byte) (int, error) {
 			r.files = append(r.files, os.NewFile(uintptr(fd), "worker"))
 		}
 	}
+
 	return n, nil
 }
 
@@ -122,12 +132,16 @@ func receive(conn *net.UnixConn, handle func(message)) {
 		if err := decoder.Decode(&m); err != nil {
 			return
 		}
+
 		if m.Type == orderStart {
 			if len(r.files) < workerFiles {
-				return // This process has too many open files. A worker must not get the files of another one.
+				// This process has too many open files. A worker must not get the files of another one.
+				return
 			}
+
 			m.files, r.files = r.files[:workerFiles:workerFiles], r.files[workerFiles:]
 		}
+
 		handle(m)
 	}
 }
@@ -136,9 +150,11 @@ func receive(conn *net.UnixConn, handle func(message)) {
 func unixConn(fd int) (*net.UnixConn, error) {
 	file := os.NewFile(uintptr(fd), "link")
 	defer file.Close() //nolint:errcheck // The connection has a copy.
+
 	conn, err := net.FileConn(file)
 	if err != nil {
 		return nil, fmt.Errorf("use descriptor %d: %w", fd, err)
 	}
+
 	return conn.(*net.UnixConn), nil //nolint:forcetypeassert // Both ends are from socketPair.
 }

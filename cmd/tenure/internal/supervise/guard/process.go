@@ -42,12 +42,14 @@ func (p *Process) Kill() {
 		return
 	default:
 	}
+
 	p.link.order(message{Type: orderKill, Worker: p.id})
 	time.AfterFunc(reapTimeout, func() {
 		select {
 		case <-p.done:
 		default:
-			_ = p.link.peer.Kill() // It may have just exited.
+			// It may have just exited.
+			_ = p.link.peer.Kill()
 		}
 	})
 }
@@ -70,6 +72,7 @@ func (p *Process) ExitCode() int {
 	if status.Signaled() {
 		return 128 + int(status.Signal())
 	}
+
 	return status.ExitStatus()
 }
 
@@ -102,6 +105,7 @@ func (p *Process) apply(m message) {
 		case status != 0:
 			p.failure = fmt.Errorf("exit status %d", status.ExitStatus())
 		}
+
 		close(p.done)
 	}
 }

@@ -55,7 +55,9 @@ type startResult struct {
 func newStarter(program []string) *starter {
 	s := &starter{program: program, starts: make(chan *worker), done: make(chan startResult)}
 	baseLimit := runtime.GOMAXPROCS(0)
-	runtime.GOMAXPROCS(4) // The blocked thread occupies one of the scheduler's Ps.
+
+	// The blocked thread occupies one of the scheduler's Ps.
+	runtime.GOMAXPROCS(4)
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1 << 62)
 	go s.run(baseLimit) // for as long as the guard lives
@@ -78,8 +80,10 @@ func (s *starter) run(baseLimit int) {
 			} else {
 				limit = baseLimit
 			}
+
 			starting = slices.Delete(starting, i, i+1)
 		}
+
 		select {
 		case <-gc.C:
 			debug.FreeOSMemory()
@@ -88,6 +92,7 @@ func (s *starter) run(baseLimit int) {
 			if r.pid, r.release, r.err = s.start(w); r.err == nil {
 				starting = append(starting, startup{r.pid, Now()})
 			}
+
 			s.done <- r
 		}
 	}
@@ -107,7 +112,9 @@ func awaitStartup(starting []startup) int {
 		if i := slices.IndexFunc(starting, startup.isOver); i >= 0 {
 			return i
 		}
-		sleepUntil(Now() + pause) // Go's timers would take a millisecond.
+
+		// Go's timers would take a millisecond.
+		sleepUntil(Now() + pause)
 	}
 }
 
@@ -115,29 +122,37 @@ func awaitStartup(starting []startup) int {
 // closes its own. release must be called after the worker exits.
 func (s *starter) start(w *worker) (pid int, release func(), err error) {
 	defer w.closeFiles()
+
 	devNull, err := os.Open(os.DevNull)
 	if err != nil {
 		return 0, nil, err //nolint:wrapcheck // It names the file.
 	}
-	defer devNull.Close()                                                       //nolint:errcheck // Nothing was written.
+	defer devNull.Close() //nolint:errcheck // Nothing was written.
+
 	pid, err = syscall.ForkExec(s.program[0], s.program[1:], &syscall.ProcAttr{ //nolint:gosec // The user's program.
 		Env: slices.Concat(os.Environ(), w.env), Sys: Attributes(),
 		Files: append([]uintptr{devNull.Fd()}, lists.Map(w.files, (*os.File).Fd)...),
 	})
+
 	if err != nil {
 		return 0, nil, fmt.Errorf("start %s: %w", s.program[0], err)
 	}
+
 	if release, err = killWithGuard(pid); err != nil {
-		_ = unix.Kill(-pid, unix.SIGKILL) // It exists until this process reaps it.
+		// It exists until this process reaps it.
+		_ = unix.Kill(-pid, unix.SIGKILL)
 		_, _ = unix.Wait4(pid, nil, 0, nil)
 		return 0, nil, err
 	}
+
 	return pid, release, nil
 }
 
 func (w *worker) closeFiles() {
 	for _, file := range w.files {
-		_ = file.Close() // Nothing was written.
+		// Nothing was written.
+		_ = file.Close()
 	}
+
 	w.files = nil
 }
