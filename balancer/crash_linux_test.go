@@ -22,7 +22,7 @@ func TestOtherMembersWaitForTheLeaseOfADeadOne(t *testing.T) {
 		require.NoError(t, lock.File().Close())
 		began := time.Now()
 		for key, value := range map[[2]string][]byte{
-			{"member", "dead"}: records.Encode(groups.Member{
+			{"member", "dead"}: records.Encode(groups.MemberRecord{
 				OwnerID: "dead", Instance: "1", StartedAt: began.Add(-time.Hour), Host: identity.Host(), Lock: lock.Name(),
 			}),
 			{"planner", "current"}: records.Encode(groups.PlannerRecord{OwnerID: "dead", Lock: lock.Name()}),

@@ -22,7 +22,7 @@ func (f *fleet) startClient(id string, change ...func(*Options)) (*testMember, <
 		runs <- run
 		return idleHandler(ctx, nil)
 	}))...)
-	m.options.Driver.ReportsTrouble = true
+	m.options.Driver.ReportsFailures = true
 	m.run()
 	return m, runs
 }
@@ -74,21 +74,21 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone := func() {
 			f.await("no event is published", func(s *groups.Snapshot) bool { return len(s.Failures) == 0 })
 		}
-		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(driver.FailureReport{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		first := awaitEvent(7)
-		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(7)})
+		r.Report(driver.FailureReport{Failures: 2, Err: errBroken, Event: tenure.At(7)})
 		<-time.After(time.Second)
 		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
 
-		r.Report(driver.Trouble{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
+		r.Report(driver.FailureReport{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
 		second := awaitEvent(8)
 		require.Equal(t, "800", second.Offset)
 		require.True(t, second.Since.After(first.Since))
 
-		r.Report(driver.Trouble{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
+		r.Report(driver.FailureReport{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away
 		require.Equal(t, 1, awaitEvent(9).Count)
 
-		r.Report(driver.Trouble{})
+		r.Report(driver.FailureReport{})
 		end := r.Time(driver.Timed{Began: time.Now().Add(-time.Hour), Event: tenure.At(10)})
 		long := awaitEvent(10)
 		require.Equal(t, groups.Failure{
@@ -98,7 +98,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		awaitNone()
 
 		// The next run succeeds at its first attempt, so it reports nothing.
-		r.Report(driver.Trouble{Failures: 2, Err: errBroken, Event: tenure.At(11)})
+		r.Report(driver.FailureReport{Failures: 2, Err: errBroken, Event: tenure.At(11)})
 		awaitEvent(11)
 		r.Abort(tenure.ErrCheckpointConflict)
 		(<-runs).Mark(progressAt(11))
@@ -112,14 +112,14 @@ func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
-		r.Report(driver.Trouble{Failures: 1, Err: errBroken})
+		r.Report(driver.FailureReport{Failures: 1, Err: errBroken})
 		require.NoError(t, r.Checkpoint(progressAt(1)), "as for a skipped event")
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 		require.ErrorIs(t, a.Ready(), errBroken)
 		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
 		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
-		r.Report(driver.Trouble{Failures: 5, Err: errBroken, Move: true})
+		r.Report(driver.FailureReport{Failures: 5, Err: errBroken, Move: true})
 		f.awaitOwned("b", 1)
 	})
 }
@@ -130,11 +130,11 @@ func TestARunIsBehindWithoutSpace(t *testing.T) {
 		r := <-runs
 		f.simulated.SetNoSpace(true)
 		r.Mark(progressAt(1))
-		require.False(t, r.Behind())
+		require.False(t, r.CheckpointOverdue())
 		<-time.After(11 * time.Second)
-		require.True(t, r.Behind())
+		require.True(t, r.CheckpointOverdue())
 		f.simulated.SetNoSpace(false)
-		require.Eventually(t, func() bool { return !r.Behind() }, testTimeout, time.Second)
+		require.Eventually(t, func() bool { return !r.CheckpointOverdue() }, testTimeout, time.Second)
 		f.await("the mark is stored", func(s *groups.Snapshot) bool { return len(s.Checkpoints) == 1 })
 	})
 }

@@ -54,14 +54,14 @@ func (p *poisoning) handler(member string, reports bool) func(*Options) {
 				return errBroken
 			}
 			// Like a consumer with slow retries: it needs more than a minute to ask for a move.
-			run.Report(driver.Trouble{Failures: failures, Err: errBroken, Move: failures >= 5})
+			run.Report(driver.FailureReport{Failures: failures, Err: errBroken, Move: failures >= 5})
 			select {
 			case <-time.After(20 * time.Second):
 			case <-ctx.Done():
 				return nil
 			}
 		}
-		run.Report(driver.Trouble{})
+		run.Report(driver.FailureReport{})
 		return idleHandler(ctx, nil)
 	})
 }
@@ -245,7 +245,7 @@ func TestCommonOutage_MovesNoPartition(t *testing.T) {
 			require.Equal(t, before.Ownerships[id].Since, o.Since, "partition %s has moved and returned", id)
 		}
 		f.await("all members are healthy", func(s *groups.Snapshot) bool {
-			return !slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), func(m groups.Member) bool {
+			return !slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), func(m groups.MemberRecord) bool {
 				return m.Health != groups.Healthy
 			})
 		})

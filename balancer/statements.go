@@ -30,7 +30,7 @@ type statements struct {
 
 	failed   map[*slot]string          // partitions to record as failed here, with the public reason
 	finished map[string][]string       // parts that are done, with the members that they had failed on
-	waiting  map[*slot]chan<- struct{} // see driver.Trouble.Stays
+	waiting  map[*slot]chan<- struct{} // see driver.FailureReport.Stays
 
 	known map[string]groups.FailedPartition // from the latest assignment
 
@@ -153,7 +153,7 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 		// A plain handler need not write checkpoints, so it works if it keeps running. But it may also just be idle, so
 		// one that was already running does not end the member's pause. A consumer or a job reports its successes.
 		provenAt := s.run.Began().Add(st.timing.worksAfter)
-		if st.options.Driver.ReportsTrouble || s.failures.Count > 0 || now.Before(provenAt) {
+		if st.options.Driver.ReportsFailures || s.failures.Count > 0 || now.Before(provenAt) {
 			continue
 		}
 
@@ -237,7 +237,7 @@ func (st *statements) write(ctx context.Context, now time.Time, recovered map[st
 	var recorded []groups.FailedOwnership
 	st.runTask(ctx, &st.task, "tell the planner about failures", func(ctx context.Context) (err error) {
 		if isChanged {
-			if err := member.update(func(m *groups.Member) { m.Health = health }); err != nil {
+			if err := member.update(func(m *groups.MemberRecord) { m.Health = health }); err != nil {
 				return err
 			}
 		}

@@ -23,10 +23,10 @@ var ErrAlreadyClaimed = errors.New("already claimed")
 
 // ClaimOptions configures [Store.Claim].
 type ClaimOptions struct {
-	// Take lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag requires
+	// Steal lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag requires
 	// that the partition has no record. Entries for partitions that are not being claimed are ignored. Defaults to
 	// none, so partitions with other owners are not claimed.
-	Take []tenure.Ownership
+	Steal []tenure.Ownership
 
 	// Keep also returns the claims that the owner already holds, as the same pointers. Use it in a loop that claims all
 	// partitions that the process should own. Defaults to false, which reports them as [ErrAlreadyClaimed].
@@ -55,13 +55,13 @@ type ClaimOptions struct {
 
 // Claim claims partitions for an owner, batching many into one transaction. It returns the claims that it won, in
 // argument order. A partition with another owner is omitted without an error: claim it again later, or see
-// [ClaimOptions].Take. If the owner has lost a partition, its old [Claim] ends, and the partition is claimed like any
+// [ClaimOptions].Steal. If the owner has lost a partition, its old [Claim] ends, and the partition is claimed like any
 // other.
 //
 // Claiming a partition that the owner already holds returns [ErrAlreadyClaimed], unless [ClaimOptions].Keep or Restart
 // is set. If neither is set, only one of several concurrent calls wins the partition.
 //
-// An empty owner relinquishes the partitions listed in Take: their records remain, without an owner ID. This is what
+// An empty owner relinquishes the partitions listed in Steal: their records remain, without an owner ID. This is what
 // the Processors of the Event Hubs SDKs do. Other callers should use [Claim.Release].
 //
 // Claim waits until the store has a valid lease, and retries transient failures until ctx is canceled. Errors:
@@ -246,8 +246,8 @@ func (s *Store) wanted(
 		seen[id], wanted[i] = true, o
 	}
 
-	for i, o := range options.Take {
-		p.Element("ClaimOptions.Take", i).Check(o.Group == group, "Group", o.Group, "the claimed group "+group.String())
+	for i, o := range options.Steal {
+		p.Element("ClaimOptions.Steal", i).Check(o.Group == group, "Group", o.Group, "the claimed group "+group.String())
 	}
 
 	return wanted, p.Err()
@@ -255,9 +255,9 @@ func (s *Store) wanted(
 
 // newClaims returns the claims to send. It skips claims with a malformed ETag, which cannot match any record.
 func (s *Store) newClaims(wanted []tenure.Ownership, options *ClaimOptions) []*attempt {
-	take := make(map[string]*tenure.Ownership, len(options.Take))
-	for i := range options.Take {
-		take[options.Take[i].PartitionID] = &options.Take[i]
+	take := make(map[string]*tenure.Ownership, len(options.Steal))
+	for i := range options.Steal {
+		take[options.Steal[i].PartitionID] = &options.Steal[i]
 	}
 
 	claims := make([]*attempt, 0, len(wanted))

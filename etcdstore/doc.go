@@ -33,7 +33,7 @@
 //     confirm, although their claims may still be valid.
 //   - To hand a partition over, wait for its handler to return and then call [Claim.Release]. Pass the last checkpoint,
 //     so that the next owner repeats nothing. The context may already be canceled. Do not steal partitions from healthy
-//     processes ([ClaimOptions].Take): their handlers only notice after a delay.
+//     processes ([ClaimOptions].Steal): their handlers only notice after a delay.
 //   - Before restarting a failed handler, claim just its partition with [ClaimOptions].Restart. This fences off
 //     anything that the failed run left behind.
 //   - [Store.ListOwnership] returns the current owners. A partition that is not listed is unowned.

@@ -44,7 +44,7 @@ func Example() {
 	if err != nil {
 		log.Panic(err)
 	}
-	taken, err := second.Claim(ctx, group, "second", []string{"0"}, &etcdstore.ClaimOptions{Take: listed})
+	taken, err := second.Claim(ctx, group, "second", []string{"0"}, &etcdstore.ClaimOptions{Steal: listed})
 	if err != nil || len(taken) == 0 {
 		log.Panic("not taken: ", err)
 	}

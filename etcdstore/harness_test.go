@@ -58,7 +58,7 @@ func take(t *testing.T, s *Store, owner string, from ...*Claim) []*Claim {
 	t.Helper()
 	options := &ClaimOptions{}
 	for _, o := range from {
-		options.Take = append(options.Take, o.Record())
+		options.Steal = append(options.Steal, o.Record())
 	}
 	return claimAll(t, s, from[0].record.Group, owner, idsOf(from), options)
 }

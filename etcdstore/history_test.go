@@ -187,7 +187,7 @@ func (h *history) recent(owner string) (o *Claim) {
 func (h *history) claimSome(ctx context.Context, s simulatedStore, owner string) {
 	options := &ClaimOptions{Keep: true, Restart: h.intN(4) == 0}
 	if h.byForce && h.intN(5) == 0 {
-		options.Take, _ = s.ListOwnership(ctx, h.group)
+		options.Steal, _ = s.ListOwnership(ctx, h.group)
 	}
 	won, _ := s.Claim(ctx, h.group, owner, [][]string{{"0"}, {"1"}, {"0", "1"}}[h.intN(3)], options)
 	h.mu.Lock()

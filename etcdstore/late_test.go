@@ -52,7 +52,7 @@ func TestLateClaims(t *testing.T) {
 				l := newLateClaims(t, cluster, reached)
 				if !kind.free {
 					for _, o := range claimAll(t, l.other, l.group, "other", l.ids) {
-						l.options.Take = append(l.options.Take, o.Record())
+						l.options.Steal = append(l.options.Steal, o.Record())
 					}
 				}
 				return l

@@ -124,7 +124,7 @@ func (o *Claim) Context() context.Context { return o.ctx }
 // not written, and the next owner resumes from the previous checkpoint. If etcd does not respond, the store keeps
 // trying. If last is zero, releasing a partition that was already lost is not an error. While last is being written,
 // concurrent releases leave the ownership record in place, and the only claim that can replace it is one with
-// [ClaimOptions].Take.
+// [ClaimOptions].Steal.
 //
 // If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
 // [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend

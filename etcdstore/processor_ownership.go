@@ -291,7 +291,7 @@ func (p *ProcessorStore) claim(ctx context.Context, b processorBatch, wanted []t
 	}
 
 	return p.store.Claim(ctx, b.group, b.owner, ids, &ClaimOptions{
-		Take:      known,
+		Steal:     known,
 		Keep:      b.confirms,
 		Restart:   !b.confirms,
 		Processor: true,

@@ -57,13 +57,13 @@ var rules = []struct {
 		claimAll(t.T, t.a, t.group, "ann", []string{"1"}, &ClaimOptions{Restart: true})
 		require.NoError(t, old[2].Release(t.Context(), tenure.Position{}))
 		listed[3].ETag = "0" + listed[3].ETag
-		taken, err := t.b.Claim(t.Context(), t.group, "bob", harness.Partitions(4), &ClaimOptions{Take: listed})
+		taken, err := t.b.Claim(t.Context(), t.group, "bob", harness.Partitions(4), &ClaimOptions{Steal: listed})
 		require.NoError(t, err)
 		require.Equal(t, []string{"0", "2"}, idsOf(taken), "as listed, and unowned since")
 		require.Equal(t, "ann", taken[0].Record().PreviousOwner)
 		require.Equal(t, "taken from its owner", taken[0].Record().Reason)
 
-		exact := &ClaimOptions{Take: []tenure.Ownership{{Group: t.group, PartitionID: "0"}}}
+		exact := &ClaimOptions{Steal: []tenure.Ownership{{Group: t.group, PartitionID: "0"}}}
 		lost, err := t.a.Claim(t.Context(), t.group, "ann", []string{"0"}, exact)
 		require.NoError(t, err)
 		require.Empty(t, lost, "there is a record")

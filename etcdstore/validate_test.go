@@ -29,7 +29,7 @@ func TestValidateClaims(t *testing.T) {
 	elsewhere.Name = "other"
 	listed := []tenure.Ownership{{Group: orders, PartitionID: "0", ETag: "no number"}}
 	require.NoError(t, validate(orders, "pod-1", nil, ClaimOptions{}))
-	require.NoError(t, validate(orders, "", []string{"0", "1"}, ClaimOptions{Take: listed}))
+	require.NoError(t, validate(orders, "", []string{"0", "1"}, ClaimOptions{Steal: listed}))
 
 	tests := map[string]struct {
 		group      tenure.Group
@@ -64,8 +64,8 @@ func TestValidateClaims(t *testing.T) {
 			options: because(strings.Repeat("r", record.MaxBytes/2)), fields: []string{"partitions[0].PartitionID"},
 		},
 		"another group": {
-			group: elsewhere, partitions: []string{"0"}, options: ClaimOptions{Take: listed},
-			fields: []string{"ClaimOptions.Take[0].Group"},
+			group: elsewhere, partitions: []string{"0"}, options: ClaimOptions{Steal: listed},
+			fields: []string{"ClaimOptions.Steal[0].Group"},
 		},
 	}
 	for name, tt := range tests {

@@ -161,7 +161,7 @@ func TestAllCallsAreUsed(t *testing.T) {
 // One key has failed for a long time. The next owner does not read all that the others have handled meanwhile.
 func TestAReaderJumpsOverProcessedEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		w.rewrite(4, seqset.Run{From: 6, To: 99_997})
+		w.rewrite(4, seqset.Range{From: 6, To: 99_997})
 		var read atomic.Int64
 		w.start(backlog(100_000, func(*event) { read.Add(1) }), w.each(nil), options{})
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 99_999 })

@@ -277,7 +277,7 @@ func (w *world) checkpointOf(partition string) stored {
 
 func (w *world) checkpoint() stored { return w.checkpointOf("0") }
 
-func (c stored) handledAhead() []seqset.Run {
+func (c stored) handledAhead() []seqset.Range {
 	runs, _, _ := seqset.Decode(c.Ahead, &c.SequenceNumber)
 	return runs
 }
@@ -301,7 +301,7 @@ func (w *world) snapshot(records *groups.Store) *groups.Snapshot {
 }
 
 // rewrite replaces the checkpoint, as "tenure checkpoint reset --force" and "tenure event skip" do.
-func (w *world) rewrite(sequenceNumber int64, handled ...seqset.Run) {
+func (w *world) rewrite(sequenceNumber int64, handled ...seqset.Range) {
 	w.t.Helper()
 	records := w.operator()
 	require.NoError(w.t, records.RewriteCheckpoints(w.ctx, w.snapshot(records), []tenure.Checkpoint{{

@@ -88,7 +88,7 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 
 	// Events are safe if they will not be delivered, or if they come after the first event of the generation's own
 	// record: those have been read in this generation. Neither holds if the operator had another generation in mind.
-	safe := []seqset.Run{{From: -1, To: from.SequenceNumber()}}
+	safe := []seqset.Range{{From: -1, To: from.SequenceNumber()}}
 	if !isRecreated && f.start.HasSequenceNumber() {
 		// The record was validated.
 		handled, _, _ := seqset.Decode(f.start.Ahead, new(f.start.SequenceNumber()))
@@ -100,12 +100,12 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 	for _, record := range f.records {
 		suspect := seqset.Subtract(runsOf(record.Applied), safe)
 		if own >= 0 && !isRecreated {
-			suspect = seqset.Subtract(suspect, []seqset.Run{{From: f.records[own].Applied[0].From, To: math.MaxInt64 - 1}})
+			suspect = seqset.Subtract(suspect, []seqset.Range{{From: f.records[own].Applied[0].From, To: math.MaxInt64 - 1}})
 		}
 
 		if record.Generation != generation && len(suspect) > 0 {
 			last := suspect[len(suspect)-1].To
-			unapplied := seqset.Subtract([]seqset.Run{{From: from.SequenceNumber() + 1, To: last}}, runsOf(record.Applied))
+			unapplied := seqset.Subtract([]seqset.Range{{From: from.SequenceNumber() + 1, To: last}}, runsOf(record.Applied))
 
 			return &overlapError{
 				recordedIn: record.Generation, generation: generation,
@@ -128,10 +128,10 @@ func (f *filler[T]) checkOverlap(from tenure.Position) error {
 	return nil
 }
 
-func runsOf(ranges []Range) []seqset.Run {
-	runs := make([]seqset.Run, len(ranges))
+func runsOf(ranges []Range) []seqset.Range {
+	runs := make([]seqset.Range, len(ranges))
 	for i, r := range ranges {
-		runs[i] = seqset.Run(r)
+		runs[i] = seqset.Range(r)
 	}
 
 	return runs

@@ -66,7 +66,7 @@ func TestALedgerRewinds(t *testing.T) {
 		restore := db.backup()
 		db.reject(20)
 		db.consume(backlog(30, keys(30)), options{Concurrency: 4})
-		require.Equal(t, []seqset.Run{{From: 21, To: 29}}, w.checkpoint().handledAhead())
+		require.Equal(t, []seqset.Range{{From: 21, To: 29}}, w.checkpoint().handledAhead())
 
 		restore()
 		db.reject()
@@ -99,7 +99,7 @@ func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
 		w.rewrite(-1)
 		db.reject(0)
 		db.consume(backlog(10, keys(10)), options{Concurrency: 4})
-		require.Equal(t, []seqset.Run{{From: 1, To: 9}}, w.checkpoint().handledAhead())
+		require.Equal(t, []seqset.Range{{From: 1, To: 9}}, w.checkpoint().handledAhead())
 		restore()
 		db.reject()
 		db.consume(backlog(10), options{})

@@ -339,7 +339,7 @@ func TestTruncation_PausesThePartition(t *testing.T) {
 			w.start(s, w.each(nil), options{})
 		},
 		"before an event that is handled ahead": func(w *world, s *topic) {
-			w.store(tenure.Checkpoint{Position: at("a", 9), Ahead: seqset.Encode(9, 0, []seqset.Run{{From: 30, To: 40}})})
+			w.store(tenure.Checkpoint{Position: at("a", 9), Ahead: seqset.Encode(9, 0, []seqset.Range{{From: 30, To: 40}})})
 			s.set("a", 0, 39)
 			w.start(s, w.each(nil), options{})
 		},
@@ -465,7 +465,7 @@ func TestTruncation_LedgerForgetsTheLaterNumbers(t *testing.T) {
 
 func TestStart_InANewGenerationDropsTheListOfHandledEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		w.store(tenure.Checkpoint{Position: at("a", 1), Ahead: seqset.Encode(1, 0, []seqset.Run{{From: 3, To: 3}})})
+		w.store(tenure.Checkpoint{Position: at("a", 1), Ahead: seqset.Encode(1, 0, []seqset.Range{{From: 3, To: 3}})})
 		w.start(pages(page{End: at("b", -1)}, numbered(0, 1, 2, 3, 4)), w.each(nil), options{})
 
 		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 4 })

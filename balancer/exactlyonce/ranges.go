@@ -11,12 +11,12 @@ import (
 )
 
 // merge adds more to the sorted, disjoint ranges, and returns the union. It modifies ranges.
-func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
+func merge(ranges []seqset.Range, more ...seqset.Range) []seqset.Range {
 	for _, r := range more {
 		first := sort.Search(len(ranges), func(i int) bool { return ranges[i].To >= r.From-1 })
 		end := first
 		for ; end < len(ranges) && ranges[end].From-1 <= r.To; end++ {
-			r = seqset.Run{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
+			r = seqset.Range{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
 		}
 
 		ranges = slices.Replace(ranges, first, end, r)
@@ -26,7 +26,7 @@ func merge(ranges []seqset.Run, more ...seqset.Run) []seqset.Run {
 }
 
 // multirange formats ranges as Postgres input, such as "{[1,3],[7,7]}".
-func multirange(ranges []seqset.Run) string {
+func multirange(ranges []seqset.Range) string {
 	text := append(make([]byte, 0, 2+24*len(ranges)), '{')
 	for i, r := range ranges {
 		if i > 0 {
@@ -41,14 +41,14 @@ func multirange(ranges []seqset.Run) string {
 }
 
 // parseMultirange parses a multirange in Postgres's output format, such as "{[1,4),[7,8)}".
-func parseMultirange(text string) ([]seqset.Run, error) {
-	var ranges []seqset.Run
+func parseMultirange(text string) ([]seqset.Range, error) {
+	var ranges []seqset.Range
 	for part := range strings.SplitSeq(strings.Trim(text, "{}"), "),") {
 		if part == "" {
 			continue
 		}
 
-		var r seqset.Run
+		var r seqset.Range
 		if _, err := fmt.Sscanf(strings.TrimSuffix(part, ")"), "[%d,%d", &r.From, &r.To); err != nil {
 			return nil, fmt.Errorf("read the record of events: unexpected range %q", part)
 		}

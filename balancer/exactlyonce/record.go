@@ -43,7 +43,7 @@ type run struct {
 // they do not wait for each other.
 type row struct {
 	id, version int64
-	covers      []seqset.Run // the events in the row
+	covers      []seqset.Range // the events in the row
 }
 
 const (
@@ -208,7 +208,7 @@ func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ error
 //
 // Concurrent calls leave holes in each other's rows. From time to time, the statement fills them with the applied
 // events. It then also checks the rows that contain those events, because nothing may be written from memory alone.
-func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.Run) {
+func (r *run) write(to *row, spans, applied []seqset.Range) (statement, []seqset.Range) {
 	covers := merge(slices.Clone(to.covers), spans...)
 	if len(covers) > minSaving {
 		if filled := seqset.Fill(covers, applied); len(covers)-len(filled) >= minSaving {
@@ -221,7 +221,7 @@ func (r *run) write(to *row, spans, applied []seqset.Run) (statement, []seqset.R
 }
 
 // takeRow returns an unused row with room for a batch of the given size, or errReplaced.
-func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Run, events int) (*row, error) {
+func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Range, events int) (*row, error) {
 	hasRoom := func(r *row) bool {
 		return len(r.covers) <= maxRanges+events || len(seqset.Fill(r.covers, applied)) <= maxRanges+events
 	}

@@ -17,9 +17,9 @@ import (
 // livenessTimeout is how long /healthz waits for all members together.
 const livenessTimeout = 5 * time.Second
 
-// Member is a member of package balancer, a consumer or a job. A program can also implement it to add custom checks.
+// Checker is a member of package balancer, a consumer or a job. A program can also implement it to add custom checks.
 // Probe responses include the text of its errors.
-type Member interface {
+type Checker interface {
 	// Alive returns an error if the process should be restarted. It must return when ctx is canceled.
 	Alive(ctx context.Context) error
 
@@ -49,7 +49,7 @@ type Handler struct {
 }
 
 type added struct {
-	Member
+	Checker
 
 	name    string
 	metrics prometheus.Collector
@@ -74,7 +74,7 @@ func NewHandler(options *Options) *Handler {
 //
 // Errors: [tenure.ErrInvalidArgument] if member is nil, the name is in use, or the metrics collide with those of
 // another member, as for two members of the same group.
-func (h *Handler) Add(name string, member Member) error {
+func (h *Handler) Add(name string, member Checker) error {
 	if member == nil {
 		return &tenure.ArgumentError{Field: "member", Value: "nil", Want: "a member, a consumer or a job"}
 	}

@@ -82,7 +82,7 @@ func (r *partRun) stallTimer() <-chan time.Time {
 }
 
 // report updates the member's view of the part's failures.
-func (r *partRun) report(trouble driver.Trouble) {
+func (r *partRun) report(trouble driver.FailureReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -93,10 +93,10 @@ func (r *partRun) report(trouble driver.Trouble) {
 	r.trouble = trouble
 }
 
-func hasTrouble(t driver.Trouble) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
+func hasTrouble(t driver.FailureReport) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
 
 // reported returns the latest report.
-func (r *partRun) reported() driver.Trouble {
+func (r *partRun) reported() driver.FailureReport {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -134,7 +134,7 @@ func (r *partRun) succeeded(at tenure.Position) {
 	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
 	r.mu.Unlock()
 
-	r.report(driver.Trouble{})
+	r.report(driver.FailureReport{})
 }
 
 // restartTimers makes watch time the current call from now.

@@ -88,7 +88,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 		failed[i] = groups.FailedOwnership{Ownership: part.run.Ownership(), Control: groups.Control{Error: part.lastError}}
 	}
 
-	recorded, err := parts[0].run.Records().MarkFailed(ctx, failed)
+	recorded, err := parts[0].run.Records().RecordFailed(ctx, failed)
 
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -79,7 +79,7 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 	} else {
 		// The record was validated.
 		handled, _, _ := seqset.Decode(old.Ahead, &number)
-		lost := []seqset.Run{{From: last + 1, To: math.MaxInt64 - 1}}
+		lost := []seqset.Range{{From: last + 1, To: math.MaxInt64 - 1}}
 		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))
 	}
 

@@ -22,9 +22,9 @@ type exported struct {
 func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
 	t.Parallel()
 	s := see(t)
-	ahead := func(runs ...seqset.Run) string { return seqset.Encode(41, 0, runs) }
+	ahead := func(runs ...seqset.Range) string { return seqset.Encode(41, 0, runs) }
 	stored := fmt.Sprintf(`{"sequence_number":41,"offset":"e7","stream":"g","ahead":%q,"ledger":"record=shop"}`,
-		ahead(seqset.Run{From: 45, To: 60}))
+		ahead(seqset.Range{From: 45, To: 60}))
 
 	// change runs commands on the stored checkpoint. It returns the result, and the last number that ledgers keep.
 	change := func(commands ...string) (c exported, keeps int64) {
@@ -46,7 +46,7 @@ func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
 	require.EqualValues(t, 19, keeps)
 
 	c, keeps = change("truncate shop/orders 0 --after 50")
-	survivors := ahead(seqset.Run{From: 45, To: 50})
+	survivors := ahead(seqset.Range{From: 45, To: 50})
 	require.Equal(t, exported{SequenceNumber: 41, Offset: "e7", Stream: "g", Ahead: survivors}, c)
 	require.EqualValues(t, 50, keeps)
 

@@ -64,7 +64,7 @@ func TestFailuresAreConfidential(t *testing.T) {
 				return err
 			}
 		}
-		run.Report(driver.Trouble{Failures: 2, Err: planted, Event: tenure.At(7), Limit: groups.LimitList, Key: marker})
+		run.Report(driver.FailureReport{Failures: 2, Err: planted, Event: tenure.At(7), Limit: groups.LimitList, Key: marker})
 		return idle(ctx, nil)
 	}
 	s.join("event", nil, &balancer.Options{Driver: &driver.Config{Handle: asConsumer}}, nil)

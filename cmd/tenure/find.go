@@ -207,9 +207,9 @@ func parseGroup(text string) (tenure.Group, error) {
 	return group, err
 }
 
-func findMember(s *groups.Snapshot, id string) (inspect.Member, error) {
+func findMember(s *groups.Snapshot, id string) (inspect.MemberView, error) {
 	members := inspect.Members(s)
-	if named := lists.Filter(members, func(m inspect.Member) bool { return m.Name() == id }); len(named) == 1 {
+	if named := lists.Filter(members, func(m inspect.MemberView) bool { return m.Name() == id }); len(named) == 1 {
 		return named[0], nil
 	}
 

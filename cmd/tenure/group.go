@@ -48,7 +48,7 @@ func (a *app) groupListCommand() *cobra.Command {
 					}
 
 					page.Table(inspect.GroupTable(listed))
-					page.Troubles(time.Now(), views...)
+					page.Problems(time.Now(), views...)
 				})
 			})
 		},
@@ -69,9 +69,9 @@ func (a *app) groupShowCommand() *cobra.Command {
 type groupDetails struct {
 	inspect.Group
 
-	MemberList    []inspect.Member    `json:"member_list"`
-	PartitionList []inspect.Partition `json:"partition_list"` // only partitions with findings
-	Findings      []inspect.Finding   `json:"findings"`
+	MemberList    []inspect.MemberView `json:"member_list"`
+	PartitionList []inspect.Partition  `json:"partition_list"` // only partitions with findings
+	Findings      []inspect.Finding    `json:"findings"`
 }
 
 func (v *view) group([]string) error {

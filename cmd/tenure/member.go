@@ -42,7 +42,7 @@ func (a *app) memberShowCommand() *cobra.Command {
 
 // memberDetails is the output of "tenure member show".
 type memberDetails struct {
-	inspect.Member
+	inspect.MemberView
 
 	Owns []inspect.Partition `json:"owns"`
 }
@@ -54,9 +54,9 @@ func (v *view) member(args []string) error {
 	}
 
 	owns := func(p inspect.Partition) bool { return p.OwnerID == found.OwnerID }
-	d := memberDetails{Member: found, Owns: lists.Filter(inspect.Partitions(v.snapshot), owns)}
+	d := memberDetails{MemberView: found, Owns: lists.Filter(inspect.Partitions(v.snapshot), owns)}
 	return v.print(d, func(page *inspect.Page) {
-		page.Table(inspect.MemberTable([]inspect.Member{found}, v.now))
+		page.Table(inspect.MemberTable([]inspect.MemberView{found}, v.now))
 		if found.Name() != found.OwnerID {
 			page.Linef("")
 			page.Linef("Its owner ID is %s.", found.OwnerID)

@@ -41,7 +41,7 @@ func TestMemberRecords(t *testing.T) {
 	f.awaitBeats(nil)
 	listed := command(t, nil, "member", "list", "orders/billing", "-o", "json", "--endpoints", f.endpoints)
 	listed.require(t, exitOK)
-	var members []inspect.Member
+	var members []inspect.MemberView
 	require.NoError(t, json.Unmarshal([]byte(listed.stdout), &members))
 	require.Len(t, members, 1)
 	host, err := os.Hostname()

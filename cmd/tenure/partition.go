@@ -85,7 +85,7 @@ func (v *view) partitions(source *consume.Flags) error {
 			page.Linef("%s", group.Summary.Progress())
 		}
 
-		page.Troubles(v.now, group)
+		page.Problems(v.now, group)
 	})
 }
 

@@ -27,7 +27,7 @@ type Config struct {
 	// Clock is etcdstore.Options.Clock for the store that Member.Run creates. Only tests set it.
 	Clock func() time.Duration
 
-	// Command is published in the member's records, see [groups.Member].Command.
+	// Command is published in the member's records, see [groups.MemberRecord].Command.
 	Command string
 
 	// BatchLimit returns the maximum size of a consumer's next batch. It is called under the partition's lock, so it
@@ -45,12 +45,12 @@ type Config struct {
 	// from the checkpoint before it starts the handler.
 	HandlesAhead bool
 
-	// Sparse is published in the member's record, see [groups.Member].Sparse.
+	// Sparse is published in the member's record, see [groups.MemberRecord].Sparse.
 	Sparse bool
 
-	// ReportsTrouble means that the handler retries its own work. The member then applies no stall limit, and the
+	// ReportsFailures means that the handler retries its own work. The member then applies no stall limit, and the
 	// handler counts as working only while it reports no failures.
-	ReportsTrouble bool
+	ReportsFailures bool
 
 	// Exhausted is nil unless partitions can finish. The member calls it when it owns nothing, the planner has nothing
 	// left to assign, and the source lists nothing new. If it returns true, the member leaves, and Member.Run returns

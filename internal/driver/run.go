@@ -43,11 +43,11 @@ type Run interface {
 	// Save is Checkpoint, but sends nothing if there are no ops and the run has already stored the result.
 	Save(at func() Progress, ops ...clientv3.Op) error
 
-	// Behind reports whether a checkpoint has been waiting for etcd for a whole checkpoint interval.
-	Behind() bool
+	// CheckpointOverdue reports whether a checkpoint has been waiting for etcd for a whole checkpoint interval.
+	CheckpointOverdue() bool
 
 	// Report replaces the previous report of failures that the driver retries internally.
-	Report(trouble Trouble)
+	Report(trouble FailureReport)
 
 	// Time reports a call of user code while it is slow, until end is called, even after Owned is canceled.
 	Time(call Timed) (end func())
@@ -73,8 +73,8 @@ type Progress struct {
 	Retries string
 }
 
-// Trouble describes a run that makes no progress. The zero value means that the run is healthy.
-type Trouble struct {
+// FailureReport describes a run that makes no progress. The zero value means that the run is healthy.
+type FailureReport struct {
 	Failures int   // consecutive failures of the current event or step
 	Err      error // the latest one
 

@@ -18,7 +18,7 @@ import (
 
 // deadMember is the predecessor of a joining member: it has the same owner id, and its process is known to be dead.
 type deadMember struct {
-	Member
+	MemberRecord
 
 	lease clientv3.LeaseID
 }

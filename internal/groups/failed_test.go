@@ -114,7 +114,7 @@ func TestRetryParts_IgnoresAnOutdatedSnapshot(t *testing.T) {
 		return reader.Snapshot
 	}
 
-	_, err := s.MarkFailed(ctx, failed(owned))
+	_, err := s.RecordFailed(ctx, failed(owned))
 	require.NoError(t, err)
 	outdated := read()
 	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
@@ -125,7 +125,7 @@ func TestRetryParts_IgnoresAnOutdatedSnapshot(t *testing.T) {
 	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
 	require.Len(t, read().Controls.Attempted, 1)
 
-	_, err = s.MarkFailed(ctx, failed(owned))
+	_, err = s.RecordFailed(ctx, failed(owned))
 	require.NoError(t, err)
 	require.NoError(t, s.RetryParts(ctx, outdated, []string{"0"}))
 	require.Len(t, read().Controls.Finished, 1)

@@ -134,7 +134,7 @@ func TestReplacedCorruptRecordsAreLogged(t *testing.T) {
 		require.NoError(t, err)
 	}
 	join(t, s, group, memberNamed("a", "1"))
-	require.NoError(t, s.KeepGrace(ctx, group, Member{OwnerID: "a"}, time.Second))
+	require.NoError(t, s.KeepGrace(ctx, group, MemberRecord{OwnerID: "a"}, time.Second))
 	becomePlanner(t, s, group, "a")
 	require.NoError(t, s.AwaitUnowned(ctx, group, []string{"0"}, nil, func(string, string) {}))
 	for _, name := range names {

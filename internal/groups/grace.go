@@ -26,7 +26,7 @@ const graceRenewalsPerTTL = 3
 //
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [session.ErrNoKeeper]; [tenure.ErrClosed]; ctx's
 // error; [tenure.ErrPermissionDenied].
-func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member, grace time.Duration) error {
+func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member MemberRecord, grace time.Duration) error {
 	p := validate.Group(group)
 	p.At("member").Name("OwnerID", member.OwnerID)
 	if grace < time.Second || grace%time.Second != 0 {
@@ -97,7 +97,7 @@ type graceRecord struct {
 // graceValue is the value of a grace record.
 type graceValue struct {
 	Seconds int64  `json:"seconds"`
-	Command string `json:"command,omitzero"` // see [Member]
+	Command string `json:"command,omitzero"` // see [MemberRecord]
 }
 
 // put puts the record on a new lease.

@@ -39,7 +39,7 @@ func TestACopiedGroupHasNoProcesses(t *testing.T) {
 	s, sdk := start(from), start(from)
 	_, err := s.Join(ctx, group, memberNamed("a", "1"))
 	require.NoError(t, err)
-	require.NoError(t, s.KeepGrace(ctx, group, Member{OwnerID: "a"}, time.Second))
+	require.NoError(t, s.KeepGrace(ctx, group, MemberRecord{OwnerID: "a"}, time.Second))
 	require.NoError(t, s.AddPartitions(ctx, group, harness.Partitions(4)))
 	won := claimAll(t, s, harness.Claims(group, "a", []string{"0", "1"}))
 	require.NoError(t, won[0].WriteCheckpoint(ctx, at(41)))

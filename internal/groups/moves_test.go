@@ -31,7 +31,7 @@ func TestMovesAreToldAsFarBackAsEtcdRemembers(t *testing.T) {
 
 	first := recordsOf(claimAll(t, a, harness.Claims(group, "a", []string{"a/1"})))
 	taken, err := b.Claim(harness.Context(t), group, "b", []string{"a/1"}, &etcdstore.ClaimOptions{
-		Take: first, Explain: func(string) (string, string) { return "to balance", "" },
+		Steal: first, Explain: func(string) (string, string) { return "to balance", "" },
 	})
 	require.NoError(t, err)
 	second := recordsOf(taken)

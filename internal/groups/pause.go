@@ -12,7 +12,7 @@ import (
 // PauseOwned pauses a partition on behalf of its owner, until an operator resumes it.
 //
 // Errors: [tenure.ErrOwnershipLost] if the ownership has changed, because an operator may have dealt with the cause
-// since; those of [Store.MarkFailed].
+// since; those of [Store.RecordFailed].
 func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control Control) error {
 	paused := []FailedOwnership{{Ownership: owned, Control: control}}
 	ctx, leave, err := s.Enter(ctx, s.validateFailed(paused))

@@ -28,7 +28,7 @@ var ErrOwnerInUse = errors.New("owner id in use")
 
 // OwnerInUseError identifies the live member that uses the owner id. It matches [ErrOwnerInUse].
 type OwnerInUseError struct {
-	Member Member
+	Member MemberRecord
 
 	lease clientv3.LeaseID // the lease of its record
 }
@@ -54,7 +54,7 @@ type Presence struct {
 	// changing is held during a change and guards the following fields. It is a semaphore rather than a mutex, because
 	// a change can block for as long as etcd is unreachable, and waiters must be able to give up.
 	changing *semaphore.Weighted
-	member   Member
+	member   MemberRecord
 	revision int64 // last known ModRevision of the record
 	left     bool
 }
@@ -68,7 +68,7 @@ var _ session.Leased = (*Presence)(nil)
 // Errors: [tenure.ErrInvalidArgument] before any request is sent; [ErrOwnerInUse]; [session.ErrNoKeeper];
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the record may have been put or may still be:
 // a later Join of the same store replaces it; [tenure.ErrPermissionDenied].
-func (s *Store) Join(ctx context.Context, group tenure.Group, member Member) (*Presence, error) {
+func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecord) (*Presence, error) {
 	problems := validate.Group(group)
 	member.validate(problems.At("member"))
 	ctx, leave, err := s.Enter(ctx, problems.Err())
@@ -194,7 +194,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 // Errors: [ErrOwnerInUse] if another process has replaced the record, which is possible after it was deleted;
 // [tenure.ErrClosed]; ctx's error, after which the record may have changed or may still change;
 // [tenure.ErrPermissionDenied].
-func (p *Presence) Update(ctx context.Context, change func(*Member)) error {
+func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error {
 	ctx, leave, err := p.store.Enter(ctx, nil)
 	if err != nil {
 		return err
@@ -264,7 +264,7 @@ func (p *Presence) IsIntact(found *mvccpb.KeyValue) bool {
 func (p *Presence) Key() string { return p.key }
 
 // Restore puts the record again after it was deleted. It returns [ErrOwnerInUse] if another process has replaced it.
-func (p *Presence) Restore(ctx context.Context) error { return p.Update(ctx, func(*Member) {}) }
+func (p *Presence) Restore(ctx context.Context) error { return p.Update(ctx, func(*MemberRecord) {}) }
 
 // Reclaim moves the record to a new term's lease.
 func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) error {

@@ -23,8 +23,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-func memberNamed(owner, instance string) Member {
-	return Member{OwnerID: owner, Instance: instance, Weight: 1, StartedAt: aTime}
+func memberNamed(owner, instance string) MemberRecord {
+	return MemberRecord{OwnerID: owner, Instance: instance, Weight: 1, StartedAt: aTime}
 }
 
 // startMember starts a store that can join, with a separate lease.
@@ -33,7 +33,7 @@ func startMember(t *testing.T, client *clientv3.Client, ttl time.Duration) *stor
 	return startStore(t, client, harness.StartKeeper(t, client, ttl), nil)
 }
 
-func join(t *testing.T, s *stores, group tenure.Group, member Member) *Presence {
+func join(t *testing.T, s *stores, group tenure.Group, member MemberRecord) *Presence {
 	t.Helper()
 	p, err := s.Join(harness.Context(t), group, member)
 	require.NoError(t, err)
@@ -97,17 +97,17 @@ func TestMembersAreSeenWhileTheyAreJoined(t *testing.T) {
 	s := startMember(t, client, 10*time.Second)
 	mirror, err := s.Watch(harness.Context(t), group, nil)
 	require.NoError(t, err)
-	member := Member{OwnerID: "pod/1 ü", Instance: "i", Weight: 3, Capacity: 8, StartedAt: aTime}
+	member := MemberRecord{OwnerID: "pod/1 ü", Instance: "i", Weight: 3, Capacity: 8, StartedAt: aTime}
 	p := join(t, s, group, member)
 	snapshot := awaitMirror(t, mirror, func(s *Snapshot) bool { return len(s.Members) == 1 })
-	require.Equal(t, map[string]Member{"pod/1 ü": member}, snapshot.Members)
+	require.Equal(t, map[string]MemberRecord{"pod/1 ü": member}, snapshot.Members)
 	key := s.Keys.Key(group, record.KindMember, "pod/1 ü")
 	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
 
-	require.NoError(t, p.Update(harness.Context(t), func(m *Member) { m.Leaving = true }))
+	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Leaving = true }))
 	snapshot = awaitMirror(t, mirror, func(s *Snapshot) bool { return s.Members["pod/1 ü"].Leaving })
 	member.Leaving = true
-	require.Equal(t, map[string]Member{"pod/1 ü": member}, snapshot.Members)
+	require.Equal(t, map[string]MemberRecord{"pod/1 ü": member}, snapshot.Members)
 	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, key).Lease)
 
 	require.NoError(t, p.Leave(harness.Context(t)))
@@ -115,7 +115,7 @@ func TestMembersAreSeenWhileTheyAreJoined(t *testing.T) {
 	before, err := client.Get(harness.Context(t), "/now")
 	require.NoError(t, err)
 	require.NoError(t, p.Leave(harness.Context(t)))
-	require.NoError(t, p.Update(harness.Context(t), func(m *Member) { m.Leaving = false }))
+	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Leaving = false }))
 	after, err := client.Get(harness.Context(t), "/now")
 	require.NoError(t, err)
 	require.Equal(t, before.Header.Revision, after.Header.Revision, "who has left writes nothing any more")
@@ -129,7 +129,7 @@ func TestJoinRefusesWhatNoRecordCanHold(t *testing.T) {
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
 	const tooLarge = record.MaxSafeInteger + 1
-	for field, member := range map[string]Member{
+	for field, member := range map[string]MemberRecord{
 		"member.OwnerID":  {Instance: "i"},
 		"member.Instance": {OwnerID: "a"},
 		"member.Weight":   {OwnerID: "a", Instance: "i", Weight: -1},
@@ -295,7 +295,7 @@ func TestUpdateAfterDeletionPutsTheRecordAgain(t *testing.T) {
 	p := join(t, s, group, memberNamed("a", "i"))
 	_, err := client.Delete(harness.Context(t), key)
 	require.NoError(t, err)
-	require.NoError(t, p.Update(harness.Context(t), func(*Member) {}))
+	require.NoError(t, p.Update(harness.Context(t), func(*MemberRecord) {}))
 	found := recordAt(t, client, key)
 	require.Equal(t, int64(leaseOf(t, s)), found.Lease)
 
@@ -303,7 +303,7 @@ func TestUpdateAfterDeletionPutsTheRecordAgain(t *testing.T) {
 	require.NoError(t, err)
 	other := startMember(t, client, 10*time.Second)
 	join(t, other, group, memberNamed("a", "faster"))
-	err = p.Update(harness.Context(t), func(*Member) {})
+	err = p.Update(harness.Context(t), func(*MemberRecord) {})
 	require.ErrorIs(t, err, ErrOwnerInUse)
 	var inUse *OwnerInUseError
 	require.ErrorAs(t, err, &inUse)
@@ -352,7 +352,7 @@ func TestAPresenceIsMovedBeforeThePartitions(t *testing.T) {
 	}
 	require.Len(t, moved, 1+len(won))
 	require.Equal(t, s.Keys.Key(group, record.KindMember, "a"), moved[0])
-	require.NoError(t, p.Update(harness.Context(t), func(m *Member) { m.Weight = 2 }))
+	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Weight = 2 }))
 	require.NoError(t, p.Leave(harness.Context(t)))
 	require.Nil(t, recordAt(t, client, moved[0]))
 }
@@ -375,7 +375,7 @@ func TestAnotherHasTakenThePlaceMeanwhile(t *testing.T) {
 	before := recordAt(t, direct, key)
 	proxy.Heal(faultproxy.DropHeld)
 	require.NotEqual(t, old, leaseOf(t, s))
-	require.ErrorIs(t, p.Update(harness.Context(t), func(*Member) {}), ErrOwnerInUse)
+	require.ErrorIs(t, p.Update(harness.Context(t), func(*MemberRecord) {}), ErrOwnerInUse)
 	require.NoError(t, p.Leave(harness.Context(t)))
 	require.Equal(t, before, recordAt(t, direct, key))
 }
@@ -397,7 +397,7 @@ func TestALeaseLostInBetweenIsWaitedOut(t *testing.T) {
 	require.NotEqual(t, old, leaseOf(t, s))
 	old = lose()
 	changes := 0
-	require.NoError(t, p.Update(harness.Context(t), func(m *Member) { m.Leaving = true; changes++ }))
+	require.NoError(t, p.Update(harness.Context(t), func(m *MemberRecord) { m.Leaving = true; changes++ }))
 	require.Equal(t, 1, changes)
 	require.NotEqual(t, old, leaseOf(t, s))
 	found := recordAt(t, client, key)
@@ -462,7 +462,7 @@ func TestLeaveAfterAnUnknownUpdate(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.unansweredPut(t, key, func() { err = p.Update(ctx, func(m *Member) { m.Leaving = true }) })
+	returned := d.unansweredPut(t, key, func() { err = p.Update(ctx, func(m *MemberRecord) { m.Leaving = true }) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
@@ -494,11 +494,11 @@ func TestJoinEndsWithItsStore(t *testing.T) {
 func TestALeaveWaitsNoLongerThanItMay(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
-	p := join(t, d.stores, d.group, Member{OwnerID: "owner", Instance: "instance"})
+	p := join(t, d.stores, d.group, MemberRecord{OwnerID: "owner", Instance: "instance"})
 	before := recordAt(t, d.direct, p.key)
 	d.road.Proxy.CutToClient()
 	updated := make(chan error, 1)
-	go func() { updated <- p.Update(harness.Context(t), func(m *Member) { m.Weight = 2 }) }()
+	go func() { updated <- p.Update(harness.Context(t), func(m *MemberRecord) { m.Weight = 2 }) }()
 	require.Eventually(t, func() bool {
 		return recordAt(t, d.direct, p.key).ModRevision > before.ModRevision
 	}, harness.Timeout, 10*time.Millisecond)

@@ -18,13 +18,13 @@ type records struct {
 	revision int64
 	past     pastTracker
 	all      map[string]*mvccpb.KeyValue
-	gone     map[string]Member // see Snapshot.Gone
-	view     *Snapshot         // the cached snapshot; nil if the records have changed since
+	gone     map[string]MemberRecord // see Snapshot.Gone
+	view     *Snapshot               // the cached snapshot; nil if the records have changed since
 }
 
 func newRecords(keys record.Keys, group tenure.Group) *records {
 	return &records{
-		keys: keys, group: group, all: make(map[string]*mvccpb.KeyValue), gone: make(map[string]Member),
+		keys: keys, group: group, all: make(map[string]*mvccpb.KeyValue), gone: make(map[string]MemberRecord),
 	}
 }
 

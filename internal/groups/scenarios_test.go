@@ -148,7 +148,7 @@ func TestScenarioAProcessDies(t *testing.T) {
 func TestScenarioAnOperatorDrainsAMember(t *testing.T) {
 	s := newScenario(t)
 	a := s.process("a")
-	_, err := a.store.Join(harness.Context(t), s.group, Member{OwnerID: "a", Instance: "1", Weight: 1})
+	_, err := a.store.Join(harness.Context(t), s.group, MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})
 	require.NoError(t, err)
 	require.NoError(t, a.store.AddPartitions(harness.Context(t), s.group, []string{"1", "0"}))
 

@@ -29,9 +29,9 @@ func TestVectorsOfFailures(t *testing.T) {
 func TestVectorsOfMembers(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
-	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[Member],
-		func(v vectors.Member) Member {
-			return Member{
+	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[MemberRecord],
+		func(v vectors.Member) MemberRecord {
+			return MemberRecord{
 				OwnerID: v.OwnerID, Instance: v.Instance, Weight: v.Weight, Capacity: v.Capacity, StartedAt: v.StartedAt,
 				Leaving: v.Leaving, Health: Health(v.Health), Job: v.Job, Command: v.Command, Lacks: v.Lacks,
 				Overdue: v.Overdue, Lock: v.Lock, Replaced: v.Replaced, Process: v.Process, Host: v.Host,
@@ -91,7 +91,7 @@ func FuzzDecodePlanning(f *testing.F) {
 		f.Add(v.Name, []byte(v.Value))
 	}
 	f.Fuzz(func(t *testing.T, name string, value []byte) {
-		requireReadsAlike(t, value, decodeMember, record.Encode[Member])
+		requireReadsAlike(t, value, decodeMember, record.Encode[MemberRecord])
 		requireReadsAlike(t, value, decodePartitions, encodePartitions)
 		requireReadsAlike(t, value, record.Decode[Control], record.Encode[Control])
 		key := record.DefaultPrefix + "/ns/hub/cg/control/" + name

@@ -16,7 +16,7 @@ const lagHubAge = time.Minute
 // Lag returns the number of a partition's events after a position, see [LagAfter]. The client may belong to any
 // consumer group.
 func (c *Client) Lag(
-	ctx context.Context, partition string, after tenure.Position, processed []seqset.Run,
+	ctx context.Context, partition string, after tenure.Position, processed []seqset.Range,
 ) (int64, error) {
 	properties, err := c.PartitionProperties(ctx, partition, time.Now())
 	if err != nil || properties.IsEmpty {
@@ -42,7 +42,7 @@ func (c *Client) Lag(
 //
 // Query Event Hubs after reading the position, see [IsOfEarlierHub].
 func LagAfter(
-	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []seqset.Run,
+	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []seqset.Range,
 ) int64 {
 	if partition.IsEmpty {
 		return 0

@@ -6,7 +6,7 @@ import (
 )
 
 // Forget is an operator's request that a ledger forget events, so that it applies them again. It takes the place of a
-// [Mark] in a checkpoint.
+// [Summary] in a checkpoint.
 type Forget struct {
 	After int64  // the last sequence number to keep
 	ID    string // random, so that a ledger can carry out each request only once

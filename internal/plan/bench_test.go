@@ -79,6 +79,6 @@ func BenchmarkLoad(b *testing.B) {
 	in.Owner = Assign(in)
 	b.Run("at rest", func(b *testing.B) { benchmark(b, in) })
 	b.Run("one left", func(b *testing.B) { benchmark(b, withoutFirst(in, in.Owner)) })
-	in.Members = append(in.Members, Member{ID: "z"})
+	in.Members = append(in.Members, Candidate{ID: "z"})
 	b.Run("one more", func(b *testing.B) { benchmark(b, in) })
 }

@@ -32,7 +32,7 @@ func requireBest(t *testing.T, in Input) {
 	b := best(in)
 	if len(in.Excluded) > 0 { // The balance may be worse, and more partitions may move.
 		v.loads, b.loads, v.moved, b.moved = nil, nil, 0, 0
-		if slices.ContainsFunc(in.Members, func(m Member) bool { return m.Capacity > 0 }) {
+		if slices.ContainsFunc(in.Members, func(m Candidate) bool { return m.Capacity > 0 }) {
 			v.excluded, b.excluded = 0, 0 // A member with capacity may have to own partitions that it is excluded from.
 		}
 	}

@@ -10,7 +10,7 @@ import (
 func ExampleAssign() {
 	in := plan.Input{
 		Partitions: []string{"0", "1", "2", "3", "4", "5"},
-		Members:    []plan.Member{{ID: "a"}, {ID: "b"}, {ID: "c"}},
+		Members:    []plan.Candidate{{ID: "a"}, {ID: "b"}, {ID: "c"}},
 		Owner:      []int32{0, 1, 0, 1, 0, 1},
 	}
 	show(in)
@@ -28,7 +28,7 @@ func ExampleAssign() {
 func ExampleAssign_rules() {
 	show(plan.Input{
 		Partitions: []string{"0", "1", "2", "3", "4", "5"},
-		Members:    []plan.Member{{ID: "a"}, {ID: "b", Weight: 2}, {ID: "c", Draining: true}},
+		Members:    []plan.Candidate{{ID: "a"}, {ID: "b", Weight: 2}, {ID: "c", Draining: true}},
 		Owner:      []int32{0, 0, 1, 2, 2, plan.None},
 		Excluded:   [][2]int32{{1, 0}},
 		Paused:     []bool{4: true, 5: false},

@@ -63,7 +63,7 @@ func assignHealthy(in Input) []int32 {
 	})
 
 	filled := assignAll(without)
-	changes := slices.ContainsFunc(in.Members, func(m Member) bool { return m.New && m.takes() })
+	changes := slices.ContainsFunc(in.Members, func(m Candidate) bool { return m.New && m.takes() })
 	for p, to := range filled {
 		if in.fails(p) {
 			without.Paused[p] = true

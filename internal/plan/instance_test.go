@@ -31,7 +31,7 @@ func ids(n int) []string {
 
 // uniform returns a group of equal members.
 func uniform(partitions, members int) Input {
-	in := Input{Partitions: ids(partitions), Members: make([]Member, members)}
+	in := Input{Partitions: ids(partitions), Members: make([]Candidate, members)}
 	for i, id := range ids(members) {
 		in.Members[i].ID = id
 	}

@@ -257,10 +257,10 @@ type found struct {
 }
 
 // arrange creates the input from partitions and members in any order.
-func arrange(partitions []found, members []Member) Input {
+func arrange(partitions []found, members []Candidate) Input {
 	partitions, members = slices.Clone(partitions), slices.Clone(members)
 	slices.SortFunc(partitions, func(p, q found) int { return cmp.Compare(p.id, q.id) })
-	slices.SortFunc(members, func(m, n Member) int { return cmp.Compare(m.ID, n.ID) })
+	slices.SortFunc(members, func(m, n Candidate) int { return cmp.Compare(m.ID, n.ID) })
 	index := map[string]int32{nobody: None}
 	for i, m := range members {
 		index[m.ID] = int32(i)
@@ -314,8 +314,8 @@ func TestMalformed(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := Input{
 			Partitions: rapid.SliceOfN(rapid.StringN(0, 1, -1), -1, 12).Draw(t, "partitions"),
-			Members: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Member {
-				return Member{
+			Members: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Candidate {
+				return Candidate{
 					ID:       rapid.StringN(0, 1, -1).Draw(t, "id"),
 					Weight:   rapid.OneOf(rapid.IntRange(-1, 3), rapid.Int()).Draw(t, "weight"),
 					Capacity: rapid.OneOf(rapid.IntRange(-1, 3), rapid.Int()).Draw(t, "capacity"),

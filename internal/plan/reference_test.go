@@ -118,7 +118,7 @@ func mayHave(in Input, p int, m int32) bool {
 	return takes(in.Members[m]) || in.Members[m].Cordoned && !in.Members[m].Draining && from == m
 }
 
-func takes(m Member) bool { return !m.Fixed && !m.Draining && !m.Cordoned }
+func takes(m Candidate) bool { return !m.Fixed && !m.Draining && !m.Cordoned }
 
 func excludes(in Input, p int, m int32) bool {
 	return slices.ContainsFunc(in.Excluded, func(pair [2]int32) bool { return int(pair[0]) == p && pair[1] == m })

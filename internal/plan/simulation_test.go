@@ -20,7 +20,7 @@ type stream struct {
 	name                string
 	partitions, minutes int
 
-	members func(minute int) []Member
+	members func(minute int) []Candidate
 	events  func(minute int, keys []float64) []float64 // events that arrive, by partition; keys are the events of the keys
 
 	settling []int // minutes after which the load changes
@@ -37,9 +37,9 @@ const (
 	perPartition = 3000
 )
 
-func always(members int) func(int) []Member {
+func always(members int) func(int) []Candidate {
 	all := uniform(0, members).Members
-	return func(int) []Member { return all }
+	return func(int) []Candidate { return all }
 }
 
 func steady(_ int, keys []float64) []float64 { return keys }
@@ -76,14 +76,14 @@ var streams = []stream{
 	}, []int{
 		hour, 2 * hour, 3 * hour, 4 * hour, 5 * hour, 6 * hour, 7 * hour, 8 * hour, 9 * hour, 10 * hour, 11 * hour,
 	}, 0},
-	{"pods of two sizes", 32, 6 * hour, func(int) []Member {
+	{"pods of two sizes", 32, 6 * hour, func(int) []Candidate {
 		all := uniform(0, 8).Members
 		for i := range all[:3] {
 			all[i].Weight = 2
 		}
 		return all
 	}, steady, nil, 0},
-	{"members come and go", 100, 12 * hour, func(minute int) []Member {
+	{"members come and go", 100, 12 * hour, func(minute int) []Candidate {
 		return uniform(0, 10-minute/(2*hour)%3).Members
 	}, steady, []int{2 * hour, 4 * hour, 6 * hour, 8 * hour, 10 * hour}, 20},
 }
@@ -227,7 +227,7 @@ func (s *stream) run(seed uint64, share rule) figures {
 	for minute := range s.minutes {
 		in.Members, in.Owner = s.members(minute), make([]int32, s.partitions)
 		for p, id := range owners {
-			in.Owner[p] = int32(slices.IndexFunc(in.Members, func(m Member) bool { return m.ID == id })) //nolint:gosec // small
+			in.Owner[p] = int32(slices.IndexFunc(in.Members, func(m Candidate) bool { return m.ID == id })) //nolint:gosec // small
 		}
 		to := share(in, arrived, handled, time.Unix(int64(minute)*60, 0))
 		expected := s.events(minute, of)
@@ -263,7 +263,7 @@ func (s *stream) run(seed uint64, share rule) figures {
 }
 
 // leastLoad returns a lower bound for the load of the busiest member, for any assignment.
-func leastLoad(events []float64, members []Member) float64 {
+func leastLoad(events []float64, members []Candidate) float64 {
 	sum, weight, heaviest := 0.0, 0.0, 1
 	for _, n := range events {
 		sum += n

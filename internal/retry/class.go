@@ -17,28 +17,28 @@ const (
 	Permanent              // not retried
 )
 
-type marked struct {
+type classified struct {
 	error
 
 	class Class
 	delay time.Duration
 }
 
-func (m *marked) Unwrap() error { return m.error }
+func (m *classified) Unwrap() error { return m.error }
 
-// Mark wraps err with a class and a retry delay. A delay of 0 selects the usual backoff. Mark returns nil if err is
+// WithClass wraps err with a class and a retry delay. A delay of 0 selects the usual backoff. Mark returns nil if err is
 // nil.
-func Mark(err error, class Class, delay time.Duration) error {
+func WithClass(err error, class Class, delay time.Duration) error {
 	if err == nil {
 		return nil
 	}
 
-	return &marked{err, class, max(delay, 0)}
+	return &classified{err, class, max(delay, 0)}
 }
 
 // ClassOf returns the outermost mark of an error.
 func ClassOf(err error) (class Class, delay time.Duration) {
-	if m, ok := errors.AsType[*marked](err); ok {
+	if m, ok := errors.AsType[*classified](err); ok {
 		return m.class, m.delay
 	}
 

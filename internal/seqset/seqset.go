@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// Run is an inclusive range of sequence numbers.
-type Run struct{ From, To int64 }
+// Range is an inclusive range of sequence numbers.
+type Range struct{ From, To int64 }
 
 // MaxBytes is the maximum length of an encoded list. It is half of what a record may hold.
 const MaxBytes = 128 << 10
@@ -24,7 +24,7 @@ const MaxBytes = 128 << 10
 //
 // It omits the runs that do not fit in [MaxBytes], because a checkpoint that is too large could not be written at all.
 // These are the newest events, so the next owner repeats them in order.
-func Encode(position int64, blocked int, runs []Run) string {
+func Encode(position int64, blocked int, runs []Range) string {
 	if len(runs) == 0 && blocked == 0 {
 		return ""
 	}
@@ -49,7 +49,7 @@ func Encode(position int64, blocked int, runs []Run) string {
 // Decode returns the handled events after a position, in order, and the number of blocked events. It returns none if
 // the list belongs to another position, because a tool may have changed only the position. ok is false if text is
 // malformed.
-func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
+func Decode(text string, position *int64) (runs []Range, blocked int64, ok bool) {
 	if text == "" {
 		return nil, 0, true
 	}
@@ -70,7 +70,7 @@ func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 
 	last := numbers[0]
 	for i := 2; i < len(numbers); i += 2 {
-		r := Run{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
+		r := Range{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
 		if r.To < r.From { // also catches an overflow
 			return nil, 0, false
 		}
@@ -87,7 +87,7 @@ func Decode(text string, position *int64) (runs []Run, blocked int64, ok bool) {
 }
 
 // Count returns how many sequence numbers in (after, last] are in the runs.
-func Count(runs []Run, after, last int64) (n int64) {
+func Count(runs []Range, after, last int64) (n int64) {
 	for _, r := range runs {
 		n += max(0, min(r.To, last)-max(r.From-1, after))
 	}
@@ -96,19 +96,19 @@ func Count(runs []Run, after, last int64) (n int64) {
 }
 
 // find returns the index of the first run that ends at or after event.
-func find(runs []Run, event int64) int {
-	i, _ := slices.BinarySearchFunc(runs, event, func(r Run, event int64) int { return cmp.Compare(r.To, event) })
+func find(runs []Range, event int64) int {
+	i, _ := slices.BinarySearchFunc(runs, event, func(r Range, event int64) int { return cmp.Compare(r.To, event) })
 	return i
 }
 
 // Has reports whether an event is in the runs.
-func Has(runs []Run, event int64) bool {
+func Has(runs []Range, event int64) bool {
 	i := find(runs, event)
 	return i < len(runs) && runs[i].From <= event
 }
 
 // Add inserts events, which must not be in the runs yet, and returns the result. It modifies runs.
-func Add(runs []Run, events ...int64) []Run {
+func Add(runs []Range, events ...int64) []Range {
 	for _, event := range events {
 		i := find(runs, event)
 		follows := i > 0 && runs[i-1].To == event-1
@@ -122,7 +122,7 @@ func Add(runs []Run, events ...int64) []Run {
 		case precedes:
 			runs[i].From = event
 		default:
-			runs = slices.Insert(runs, i, Run{event, event})
+			runs = slices.Insert(runs, i, Range{event, event})
 		}
 	}
 
@@ -131,8 +131,8 @@ func Add(runs []Run, events ...int64) []Run {
 
 // Fill extends each run by the ranges of others that overlap or adjoin it, and merges runs that then meet. The result
 // has fewer runs if others fill their gaps.
-func Fill(runs, others []Run) []Run {
-	filled := make([]Run, 0, len(runs))
+func Fill(runs, others []Range) []Range {
+	filled := make([]Range, 0, len(runs))
 	for _, r := range runs {
 		if i := find(others, r.From-1); i < len(others) && others[i].From <= r.From {
 			r.From = others[i].From
@@ -154,12 +154,12 @@ func Fill(runs, others []Run) []Run {
 }
 
 // Subtract returns the parts of the runs that are not in others.
-func Subtract(runs, others []Run) (rest []Run) {
+func Subtract(runs, others []Range) (rest []Range) {
 	for _, r := range runs {
 		i := find(others, r.From)
 		for ; i < len(others) && others[i].To < r.To; i++ {
 			if others[i].From > r.From {
-				rest = append(rest, Run{r.From, others[i].From - 1})
+				rest = append(rest, Range{r.From, others[i].From - 1})
 			}
 
 			r.From = others[i].To + 1
@@ -179,7 +179,7 @@ func Subtract(runs, others []Run) (rest []Run) {
 
 // Insert marks an event as handled, and returns the resulting position and the handled events after it. isNew is false
 // if the event was already handled.
-func Insert(position int64, runs []Run, event int64) (at int64, after []Run, isNew bool) {
+func Insert(position int64, runs []Range, event int64) (at int64, after []Range, isNew bool) {
 	if event <= position || Has(runs, event) {
 		return position, runs, false
 	}

@@ -16,7 +16,7 @@ func TestRestartDelays(t *testing.T) {
 	progress, move := true, false
 	fail := func(lasted time.Duration) (delay time.Duration) {
 		now := time.Now()
-		delay, move = policy.Failed(&h, Run{Began: now.Add(-lasted), Progressed: progress}, Hold{}, now)
+		delay, move = policy.Failed(&h, Outcome{Began: now.Add(-lasted), Progressed: progress}, Hold{}, now)
 		return delay
 	}
 	for _, atLeast := range []float64{0, 1, 2, 4, 8, 16, 30, 30} {

@@ -10,7 +10,7 @@ import (
 )
 
 // This file decides where partitions go after failures. It uses two facts, which the members state themselves: whether
-// a member's calls succeed (groups.Member.Health), and on which members a partition has failed
+// a member's calls succeed (groups.MemberRecord.Health), and on which members a partition has failed
 // (groups.Controls.FailedOn).
 
 // maxFailedMembers is the number of members on which a partition must fail before it is taken to be the cause.

@@ -30,7 +30,7 @@ type scene struct {
 
 // plan returns the next owners.
 func (s scene) plan() string {
-	group := &groups.Snapshot{Members: make(map[string]groups.Member), Controls: s.controls}
+	group := &groups.Snapshot{Members: make(map[string]groups.MemberRecord), Controls: s.controls}
 	p := &planner{
 		Config:      Config{Finite: s.job},
 		view:        &groups.Reader{Snapshot: group},
@@ -43,7 +43,7 @@ func (s scene) plan() string {
 	p.listUnfinished()
 
 	for id := range strings.SplitSeq(s.members, "") {
-		m := groups.Member{OwnerID: id, Capacity: s.capacity}
+		m := groups.MemberRecord{OwnerID: id, Capacity: s.capacity}
 		switch {
 		case strings.Contains(s.failing, id):
 			m.Health = groups.Failing

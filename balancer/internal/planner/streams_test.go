@@ -11,7 +11,7 @@ import (
 // Members of different groups belong to one pod if they have the same chosen owner id, host or process.
 func TestNamesOfPods(t *testing.T) {
 	t.Parallel()
-	members := roster{present: make(map[string]groups.Member), absent: map[string]bool{"static-0": true}}
+	members := roster{present: make(map[string]groups.MemberRecord), absent: map[string]bool{"static-0": true}}
 	want := map[string]string{"static-0": "static-0"}
 	for _, m := range []struct{ id, host, pod string }{
 		{"chosen", "node", "chosen"},
@@ -21,7 +21,7 @@ func TestNamesOfPods(t *testing.T) {
 		{"laptop-eeeeeeeeffff", "laptop", "laptop-eeeeeeee"},
 		{"gggggggghhhh", "", "gggggggg"},
 	} {
-		members.present[m.id], want[m.id] = groups.Member{OwnerID: m.id, Host: m.host}, m.pod
+		members.present[m.id], want[m.id] = groups.MemberRecord{OwnerID: m.id, Host: m.host}, m.pod
 	}
 	require.Equal(t, want, podsOf(members))
 }

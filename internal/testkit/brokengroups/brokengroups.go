@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Trouble is a group in which something is wrong.
-type Trouble struct {
+// Case is a group in which something is wrong.
+type Case struct {
 	Group string // below the namespace local
 	Cause string // what the screens say
 	Next  string // what to do
@@ -22,7 +22,7 @@ type Trouble struct {
 }
 
 // All returns the groups.
-func All() []Trouble {
+func All() []Case {
 	at := func(ahead time.Duration) string { return time.Now().Add(ahead).Format(time.RFC3339Nano) }
 	member := func(id, more string) string { return fmt.Sprintf(`{"owner_id":%q,"instance":%q%s}`, id, id, more) }
 	own := func(id string) string {
@@ -44,7 +44,7 @@ func All() []Trouble {
 		return of
 	}
 	const none = `{"partitions":[]}`
-	return []Trouble{
+	return []Case{
 		{Group: "planner/blocked", records: with(group(none), "assignment/b", ""),
 			Cause: "the planner a does not act: it has assigned nothing to b", Next: "Restart a so that another"},
 		{Group: "part/hangs", records: with(group(none), "member/a", member("a", `,"job":true`),

@@ -88,7 +88,7 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 		return lag, err
 	}
 
-	return c.consume(ctx, func(out *output) (Member, error) {
+	return c.consume(ctx, func(out *output) (Runner, error) {
 		c.out = out
 		return balancer.New(c.records.Client, f.group, c.source, c.handle, &c.Options.Options)
 	})
@@ -276,7 +276,7 @@ func (f *Files) PositionBefore(ctx context.Context, partition string, at time.Ti
 }
 
 // Lag implements [Stream].
-func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position, _ []seqset.Run) (int64, error) {
+func (f *Files) Lag(ctx context.Context, partition string, after tenure.Position, _ []seqset.Range) (int64, error) {
 	var start filestream.Place
 	if !after.IsZero() {
 		var err error

@@ -60,7 +60,7 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 	running, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 
-	err = config.consume(running, func(out *output) (Member, error) {
+	err = config.consume(running, func(out *output) (Runner, error) {
 		// When this function returns nil, the consumer may checkpoint the events.
 		handle := func(ctx context.Context, events []eventhubs.Event) error {
 			partition := events[0].Partition.ID

@@ -138,7 +138,7 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 
 // Lag implements [Stream].
 func (c *Client) Lag(
-	ctx context.Context, partition string, after tenure.Position, processed []seqset.Run,
+	ctx context.Context, partition string, after tenure.Position, processed []seqset.Range,
 ) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()

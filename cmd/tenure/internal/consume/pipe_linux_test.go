@@ -169,7 +169,7 @@ func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
 }
 
 type onlyRuns struct {
-	Member
+	Runner
 
 	run func(context.Context) error
 }
@@ -184,12 +184,12 @@ func TestTheReaderEndsWithTheConsumer(t *testing.T) {
 		from, to, err := os.Pipe()
 		require.NoError(t, err)
 		defer to.Close() //nolint:errcheck // Nothing was written.
-		config := Config{Output: to, Log: zap.NewNop(), OnMember: func(Member) {}}
+		config := Config{Output: to, Log: zap.NewNop(), OnMember: func(Runner) {}}
 		ctx, signal := context.WithCancel(t.Context())
 		var beforeLastCheckpoint error
 		ended := make(chan error, 1)
 		go func() {
-			ended <- config.consume(ctx, func(out *output) (Member, error) {
+			ended <- config.consume(ctx, func(out *output) (Runner, error) {
 				return onlyRuns{run: func(ctx context.Context) error {
 					<-ctx.Done()
 					beforeLastCheckpoint = out.check()

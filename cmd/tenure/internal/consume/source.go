@@ -53,7 +53,7 @@ type Stream interface {
 	Peek(ctx context.Context, to io.Writer, w Window) error
 
 	// Lag returns the number of a partition's events after a position, which may be zero, excluding the processed runs.
-	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Run) (int64, error)
+	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Range) (int64, error)
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time
 	// is zero. With a checkpoint there, a member resumes with the first event at or after the time.

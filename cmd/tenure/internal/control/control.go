@@ -148,10 +148,10 @@ func Check(now *groups.Snapshot, what string, names ...string) error {
 	kinds := []groups.ControlKind{groups.Pause, groups.Pin}
 	if what == "member" {
 		kinds = []groups.ControlKind{groups.Cordon, groups.Drain}
-		known = lists.Map(lists.Filter(inspect.Members(now), func(m inspect.Member) bool {
+		known = lists.Map(lists.Filter(inspect.Members(now), func(m inspect.MemberView) bool {
 			// Such owners ignore controls.
 			return m.State != inspect.Client
-		}), func(m inspect.Member) string { return m.OwnerID })
+		}), func(m inspect.MemberView) string { return m.OwnerID })
 	}
 
 	for _, name := range names {

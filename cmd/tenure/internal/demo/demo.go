@@ -307,7 +307,7 @@ func (r *runner) start(name string) {
 	stdout, err := process.StdoutPipe()
 	if err == nil {
 		r.update(func() {
-			r.members[name] = &member{process: process, runs: make(map[string]run)}
+			r.members[name] = &consumerProcess{process: process, runs: make(map[string]span)}
 			r.phases[r.current].began = time.Now()
 		})
 

@@ -43,7 +43,7 @@ type tracker struct {
 	phases     []*phase
 	current    int // index of the current phase
 	partitions map[string]*partition
-	members    map[string]*member // running members
+	members    map[string]*consumerProcess // running members
 
 	claims map[start]bool // where members may start, according to their claims
 	starts []start        // where members started
@@ -94,15 +94,15 @@ type start struct {
 	event             int
 }
 
-// member is a process of "tenure consume".
-type member struct {
+// consumerProcess is a process of "tenure consume".
+type consumerProcess struct {
 	process *exec.Cmd
-	runs    map[string]run // the latest run of each partition
-	exits   string         // the expected exit status, or "" if the process must keep running
+	runs    map[string]span // the latest run of each partition
+	exits   string          // the expected exit status, or "" if the process must keep running
 }
 
-// run is a sequence of a partition's events that a member prints without a gap.
-type run struct {
+// span is a sequence of a partition's events that a member prints without a gap.
+type span struct {
 	next  int // the event that would continue the run
 	phase int // the phase in which the run started
 }
@@ -110,7 +110,7 @@ type run struct {
 func newTracker(phases []*phase, log io.Writer) *tracker {
 	t := &tracker{
 		began: time.Now(), log: log, phases: phases, changed: make(chan struct{}), claims: make(map[start]bool),
-		partitions: make(map[string]*partition), members: make(map[string]*member), late: make(map[string]bool),
+		partitions: make(map[string]*partition), members: make(map[string]*consumerProcess), late: make(map[string]bool),
 	}
 
 	for p := range partitions {

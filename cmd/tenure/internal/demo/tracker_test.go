@@ -30,7 +30,7 @@ func newTestTracker(t *testing.T, change phase) *testTracker {
 	s := &testTracker{tracker: newTracker([]*phase{{planned: true}, &change}, io.Discard)}
 	s.ctx, s.fail = context.WithCancelCause(t.Context())
 	for _, name := range []string{"alice", "bob"} {
-		s.members[name] = &member{runs: make(map[string]run)}
+		s.members[name] = &consumerProcess{runs: make(map[string]span)}
 		s.record("member/"+name, "{}")
 	}
 	for range 30 {

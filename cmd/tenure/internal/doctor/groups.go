@@ -33,7 +33,7 @@ func (e *examination) groups(ctx context.Context) {
 	e.similarNames(all)
 	before := lists.KeyBy(lists.Map(all, inspect.New), func(v *inspect.View) tenure.Group { return v.Snapshot.Group })
 	for _, v := range before {
-		if slices.ContainsFunc(v.Findings(v, time.Now()), inspect.Finding.IsTrouble) {
+		if slices.ContainsFunc(v.Findings(v, time.Now()), inspect.Finding.NeedsAttention) {
 			background.Pause(ctx, rebalanceTime)
 			if again, err := e.Store.ListGroups(ctx); err == nil {
 				all = again

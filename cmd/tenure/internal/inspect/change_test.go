@@ -13,16 +13,16 @@ import (
 // The changes distinguish a member that stopped, one that died, and one that only lost its lease.
 func TestHowAMemberHasLeft(t *testing.T) {
 	t.Parallel()
-	of := func(m groups.Member) *groups.Snapshot {
+	of := func(m groups.MemberRecord) *groups.Snapshot {
 		return &groups.Snapshot{
-			Members: map[string]groups.Member{"a": m}, Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}},
+			Members: map[string]groups.MemberRecord{"a": m}, Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}},
 		}
 	}
-	gone := func(m groups.Member) *groups.Snapshot {
-		return &groups.Snapshot{Gone: map[string]groups.Member{"a": m}}
+	gone := func(m groups.MemberRecord) *groups.Snapshot {
+		return &groups.Snapshot{Gone: map[string]groups.MemberRecord{"a": m}}
 	}
-	was := groups.Member{OwnerID: "a", Instance: "1"}
-	stops := groups.Member{OwnerID: "a", Instance: "1", Leaving: true}
+	was := groups.MemberRecord{OwnerID: "a", Instance: "1"}
+	stops := groups.MemberRecord{OwnerID: "a", Instance: "1", Leaving: true}
 	now := time.Now()
 	require.Equal(t, "has stopped", MemberChanges(of(stops), gone(stops), now)[0].Text)
 	require.Equal(t, "a -> unowned: a has stopped", PartitionChanges(of(stops), gone(stops), now)[0].Text)
@@ -32,14 +32,14 @@ func TestHowAMemberHasLeft(t *testing.T) {
 	back := of(was)
 	back.Gone = gone(was).Gone
 	require.Equal(t, "is back: it had lost its lease", MemberChanges(gone(was), back, now)[0].Text)
-	back.Members["a"] = groups.Member{OwnerID: "a", Instance: "2"}
+	back.Members["a"] = groups.MemberRecord{OwnerID: "a", Instance: "2"}
 	require.Equal(t, "has joined", MemberChanges(gone(was), back, now)[0].Text)
 }
 
 // The history includes failures and finished parts, even if no owner changes.
 func TestOutcomesAreChanges(t *testing.T) {
 	t.Parallel()
-	members := map[string]groups.Member{"a": {OwnerID: "a", Job: true}}
+	members := map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}}
 	owned := map[string]tenure.Ownership{"0": {OwnerID: "a"}}
 	failures := func(count int) map[string]groups.Failure {
 		return map[string]groups.Failure{"0": {OwnerID: "a", Count: count, Error: "no database"}}

@@ -13,7 +13,7 @@ import (
 // failingOn returns a group whose partition is owned by b, and has a failure record.
 func failingOn(failure groups.Failure) *groups.Snapshot {
 	s := &groups.Snapshot{
-		Members:    map[string]groups.Member{"b": {OwnerID: "b"}},
+		Members:    map[string]groups.MemberRecord{"b": {OwnerID: "b"}},
 		Ownerships: map[string]tenure.Ownership{"7": {OwnerID: "b"}},
 		Failures:   map[string]groups.Failure{"7": failure},
 	}

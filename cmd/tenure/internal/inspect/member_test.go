@@ -13,13 +13,13 @@ import (
 func TestAStandbyIsShownWithItsReason(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{
-		Members:     map[string]groups.Member{"new": {OwnerID: "new"}},
+		Members:     map[string]groups.MemberRecord{"new": {OwnerID: "new"}},
 		Assignments: map[string]groups.Assignment{"new": {Standby: true}},
 		Planner:     groups.PlannerRecord{OwnerID: "new"},
 	})
 	require.Subset(t, MemberTable(v.Members, time.Now()).Rows[0], []string{"standby", standbyReason})
 	found := v.Findings(v, time.Now())
 	require.Len(t, found, 1)
-	require.False(t, found[0].IsTrouble())
+	require.False(t, found[0].NeedsAttention())
 	require.Contains(t, found[0].What, standbyReason)
 }

@@ -57,6 +57,6 @@ func TestSDKClientsAreNamedAfterTheirHosts(t *testing.T) {
 		"0": {OwnerID: first, Host: "web-3"}, "1": {OwnerID: second, Host: "web-3"}, "2": {OwnerID: "mine", Host: "web-3"},
 	}}
 	want := []string{"web-3/2f1c", "web-3/9be0", "mine"}
-	require.Equal(t, want, lists.Map(Members(s), Member.Name))
+	require.Equal(t, want, lists.Map(Members(s), MemberView.Name))
 	require.Equal(t, want, lists.Map(MemberNames(s), FullNames(s).Of))
 }

@@ -84,7 +84,7 @@ func TestRates_NoneForSparseNumbers(t *testing.T) {
 	now := time.Now()
 	for i := range int64(4) {
 		s := checkpointAt(i << 30)
-		s.Members = map[string]groups.Member{"a": {Sparse: true}}
+		s.Members = map[string]groups.MemberRecord{"a": {Sparse: true}}
 		now = now.Add(5 * time.Second)
 		r.add(s, now)
 	}

@@ -166,13 +166,13 @@ func (p *Page) Findings(all []Finding) {
 	}
 }
 
-// Troubles adds an empty line followed by the groups' problems and warnings, if there are any. It lists only the first
+// Problems adds an empty line followed by the groups' problems and warnings, if there are any. It lists only the first
 // few, to fit on a screen.
-func (p *Page) Troubles(now time.Time, views ...*View) {
+func (p *Page) Problems(now time.Time, views ...*View) {
 	const most = 5
 	var all []Finding
 	for _, v := range views {
-		for _, f := range p.NamesOf(v.Snapshot).Findings(lists.Filter(v.Findings(v, now), Finding.IsTrouble)) {
+		for _, f := range p.NamesOf(v.Snapshot).Findings(lists.Filter(v.Findings(v, now), Finding.NeedsAttention)) {
 			if len(views) > 1 {
 				f.What = f.About + ": " + f.What
 			}

@@ -18,8 +18,8 @@ const UnknownLag int64 = -1
 type View struct {
 	Snapshot   *groups.Snapshot
 	Summary    Group
-	Partitions []Partition // sorted, see [Natural]
-	Members    []Member    // likewise
+	Partitions []Partition  // sorted, see [Natural]
+	Members    []MemberView // likewise
 
 	// Lag is the total lag, excluding paused partitions. It is [UnknownLag] until [View.Measure] adds lags.
 	Lag int64
@@ -104,7 +104,7 @@ func (v *View) markAttention() {
 }
 
 // whyUnassigned explains why partitions of the group are not assigned to any member.
-func whyUnassigned(s *groups.Snapshot, members []Member) Finding {
+func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 	var unavailable []string // members that accept no partitions
 	present := 0
 	clients := false
@@ -167,7 +167,7 @@ func readsUnclaimed(s *groups.Snapshot) bool {
 func Partitions(s *groups.Snapshot) []Partition { return New(s).Partitions }
 
 // Members returns a group's members, SDK clients that own partitions, and absent members.
-func Members(s *groups.Snapshot) []Member { return New(s).Members }
+func Members(s *groups.Snapshot) []MemberView { return New(s).Members }
 
 // PartitionNames returns the ids of [Partitions].
 func PartitionNames(s *groups.Snapshot) []string {
@@ -176,5 +176,5 @@ func PartitionNames(s *groups.Snapshot) []string {
 
 // MemberNames returns the owner ids of [Members].
 func MemberNames(s *groups.Snapshot) []string {
-	return lists.Map(Members(s), func(m Member) string { return m.OwnerID })
+	return lists.Map(Members(s), func(m MemberView) string { return m.OwnerID })
 }

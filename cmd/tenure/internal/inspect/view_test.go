@@ -20,7 +20,7 @@ func TestAPartitionFailsAfterAMove(t *testing.T) {
 	t.Parallel()
 	claimed := time.Now()
 	s := &groups.Snapshot{
-		Members:     map[string]groups.Member{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
+		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
 		Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "b", Since: claimed}},
 		Failures:    map[string]groups.Failure{"7": {OwnerID: "a", Count: 5, Error: "no database"}},
 		Checkpoints: map[string]tenure.Checkpoint{"7": {OwnerID: "b", LastModifiedTime: claimed.Add(-time.Hour)}},
@@ -82,7 +82,7 @@ func TestAClockIsWrong(t *testing.T) {
 		0: "", time.Hour: "the clock of b is ahead of this machine's by 1h00m",
 		-time.Hour: "the clock of b is behind the other clocks by 1h00m",
 	} {
-		s := &groups.Snapshot{Members: map[string]groups.Member{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}}}
+		s := &groups.Snapshot{Members: map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}}}
 		s.Planner.OwnerID, s.Assignments = "a", map[string]groups.Assignment{"a": {}, "b": {}}
 		s.Ownerships, s.Checkpoints = make(map[string]tenure.Ownership), make(map[string]tenure.Checkpoint)
 		s.Written, s.Past = make(map[string]int64), groups.Past{Revision: 10, Age: groups.QuietAfter}
@@ -109,7 +109,7 @@ func TestAClockIsWrong(t *testing.T) {
 // Two programs in one group get half of the events each, which is rarely intended.
 func TestProgramsShareAGroup(t *testing.T) {
 	t.Parallel()
-	s := &groups.Snapshot{Members: map[string]groups.Member{
+	s := &groups.Snapshot{Members: map[string]groups.MemberRecord{
 		"a": {OwnerID: "a", Program: "orders"}, "b": {OwnerID: "b", Program: "orders"}, "c": {OwnerID: "c"},
 	}}
 	found := func() string {
@@ -117,7 +117,7 @@ func TestProgramsShareAGroup(t *testing.T) {
 		return strings.Join(lists.Map(v.Findings(v, time.Now()), func(f Finding) string { return f.What }), "; ")
 	}
 	require.NotContains(t, found(), "programs")
-	s.Members["b"] = groups.Member{OwnerID: "b", Program: "counts"}
+	s.Members["b"] = groups.MemberRecord{OwnerID: "b", Program: "counts"}
 	require.Contains(t, found(), "members run different programs: counts orders")
 }
 
@@ -126,8 +126,8 @@ func TestARestoreIsShown(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{
-		"0": {Ledger: ledger.Mark{}.Encode()}, "1": {Ledger: ledger.Mark{Rewound: now}.Encode()},
-		"2": {Ledger: ledger.Mark{Missing: now}.Encode()}, "3": {},
+		"0": {Ledger: ledger.Summary{}.Encode()}, "1": {Ledger: ledger.Summary{Rewound: now}.Encode()},
+		"2": {Ledger: ledger.Summary{Missing: now}.Encode()}, "3": {},
 	}}
 	found := func(at time.Time) string {
 		v := New(s)
@@ -142,7 +142,7 @@ func TestARestoreIsShown(t *testing.T) {
 func TestAPartIsSlow(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Members:     map[string]groups.Member{"a": {OwnerID: "a", Job: true}},
+		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
 		Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
 		Failures:    map[string]groups.Failure{"7": {OwnerID: "a", Count: 2, Seconds: 240}},
 		Assignments: assigned("a"),
@@ -160,11 +160,11 @@ func TestAPartIsSlow(t *testing.T) {
 func TestOverdueHandlersAreReported(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{
-		Members:     map[string]groups.Member{"a": {OwnerID: "a", Overdue: []string{"7"}}},
+		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a", Overdue: []string{"7"}}},
 		Assignments: assigned("a"),
 	})
 	require.True(t, slices.ContainsFunc(v.Findings(v, time.Now()), func(f Finding) bool {
-		return f.IsTrouble() && strings.HasSuffix(f.What, "no longer owns: 7") && strings.Contains(f.Do, "restart a")
+		return f.NeedsAttention() && strings.HasSuffix(f.What, "no longer owns: 7") && strings.Contains(f.Do, "restart a")
 	}))
 }
 
@@ -181,7 +181,7 @@ func TestTheBlockingEventIsNamed(t *testing.T) {
 	} {
 		failure.OwnerID = "a"
 		s := &groups.Snapshot{
-			Members:     map[string]groups.Member{"a": {OwnerID: "a"}},
+			Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a"}},
 			Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
 			Failures:    map[string]groups.Failure{"7": failure},
 			Assignments: assigned("a"),
@@ -197,7 +197,7 @@ func TestTheBlockingEventIsNamed(t *testing.T) {
 func TestThePlannerIsBlocked(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Members:     map[string]groups.Member{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
+		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
 		Ownerships:  map[string]tenure.Ownership{"7": {OwnerID: "a"}},
 		Planner:     groups.PlannerRecord{OwnerID: "a"},
 		Assignments: assigned("a"),
@@ -215,7 +215,9 @@ func TestThePlannerIsBlocked(t *testing.T) {
 // All commands show the reason why a partition has no owner.
 func TestWhyAPartitionIsUnowned(t *testing.T) {
 	t.Parallel()
-	member := func(id string) map[string]groups.Member { return map[string]groups.Member{id: {OwnerID: id}} }
+	member := func(id string) map[string]groups.MemberRecord {
+		return map[string]groups.MemberRecord{id: {OwnerID: id}}
+	}
 	planned := groups.PlannerRecord{OwnerID: "a"}
 	for want, s := range map[string]groups.Snapshot{
 		"unowned: the group has no members":              {},
@@ -243,15 +245,15 @@ func TestWhyAPartitionIsUnowned(t *testing.T) {
 		"failed: no database": {
 			Controls: groups.Controls{Finished: map[string]groups.Control{"7": {Failed: true, Error: "no database"}}},
 		},
-		"waiting": {Members: map[string]groups.Member{"a": {OwnerID: "a", Job: true}}},
+		"waiting": {Members: map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}}},
 		"unowned: listed by b, but not by a": {
-			Members: map[string]groups.Member{"a": {Lacks: []string{"7"}}, "b": {}}, Assignments: assigned("a"),
+			Members: map[string]groups.MemberRecord{"a": {Lacks: []string{"7"}}, "b": {}}, Assignments: assigned("a"),
 		},
 		"unowned: a is drained": {
 			Members: member("a"), Planner: planned, Controls: groups.Controls{Drained: control("a", "")},
 		},
 		"removed": {
-			Members: map[string]groups.Member{"a": {Lacks: []string{"7"}}, "b": {Lacks: []string{"6", "7"}}},
+			Members: map[string]groups.MemberRecord{"a": {Lacks: []string{"7"}}, "b": {Lacks: []string{"6", "7"}}},
 			Controls: groups.Controls{FailedOn: map[string]map[string]groups.Control{
 				"7": {"a": {Error: "there is no such partition"}, "b": {Error: "there is no such partition"}},
 			}},
@@ -310,7 +312,7 @@ func TestWrap(t *testing.T) {
 func TestTheProgressOfAJob(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
-		Members:    map[string]groups.Member{"a": {OwnerID: "a", Job: true}},
+		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
 		Ownerships: map[string]tenure.Ownership{"2": {OwnerID: "a"}},
 		Planner:    groups.PlannerRecord{OwnerID: "a"},
 		Controls: groups.Controls{

@@ -68,12 +68,12 @@ func TestMetricsOfThePlanner(t *testing.T) {
 	}
 	const name = `tenure_monitor_group_planner{group="ns.servicebus.windows.net/orders/billing"}`
 	require.NotContains(t, read(groups.Snapshot{}), name, "an SDK's processor has none")
-	members := map[string]groups.Member{"a": {OwnerID: "a"}}
+	members := map[string]groups.MemberRecord{"a": {OwnerID: "a"}}
 	none := read(groups.Snapshot{Members: members})
 	require.Contains(t, none, name)
 	require.Zero(t, none[name])
 	require.Equal(t, 1, read(groups.Snapshot{Members: members, Planner: groups.PlannerRecord{OwnerID: "a"}})[name])
-	members = map[string]groups.Member{"a": {OwnerID: "a", Leaving: true}}
+	members = map[string]groups.MemberRecord{"a": {OwnerID: "a", Leaving: true}}
 	require.NotContains(t, read(groups.Snapshot{Members: members}), name, "all are leaving")
 }
 
@@ -81,7 +81,7 @@ func TestMetricsOfThePlanner(t *testing.T) {
 func TestMetricsOfTheLoad(t *testing.T) {
 	all := NewGroups()
 	s := &groups.Snapshot{
-		Group: hubGroup, Members: map[string]groups.Member{"a": {}, "b": {}, "c": {}, "d": {}},
+		Group: hubGroup, Members: map[string]groups.MemberRecord{"a": {}, "b": {}, "c": {}, "d": {}},
 		Ownerships: map[string]tenure.Ownership{
 			"0": {PartitionID: "0", OwnerID: "a"}, "1": {PartitionID: "1", OwnerID: "b"},
 		},
@@ -186,7 +186,7 @@ func TestThePastIsKept(t *testing.T) {
 	all, now := NewGroups(), time.Now()
 	take := func(after time.Duration, owner, etag string) {
 		s := &groups.Snapshot{
-			Group: hubGroup, Ownerships: map[string]tenure.Ownership{}, Members: map[string]groups.Member{"x": {}},
+			Group: hubGroup, Ownerships: map[string]tenure.Ownership{}, Members: map[string]groups.MemberRecord{"x": {}},
 		}
 		if owner != "" {
 			s.Ownerships["0"] = tenure.Ownership{PartitionID: "0", OwnerID: owner, ETag: etag, Reason: "to balance"}

@@ -273,7 +273,7 @@ type partitionRow struct {
 }
 
 type memberRow struct {
-	inspect.Member
+	inspect.MemberView
 
 	State string `json:"state"` // with its controls
 }
@@ -313,11 +313,11 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 
 		// It changes with each checkpoint.
 		row.Revision = 0
-		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.IsTrouble))
+		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.NeedsAttention))
 		if group == of {
 			now.Group, now.Rate, now.Changes, now.Findings = &row, live.Rate, live.Changes, lists.Map(found, findingRowOf)
 			now.Names = live.Names.With(ownersIn(live.Changes)...).All()
-			now.Members = lists.Map(live.Members, func(m inspect.Member) memberRow { return memberRow{m, m.StateWords()} })
+			now.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow { return memberRow{m, m.StateWords()} })
 			now.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {
 				row := partitionRow{
 					Partition: p, Rate: p.Rate, Moved: live.Names.In(p.Moved()), Why: live.Names.In(live.Why(p, at)),

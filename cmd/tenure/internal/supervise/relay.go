@@ -69,14 +69,14 @@ func outcomeOf(err error) (outcome, string) {
 	return result, strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
-// run is a number of consecutive lines with the same outcome.
-type run struct {
+// lineBatch is a number of consecutive lines with the same outcome.
+type lineBatch struct {
 	outcome outcome
 	reason  string
 	lines   int
 }
 
-func (r *run) isFinal() bool { return r.outcome != queued && r.outcome != writing }
+func (r *lineBatch) isFinal() bool { return r.outcome != queued && r.outcome != writing }
 
 // relay stores the checkpoints that a worker writes to descriptor 3, and answers them on descriptor 4. readLines,
 // saveCheckpoints and writeAnswers each run in a goroutine, so a worker that does not read its answers delays nothing.
@@ -89,7 +89,7 @@ type relay struct {
 
 	mu        sync.Mutex
 	changed   *sync.Cond
-	runs      []run            // the lines without an answer, in order
+	runs      []lineBatch      // the lines without an answer, in order
 	firstLine int              // the number of the first of these lines, counted from 1
 	newest    *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
 	done      bool             // the worker has reported completion
@@ -183,7 +183,7 @@ func (r *relay) addLine(line report, err error) {
 		r.runs = r.runs[1:]
 	}
 
-	next := run{lines: 1}
+	next := lineBatch{lines: 1}
 	switch {
 	case err != nil:
 		next.outcome, next.reason = invalid, err.Error()
@@ -204,7 +204,7 @@ func (r *relay) addLine(line report, err error) {
 }
 
 // appendRun adds a run, or extends the last one if it has the same outcome.
-func (r *relay) appendRun(next run) {
+func (r *relay) appendRun(next lineBatch) {
 	if n := len(r.runs); n > 0 && r.runs[n-1].outcome == next.outcome && r.runs[n-1].reason == next.reason {
 		r.runs[n-1].lines += next.lines
 		return

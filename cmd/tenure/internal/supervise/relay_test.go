@@ -85,12 +85,12 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 	r.awaitEnd()
 	result <- nil
 	<-saved
-	require.Equal(t, []run{{durable, "", 1}, {queued, "", 2}}, r.runs)
+	require.Equal(t, []lineBatch{{durable, "", 1}, {queued, "", 2}}, r.runs)
 	require.Equal(t, "@7", position{*r.newest}.String(), "it can be stored with the release")
 	require.Equal(t, []string{"@1", "@5"}, p.checkpoints())
 }
 
-func count(runs []run) (lines int) {
+func count(runs []lineBatch) (lines int) {
 	for _, r := range runs {
 		lines += r.lines
 	}
@@ -136,7 +136,7 @@ func TestUnreadAnswers(t *testing.T) {
 		r.addLine(report{at: tenure.At(1)}, nil)
 		r.setOutcome(queued, durable, "")
 	}
-	require.Equal(t, []run{{durable, "", 100_000}}, r.runs)
+	require.Equal(t, []lineBatch{{durable, "", 100_000}}, r.runs)
 	for i := range 2 * maxRuns {
 		r.addLine(report{}, fmt.Errorf("odd %d", i%2))
 	}
@@ -155,7 +155,7 @@ func TestWriteAnswersEnds(t *testing.T) {
 		reader, writer, err := os.Pipe()
 		require.NoError(t, err)
 		r := newRelay(zap.NewNop(), redact.NewEnvironment(nil))
-		r.runs = []run{{durable, "", 100_000}} // more than the pipe holds
+		r.runs = []lineBatch{{durable, "", 100_000}} // more than the pipe holds
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -177,7 +177,7 @@ func TestLinesOfDescriptor3(t *testing.T) {
 	long := `{"offset":"` + strings.Repeat("x", maxLine) + `"}` + "\n"
 	fits := `{"offset":"` + strings.Repeat("x", maxLine-len(`{"offset":""}`)-1) + `"}` + "\n"
 	r := relayOf(`{"offset":"1"}`+"\r\n", long, fits, "\n", `{"offset":"2"}`)
-	require.Equal(t, []run{
+	require.Equal(t, []lineBatch{
 		{queued, "", 1}, {invalid, "the line is too long: it has more than 32768 bytes", 1}, {queued, "", 1},
 		{invalid, strings.Replace(nonsense, "nonsense", "", 1), 1},
 	}, r.runs)

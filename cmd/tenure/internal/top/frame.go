@@ -101,7 +101,7 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 		return " filter: " + f.filter + "▏"
 	case len(only) > 0:
 		process := ""
-		if i := slices.IndexFunc(f.Members, func(m inspect.Member) bool { return m.OwnerID == f.owner }); i >= 0 {
+		if i := slices.IndexFunc(f.Members, func(m inspect.MemberView) bool { return m.OwnerID == f.owner }); i >= 0 {
 			process = f.Members[i].Process()
 		}
 
@@ -124,7 +124,7 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 // trouble returns the most severe finding and its advice. The problems tab lists the others.
 func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
 	const most, enough = 5, 18
-	found := lists.Filter(f.Found, inspect.Finding.IsTrouble)
+	found := lists.Filter(f.Found, inspect.Finding.NeedsAttention)
 	if len(found) == 0 || f.tab == problems || height < enough {
 		return nil
 	}

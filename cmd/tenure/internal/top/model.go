@@ -256,7 +256,7 @@ func (m *model) View() tea.View {
 func (m *model) ink() screen.Ink {
 	var ink screen.Ink
 	if m.Colours {
-		ink.Names = lists.Map(m.frame.Members, func(of inspect.Member) string { return m.frame.Names.Of(of.OwnerID) })
+		ink.Names = lists.Map(m.frame.Members, func(of inspect.MemberView) string { return m.frame.Names.Of(of.OwnerID) })
 	}
 
 	return ink

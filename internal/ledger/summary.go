@@ -17,8 +17,8 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-// Mark summarizes a ledger's record at the time of a checkpoint.
-type Mark struct {
+// Summary summarizes a ledger's record at the time of a checkpoint.
+type Summary struct {
 	// Record identifies the destination, Name the record within it, and Generation the stream generation of its events.
 	Record, Name, Generation string
 
@@ -38,18 +38,18 @@ type Mark struct {
 
 	// Former holds the last marks of the destinations that this one has replaced, newest first, because a restore may
 	// bring one of them back. Only their Record, Generation and Applied are set.
-	Former []Mark
+	Former []Summary
 }
 
 // Segment is a range of sequence numbers in the record. Holes is how many of them are absent.
 type Segment struct {
-	seqset.Run
+	seqset.Range
 
 	Holes int64
 }
 
 // Encode returns the mark as text.
-func (m Mark) Encode() string {
+func (m Summary) Encode() string {
 	fields := []string{"record=" + url.QueryEscape(m.Record)}
 	add := func(name string, numbers ...int64) {
 		text := []byte(name + "=")
@@ -102,7 +102,7 @@ func (m Mark) Encode() string {
 }
 
 // Decode parses a mark, ignoring unknown fields. It returns the zero value and false if text is not a valid mark.
-func Decode(text string) (Mark, bool) {
+func Decode(text string) (Summary, bool) {
 	texts := strings.Split(text, "|")
 	m, ok := decodeOne(texts[0])
 	for _, text := range texts[1:] {
@@ -112,13 +112,13 @@ func Decode(text string) (Mark, bool) {
 	}
 
 	if !ok {
-		return Mark{}, false
+		return Summary{}, false
 	}
 
 	return m, true
 }
 
-func decodeOne(text string) (m Mark, ok bool) {
+func decodeOne(text string) (m Summary, ok bool) {
 	fields := make(map[string]string)
 	for field := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(field, "=")
@@ -150,7 +150,7 @@ func decodeOne(text string) (m Mark, ok bool) {
 	m.Record, m.Name, m.Generation = unescaped("record"), unescaped("name"), unescaped("stream")
 	last := int64(-1)
 	for _, n := range tuples("applied", 3) {
-		s := Segment{seqset.Run{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
+		s := Segment{seqset.Range{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
 
 		// An overflow fails too.
 		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1]
@@ -183,17 +183,17 @@ const MaxFormer = 3
 //
 // A record is never expected to contain the events of an earlier destination, whose effects may have been copied, or of
 // another name, whose effects are in the same destination.
-func (m Mark) Expect(record, name string) (expected, former []Mark) {
+func (m Summary) Expect(record, name string) (expected, former []Summary) {
 	if name != m.Name {
 		return nil, nil
 	}
 
-	all := append([]Mark{{Record: m.Record, Generation: m.Generation, Applied: m.Applied}}, m.Former...)
-	if i := slices.IndexFunc(all, func(m Mark) bool { return m.Record == record }); i >= 0 {
+	all := append([]Summary{{Record: m.Record, Generation: m.Generation, Applied: m.Applied}}, m.Former...)
+	if i := slices.IndexFunc(all, func(m Summary) bool { return m.Record == record }); i >= 0 {
 		return all[:i+1], all[i+1:]
 	}
 
-	all = slices.DeleteFunc(all, func(m Mark) bool { return len(m.Applied) == 0 })
+	all = slices.DeleteFunc(all, func(m Summary) bool { return len(m.Applied) == 0 })
 	return nil, all[:min(len(all), MaxFormer)]
 }
 
@@ -203,7 +203,7 @@ const MaxHoles = 100
 
 // Summarize condenses a record's events into segments. It lists the widest holes, because nothing else in etcd records
 // a reset, and breaks ties in favor of later holes. The remaining holes are only counted.
-func Summarize(applied []seqset.Run, position int64) []Segment {
+func Summarize(applied []seqset.Range, position int64) []Segment {
 	var before, after []int // the indexes of the runs that follow the holes
 	for i := 1; i < len(applied); i++ {
 		if applied[i-1].To < position {
@@ -228,7 +228,7 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 			last := &segments[len(segments)-1]
 			last.To, last.Holes = r.To, last.Holes+width(i)
 		} else {
-			segments = append(segments, Segment{Run: r})
+			segments = append(segments, Segment{Range: r})
 		}
 	}
 
@@ -238,9 +238,9 @@ func Summarize(applied []seqset.Run, position int64) []Segment {
 // Lost returns the events that the mark covers and a record lacks. Where the mark only counts holes, Lost assumes that
 // they are the skipped events, and returns all other absent events. If that leaves too few, a skipped event was applied
 // later, so it returns all absent events.
-func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
+func (m Summary) Lost(applied, skipped []seqset.Range) (lost []seqset.Range) {
 	for _, s := range m.Applied {
-		absent := seqset.Subtract([]seqset.Run{s.Run}, applied)
+		absent := seqset.Subtract([]seqset.Range{s.Range}, applied)
 		deficit := seqset.Count(absent, s.From-1, s.To) - s.Holes
 		if deficit <= 0 {
 			continue
@@ -256,7 +256,7 @@ func (m Mark) Lost(applied, skipped []seqset.Run) (lost []seqset.Run) {
 	return lost
 }
 
-// CountsHoles reports whether [Mark.Lost] needs the skipped events.
-func (m Mark) CountsHoles() bool {
+// CountsHoles reports whether [Summary.Lost] needs the skipped events.
+func (m Summary) CountsHoles() bool {
 	return slices.ContainsFunc(m.Applied, func(s Segment) bool { return s.Holes > 0 })
 }

@@ -14,11 +14,11 @@ func TestTheTextOfAMark(t *testing.T) {
 	t.Parallel()
 	const text = "record=a+b name=c%7Cd stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 " +
 		"missing=1777777000 | record=e applied=0,5,0"
-	want := Mark{
+	want := Summary{
 		Record: "a b", Name: "c|d", Generation: "12:00", LastEvent: 1000, At: 1010,
-		Applied: []Segment{{seqset.Run{From: 0, To: 41}, 0}, {seqset.Run{From: 43, To: 1000}, 3}},
+		Applied: []Segment{{seqset.Range{From: 0, To: 41}, 0}, {seqset.Range{From: 43, To: 1000}, 3}},
 		Rewound: time.Unix(1777777777, 0), Missing: time.Unix(1777777000, 0),
-		Former: []Mark{{Record: "e", Applied: []Segment{{seqset.Run{From: 0, To: 4}, 0}}}},
+		Former: []Summary{{Record: "e", Applied: []Segment{{seqset.Range{From: 0, To: 4}, 0}}}},
 	}
 	require.Equal(t, text, want.Encode())
 	got, ok := Decode(text + " future=field")
@@ -41,7 +41,7 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var applied, skipped, backup, later []seqset.Run
+		var applied, skipped, backup, later []seqset.Range
 		events := random.Int64N(20*MaxHoles) + 1
 		backedUp := random.Int64N(events)
 		for n := range events {
@@ -58,7 +58,7 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 				later = seqset.Add(later, n)
 			}
 		}
-		mark, ok := Decode(Mark{Applied: Summarize(applied, random.Int64N(events))}.Encode())
+		mark, ok := Decode(Summary{Applied: Summarize(applied, random.Int64N(events))}.Encode())
 		require.True(t, ok)
 		require.LessOrEqual(t, len(mark.Applied), 2*MaxHoles+1)
 		require.Empty(t, mark.Lost(later, nil))
@@ -73,17 +73,17 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 
 func TestAResetIsListedBeforeSkippedEvents(t *testing.T) {
 	t.Parallel()
-	applied := []seqset.Run{{From: 0, To: 9}}
+	applied := []seqset.Range{{From: 0, To: 9}}
 	for n := range int64(2 * MaxHoles) {
 		applied = seqset.Add(applied, 1000+2*n)
 	}
-	require.Equal(t, Segment{Run: applied[0]}, Summarize(applied, 5000)[0])
+	require.Equal(t, Segment{Range: applied[0]}, Summarize(applied, 5000)[0])
 }
 
 // The record of a skipped event stays in etcd when a reset applies the event.
 func TestASkippedEventThatWasAppliedCanBeLost(t *testing.T) {
 	t.Parallel()
-	mark := Mark{Applied: []Segment{{seqset.Run{From: 0, To: 9}, 1}}}
-	both := []seqset.Run{{From: 4, To: 5}}
-	require.Equal(t, both, mark.Lost([]seqset.Run{{From: 0, To: 3}, {From: 6, To: 9}}, both))
+	mark := Summary{Applied: []Segment{{seqset.Range{From: 0, To: 9}, 1}}}
+	both := []seqset.Range{{From: 4, To: 5}}
+	require.Equal(t, both, mark.Lost([]seqset.Range{{From: 0, To: 3}, {From: 6, To: 9}}, both))
 }
