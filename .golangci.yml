@@ -132,6 +132,8 @@ linters:
       forbid:
         - pattern: ^time\.Sleep$
           msg: wait for a signal, a watch or a timer that can be stopped
+        - pattern: ^exec\.Command(Context)?$
+          msg: use testkit.Command, or the process outlives a test binary that is killed
         - pattern: ^(print|println)$
     gosec:
       excludes:
@@ -180,6 +182,9 @@ linters:
         text: G115 # the numbers are small
       - path: (_test\.go|^integration/|^internal/testkit/|^examples/)
         linters: [wsl_v5] # A test is often one paragraph, and the documentation quotes the examples.
+      - path-except: (_test\.go|^integration/internal/|^internal/testkit/)
+        linters: [forbidigo]
+        text: testkit\.Command # only for tests
       - path: ^examples/
         linters: [wrapcheck] # Examples show only the essentials.
       - path: ^balancer/exactlyonce/(pgx|sql)\.go

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
@@ -135,7 +135,7 @@ func startBusyMember(t *testing.T, etcd *etcdtest.Processes, goroutines int) *bu
 	binary, err := os.Executable()
 	require.NoError(t, err)
 
-	cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestStarvation_Child$")
+	cmd := testkit.CommandContext(t.Context(), binary, "-test.run=^TestStarvation_Child$")
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", busyEndpointEnv+"="+etcd.Endpoints()[0],
 		busyGoroutinesEnv+"="+strconv.Itoa(goroutines))
 	stdout, err := cmd.StdoutPipe()

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -21,7 +22,7 @@ func TestAFailedCompareRejectsTheCheckpoint(t *testing.T) {
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
 	o := claimAll(t, s, group, "owner", []string{"0"})[0]
-	total, other := "/total/"+t.Name(), "/other/"+t.Name()
+	total, other := "/total/"+testkit.UniqueName(t), "/other/"+testkit.UniqueName(t)
 	written, err := client.Put(harness.Context(t), total, "7")
 	require.NoError(t, err)
 	revision := written.Header.Revision

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
@@ -46,7 +46,8 @@ type consumerObserver interface {
 func startConsumer(
 	name, binary, connectionString string, arguments []string, observer consumerObserver,
 ) (*child.Process, error) {
-	cmd := exec.Command(binary, append([]string{"consume", "--owner-id", name, "--log-format", "json"}, arguments...)...)
+	cmd := testkit.Command(binary,
+		append([]string{"consume", "--owner-id", name, "--log-format", "json"}, arguments...)...)
 	cmd.Env = os.Environ()
 	if connectionString != "" {
 		cmd.Env = append(cmd.Env, "EVENTHUB_CONNECTION_STRING="+connectionString)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // keyTest starts processes that run runKeyConsumer, and records when each event was last handled.
@@ -57,7 +57,7 @@ func (k *keyTest) start(owner string) (process *os.Process, ended chan struct{})
 	k.t.Helper()
 	self, err := os.Executable()
 	require.NoError(k.t, err)
-	command := exec.CommandContext(k.t.Context(), self)
+	command := testkit.CommandContext(k.t.Context(), self)
 	command.Env = append(os.Environ(), keysEnv+"="+k.failing, "OWNER="+owner, "ETCD_ENDPOINTS="+strings.Join(k.etcd, ","),
 		"EVENTHUB_CONNECTION_STRING="+k.hub.HubConnectionString())
 	command.Stderr = os.Stderr

@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
@@ -27,7 +27,7 @@ func TestExampleProgram(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	program := filepath.Join(t.TempDir(), "example")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", program,
+	build := testkit.CommandContext(t.Context(), "go", "build", "-o", program,
 		"github.com/tenure-go/tenure/examples/printing")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -62,7 +62,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*awaitTimeout)
 	s.t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, program)
+	cmd := testkit.CommandContext(ctx, program)
 	cmd.Env = append(os.Environ(),
 		"EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString(), "TENURE_ENDPOINTS="+strings.Join(s.etcd, ","))
 	stderr := &strings.Builder{}
@@ -123,6 +123,6 @@ func TestPageShowsThePrograms(t *testing.T) {
 	require.Equal(t, read("examples/printing/main.go"), after.String())
 	program := filepath.Join(t.TempDir(), "main.go")
 	require.NoError(t, os.WriteFile(program, []byte(before.String()), 0o600))
-	out, err := exec.CommandContext(t.Context(), "go", "vet", program).CombinedOutput()
+	out, err := testkit.CommandContext(t.Context(), "go", "vet", program).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -75,7 +76,7 @@ type consumeProcess struct {
 
 func (s *hubTest) startConsume(arguments ...string) *consumeProcess {
 	s.t.Helper()
-	cmd := exec.CommandContext(s.t.Context(), tenureBinary(s.t), append([]string{
+	cmd := testkit.CommandContext(s.t.Context(), tenureBinary(s.t), append([]string{
 		"consume", "--endpoints", strings.Join(s.etcd, ","), "--ttl", "2s", "--log-level", "warn",
 		"--group", s.hub.Hub() + "/$Default",
 	}, arguments...)...)

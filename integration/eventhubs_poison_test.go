@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // A handler always fails at some events, with an error or a panic. With SkipAfter, the consumer skips them after some
@@ -133,7 +133,7 @@ func TestSkippedEventsAreReplayed(t *testing.T) {
 func (s *hubTest) command(arguments ...string) (string, error) {
 	s.t.Helper()
 	arguments = append(arguments, "--endpoints", strings.Join(s.etcd, ","))
-	command := exec.CommandContext(s.t.Context(), tenureBinary(s.t), arguments...)
+	command := testkit.CommandContext(s.t.Context(), tenureBinary(s.t), arguments...)
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	out, err := command.Output()
 	return string(out), err

@@ -5,7 +5,6 @@ package integration_test
 import (
 	"bufio"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // skippedHub returns an event hub whose events 3, 4 and 5 were skipped.
@@ -56,7 +56,8 @@ func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 			s, skipped := skippedHub(t)
 			from, to, err := os.Pipe()
 			require.NoError(t, err)
-			replay := exec.CommandContext(t.Context(), tenureBinary(t), "event", "replay", record.FoldGroup(s.group()).String(),
+			replay := testkit.CommandContext(t.Context(), tenureBinary(t), "event", "replay",
+				record.FoldGroup(s.group()).String(),
 				"--endpoints", strings.Join(s.etcd, ","))
 			replay.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 			var stderr strings.Builder

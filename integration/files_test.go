@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
@@ -309,7 +309,7 @@ func TestAClosedPipeEndsTheConsumer(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t)
 	r.append("a", "one", "two")
-	cmd := exec.Command(tenureBinary(t), append([]string{"consume"}, r.flags...)...)
+	cmd := testkit.Command(tenureBinary(t), append([]string{"consume"}, r.flags...)...)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())

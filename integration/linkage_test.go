@@ -2,13 +2,14 @@ package integration_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The top level has these folders, each with the code that its name promises.
@@ -46,7 +47,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 	const module = "github.com/tenure-go/tenure"
 	deps := func(packages ...string) []string {
 		args := append([]string{"list", "-deps"}, packages...)
-		out, err := exec.CommandContext(t.Context(), "go", args...).Output()
+		out, err := testkit.CommandContext(t.Context(), "go", args...).Output()
 		require.NoError(t, err)
 		return strings.Fields(string(out))
 	}
@@ -93,7 +94,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 // Releases of azblob after 1.8.0 import Apache Arrow, which adds a tenth to the code that the command compiles.
 func TestTheCommandStaysLean(t *testing.T) {
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../cmd/tenure").Output()
+	out, err := testkit.CommandContext(t.Context(), "go", "list", "-deps", "../cmd/tenure").Output()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "/sdk/storage/azblob/container\n")
 	for _, unwanted := range []string{

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // outcome is what a command has printed, and its exit status.
@@ -35,7 +35,7 @@ func (s *hubTest) execute(stdin string, arguments ...string) outcome {
 	binary := tenureBinary(s.t) // The build must not count against the timeout.
 	ctx, cancel := context.WithTimeout(s.t.Context(), awaitTimeout)
 	defer cancel()
-	command := exec.CommandContext(ctx, binary, arguments...)
+	command := testkit.CommandContext(ctx, binary, arguments...)
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	var stdout, stderr strings.Builder
 	command.Stdin, command.Stdout, command.Stderr = strings.NewReader(stdin), &stdout, &stderr
@@ -122,7 +122,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 	binary := tenureBinary(t)
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
-	command := exec.CommandContext(ctx, binary, "peek", "--from", "latest")
+	command := testkit.CommandContext(ctx, binary, "peek", "--from", "latest")
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.connectionString())
 	command.Stderr = t.Output()
 	stdout, err := command.StdoutPipe()

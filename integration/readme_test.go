@@ -5,8 +5,8 @@ package integration_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,6 +19,7 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -72,8 +73,18 @@ func runShell(t *testing.T, script string, texts []string) {
 		address := etcdtest.FreeAddress(t)
 		script = before + "tenure dev --listen " + address + " &\nexport TENURE_ENDPOINTS=" + address + after
 	}
-	shell := exec.Command("sh", "-c", script)
-	shell.Dir, shell.Env, shell.SysProcAttr = "..", env, &syscall.SysProcAttr{Setpgid: true}
+
+	// If the test binary is killed, the kernel kills only the shell. So another shell in the same process group kills
+	// the script's other processes when this pipe closes.
+	lifeline, held, err := os.Pipe()
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, errors.Join(lifeline.Close(), held.Close())) })
+
+	shell := testkit.Command("sh", "-c", "( (read -r _ <&3; kill -KILL 0) >/dev/null 2>&1 & )\n"+script)
+	shell.Dir = ".."
+	shell.Env = env
+	shell.ExtraFiles = []*os.File{lifeline}
+	shell.SysProcAttr.Setpgid = true
 	var printed lockedBuffer
 	shell.Stdout, shell.Stderr = &printed, &printed
 	require.NoError(t, shell.Start())

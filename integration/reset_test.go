@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,6 +19,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
@@ -43,7 +43,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 
 	reset := func(to string) map[string]tenure.Checkpoint {
 		t.Helper()
-		command := exec.CommandContext(ctx, tenureBinary(t), "checkpoint", "reset", group.String(), "--all", "--to", to,
+		command := testkit.CommandContext(ctx, tenureBinary(t), "checkpoint", "reset", group.String(), "--all", "--to", to,
 			"--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 		command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 		out, err := command.CombinedOutput()
@@ -105,7 +105,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
 	store := s.store()
 	group := record.FoldGroup(s.group())
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "import", group.String(), "-",
+	command := testkit.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "import", group.String(), "-",
 		"--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 	var lines strings.Builder
@@ -143,7 +143,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	store := s.store()
-	group := tenure.NewGroup("orders", t.Name())
+	group := tenure.NewGroup("orders", testkit.UniqueName(t))
 	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 	defer cancel()
 	require.NoError(t, groups.New(store.Session()).AddPartitions(ctx, group, []string{"a", "empty"}))
@@ -151,7 +151,8 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("one\ntwo\nthr"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "empty"), nil, 0o600))
 	reset := func(args ...string) (string, error) {
-		out, err := exec.CommandContext(ctx, tenureBinary(t), append([]string{"checkpoint", "reset", group.String(), "--all",
+		out, err := testkit.CommandContext(ctx, tenureBinary(t), append([]string{
+			"checkpoint", "reset", group.String(), "--all",
 			"--source", "files:" + folder, "--endpoints", strings.Join(s.etcd, ",")}, args...)...).CombinedOutput()
 		return string(out), err
 	}
@@ -178,7 +179,7 @@ func TestAResetWhileAMemberRuns(t *testing.T) {
 	a := s.join("a", program{})
 	s.awaitAll()
 	group := record.FoldGroup(s.group()).String()
-	command := exec.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", group,
+	command := testkit.CommandContext(t.Context(), tenureBinary(t), "checkpoint", "reset", group,
 		"--all",
 		"--force", "--to", "2026-01-01T00:00:00Z", "--source", "eventhubs", "--endpoints", strings.Join(s.etcd, ","))
 	command.Env = append(os.Environ(), "EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())

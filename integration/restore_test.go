@@ -5,7 +5,6 @@ package integration_test
 import (
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -43,7 +43,7 @@ func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
 	c.signal("c", syscall.SIGKILL)
 	lost := member.Now()
 	require.NoError(t, os.RemoveAll(etcd.Dir(0)))
-	restore := exec.Command(tool, append([]string{
+	restore := testkit.Command(tool, append([]string{
 		"snapshot", "restore", snapshot, "--bump-revision=1000000000", "--mark-compacted",
 	}, etcd.RestoreFlags(0)...)...)
 	restored, err := restore.CombinedOutput()

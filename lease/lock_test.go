@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path"
 	"runtime"
 	"strings"
@@ -26,6 +25,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -277,7 +277,7 @@ func TestAnotherFileDoesNotMakeTwoHolders(t *testing.T) {
 func startHolder(t *testing.T) (client *clientv3.Client, kill func()) {
 	t.Helper()
 	endpoint := etcdtest.Start(t).Endpoints()[0]
-	cmd := exec.Command(os.Args[0], "-test.run=^TestHoldUntilKilled$")
+	cmd := testkit.Command(os.Args[0], "-test.run=^TestHoldUntilKilled$")
 	cmd.Env = append(os.Environ(), holderEnv+"="+endpoint)
 	output, err := cmd.StdoutPipe()
 	require.NoError(t, err)

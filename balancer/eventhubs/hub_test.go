@@ -4,13 +4,14 @@ import (
 	"bufio"
 	"log"
 	"os"
-	"os/exec"
 	"strings"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // startHub runs a fake hub with three events, for the example.
 func startHub() (connectionString string, stop func()) {
-	hub := exec.Command("go", "run", "github.com/tenure-go/tenure/integration/internal/hubsim/serve", "-events", "3")
+	hub := testkit.Command("go", "run", "github.com/tenure-go/tenure/integration/internal/hubsim/serve", "-events", "3")
 	hub.Stderr = os.Stderr
 	stdin, err := hub.StdinPipe()
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -34,7 +35,7 @@ func fullPipe(t *testing.T) *os.File {
 func startUnread(t *testing.T, f *fleet, args ...string) (process *exec.Cmd, ended chan error) {
 	t.Helper()
 	args = slices.Insert(args, 1, "--endpoints", f.endpoints, "--ttl", f.ttl.String(), "--log-level", "debug")
-	process = exec.Command(os.Args[0], args...)
+	process = testkit.Command(os.Args[0], args...)
 	process.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "BEATS="+f.beats, "BEAT="+f.pause)
 	process.Stdout = fullPipe(t)
 	process.Stderr = process.Stdout
@@ -94,7 +95,7 @@ func TestConsumeEndsWhileNobodyReadsItsOutput(t *testing.T) {
 func TestDevEndsWhileNobodyReadsItsOutput(t *testing.T) {
 	t.Parallel()
 	address := etcdtest.FreeAddress(t)
-	dev := exec.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", devFolder(t), "--dev-linger", "1s")
+	dev := testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", devFolder(t), "--dev-linger", "1s")
 	dev.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	dev.Stdout = fullPipe(t)
 	require.NoError(t, dev.Start())
@@ -121,9 +122,9 @@ func TestStopSignals(t *testing.T) {
 		if osignal.Ignored(signal) {
 			continue // Under nohup, the command ignores SIGHUP too.
 		}
-		process := exec.Command(os.Args[0])
+		process := testkit.Command(os.Args[0])
 		process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")
-		process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // With a terminal, SIGWINCH has another meaning.
+		process.SysProcAttr.Setsid = true // With a terminal, SIGWINCH has another meaning.
 		stdout, err := process.StdoutPipe()
 		require.NoError(t, err)
 		require.NoError(t, process.Start())

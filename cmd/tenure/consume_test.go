@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -14,6 +13,8 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The command reports all mistakes together.
@@ -93,7 +94,7 @@ func TestConsumeFilesWithDev(t *testing.T) {
 	}
 	write("a", "one\r\n\xff\nthree")
 	consumed := func(lines int) (printed []string) {
-		process := exec.Command(os.Args[0], "consume", "--dev", "--dev-dir", dev, "--dev-linger", "0s",
+		process := testkit.Command(os.Args[0], "consume", "--dev", "--dev-dir", dev, "--dev-linger", "0s",
 			"--source", "files:"+dir, "--group", "orders/billing")
 		process.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 		process.Stderr = os.Stderr
@@ -128,7 +129,7 @@ func TestDevEtcdInheritsNoDescriptors(t *testing.T) {
 	dir := t.TempDir()
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
-	process := exec.Command(os.Args[0], "group", "list", "--dev", "--dev-dir", dir, "--dev-linger", "3s")
+	process := testkit.Command(os.Args[0], "group", "list", "--dev", "--dev-dir", dir, "--dev-linger", "3s")
 	process.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	process.ExtraFiles = []*os.File{writer}
 	require.NoError(t, process.Run())

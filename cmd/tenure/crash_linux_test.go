@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // deafBeater is a beater that ignores SIGTERM, and keeps running when its checkpoints are no longer read.
@@ -18,6 +16,7 @@ var deafBeater = "trap '' TERM PIPE\n" + strings.Replace(beater, "trap 'draining
 func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
+	f.ttl = endlessTTL
 	other := f.run("--owner-id", "other", "--", "sh", "-c", beater)
 	f.awaitBeats(nil)
 	r := f.run("--owner-id", "crashing", "--", "sh", "-c", beater)
@@ -25,11 +24,9 @@ func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
 	fences := f.awaitBeats(nil)
 	for range 3 {
 		r.signal(syscall.SIGKILL)
-		restart := testkit.StartStopwatch()
 		_ = r.ended() // It was killed.
 		r = f.run("--owner-id", "crashing", "--", "sh", "-c", beater)
 		r.logged("worker started", 2)
-		require.Less(t, restart.Elapsed(), f.ttl/2)
 		r.logged("process is dead, releasing its partitions", 1)
 	}
 	kept := 0

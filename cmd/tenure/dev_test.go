@@ -15,6 +15,7 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -35,7 +36,7 @@ func startDev(t *testing.T, address, folder string) (dev *exec.Cmd, output *sync
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	dev = exec.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", folder, "--dev-linger", "1s")
+	dev = testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", folder, "--dev-linger", "1s")
 	dev.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	output = &syncBuffer{}
 	dev.Stdout, dev.Stderr = output, output

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -24,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -324,7 +324,7 @@ func TestEtcdIsReachedWithoutTheProxy(t *testing.T) {
 	etcd := etcdtest.Start(t).Member(0).Address()
 	_, port, err := net.SplitHostPort(etcd)
 	require.NoError(t, err)
-	process := exec.Command(os.Args[0], "group", "list", "--endpoints", "0.0.0.0:"+port)
+	process := testkit.Command(os.Args[0], "group", "list", "--endpoints", "0.0.0.0:"+port)
 	process.Env = []string{"TENURE_TEST_AS_COMMAND=1", "HTTPS_PROXY=http://127.0.0.1:1", "HTTP_PROXY=http://127.0.0.1:1"}
 	output, err := process.CombinedOutput()
 	require.NoError(t, err, string(output))
@@ -366,7 +366,7 @@ func TestSignals(t *testing.T) {
 			continue // nohup runs the tests.
 		}
 		dir := t.TempDir()
-		process := exec.Command(os.Args[0], "consume", "--dev", "--dev-dir", dir, "--dev-linger", "0s",
+		process := testkit.Command(os.Args[0], "consume", "--dev", "--dev-dir", dir, "--dev-linger", "0s",
 			"--group", "orders/billing", "--log-format", "json")
 		process.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "EVENTHUB_CONNECTION_STRING="+unanswered)
 		stderr, err := process.StderrPipe()
@@ -436,7 +436,7 @@ func waitForSignals() {
 
 func TestSecondSignalEndsAtOnce(t *testing.T) {
 	t.Parallel()
-	process := exec.Command(os.Args[0])
+	process := testkit.Command(os.Args[0])
 	process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")
 	stdout, err := process.StdoutPipe()
 	require.NoError(t, err)

@@ -52,10 +52,11 @@ type fleet struct {
 }
 
 // TTLs of leases. A test that waits for a lease to expire uses runTTL. A lease with longTTL does not expire, even on a
-// busy machine.
+// busy machine. One with endlessTTL outlasts every wait of a test, even if its process is dead.
 const (
-	runTTL  = 2 * time.Second
-	longTTL = 20 * time.Second
+	runTTL     = 2 * time.Second
+	longTTL    = 20 * time.Second
+	endlessTTL = 2 * time.Minute
 )
 
 func newFleet(t *testing.T, partitions int) *fleet {
@@ -114,7 +115,7 @@ func (f *fleet) run(args ...string) *runner {
 func (f *fleet) start(args ...string) *runner {
 	f.t.Helper()
 	args = slices.Insert(args, 1, "--endpoints", f.endpoints, "--log-level", "debug")
-	r := &runner{Cmd: exec.Command(os.Args[0], args...), t: f.t, stderr: &syncBuffer{}}
+	r := &runner{Cmd: testkit.Command(os.Args[0], args...), t: f.t, stderr: &syncBuffer{}}
 	r.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "BEATS="+f.beats, "BEAT="+f.pause, "GORACE=atexit_sleep_ms=0")
 	r.Stderr = r.stderr
 	stdout, err := r.StdoutPipe()
@@ -299,6 +300,7 @@ func TestAKilledSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
+	f.ttl = endlessTTL // The worker must not run until the lease ends.
 	r := f.run("--", "sh", "-c", `trap '' TERM; echo $$; while :; do sleep 1; done`)
 	line, err := r.stdout.ReadString('\n')
 	require.NoError(t, err)
@@ -307,12 +309,10 @@ func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
 	r.signal(syscall.SIGTERM)
 	r.logged("draining", 1)
 	<-time.After(2 * duplicateWindow) // An earlier one would count as a duplicate.
-	second := testkit.StartStopwatch()
 	r.signal(syscall.SIGTERM)
 	require.Error(t, r.ended())
 	require.Equal(t, exitBySignal+int(syscall.SIGTERM), r.ProcessState.ExitCode())
 	require.Eventually(t, func() bool { return syscall.Kill(pid, 0) != nil }, time.Minute, 10*time.Millisecond)
-	require.Less(t, second.Elapsed(), runTTL, "the worker must not run until the lease ends")
 }
 
 // A failed worker restarts, a finished one does not, and one that ignores SIGTERM is killed.
@@ -406,7 +406,7 @@ func TestWorkersRestartAfterTheirGuardHasDied(t *testing.T) {
 
 func TestTooManyWorkersForTheLimitOfOpenFiles(t *testing.T) {
 	t.Parallel()
-	cmd := exec.Command("sh", "-c", `ulimit -n 300; exec "$0" "$@"`, os.Args[0], "run", "--dev", "--group", "a/b",
+	cmd := testkit.Command("sh", "-c", `ulimit -n 300; exec "$0" "$@"`, os.Args[0], "run", "--dev", "--group", "a/b",
 		"--partitions", "100", "--", "true")
 	cmd.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1")
 	text, err := cmd.CombinedOutput()

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -40,7 +41,7 @@ func startGateway(t *testing.T, endpoint string, args ...string) *gatewayProcess
 	output, w, err := os.Pipe()
 	require.NoError(t, err)
 	p := &gatewayProcess{output: bufio.NewReader(output), log: &syncBuffer{}}
-	p.Cmd = exec.CommandContext(harness.Context(t), os.Args[0],
+	p.Cmd = testkit.CommandContext(harness.Context(t), os.Args[0],
 		append([]string{"serve", "--endpoints", endpoint, "--ttl", "60s"}, args...)...)
 	p.Env, p.Stdout, p.Stderr = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1"), w, p.log
 	require.NoError(t, p.Start())

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
@@ -22,7 +22,7 @@ import (
 // continue.
 func TestServeWithFewFiles(t *testing.T) {
 	address := etcdtest.FreeAddress(t)
-	service := exec.Command("sh", "-c", `ulimit -n 100; exec "$0" "$@"`, os.Args[0], "serve", "--listen", address,
+	service := testkit.Command("sh", "-c", `ulimit -n 100; exec "$0" "$@"`, os.Args[0], "serve", "--listen", address,
 		"--endpoints", strings.Join(etcdtest.Start(t).Endpoints(), ","))
 	log := &syncBuffer{}
 	service.Env, service.Stderr = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1"), log
@@ -60,7 +60,7 @@ func TestServeWithFewFiles(t *testing.T) {
 func TestServeEndsOnASignalWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	etcd, address := etcdtest.Start(t), etcdtest.FreeAddress(t)
-	service := exec.CommandContext(harness.Context(t), os.Args[0], "serve", "--listen", address, "--ttl", "60s",
+	service := testkit.CommandContext(harness.Context(t), os.Args[0], "serve", "--listen", address, "--ttl", "60s",
 		"--endpoints", strings.Join(etcd.Endpoints(), ","))
 	log := &syncBuffer{}
 	service.Env, service.Stderr = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1"), log

@@ -5,7 +5,6 @@ package main
 import (
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -42,9 +41,11 @@ func onTerminal(t *testing.T, args ...string) *terminal {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	command := exec.Command(os.Args[0], args...)
+	command := testkit.Command(os.Args[0], args...)
 	command.Env = append(os.Environ(), "TENURE_TEST_AS_COMMAND=1", "TERM=xterm-256color", "GORACE=atexit_sleep_ms=0")
-	file, err := pty.StartWithSize(command, &pty.Winsize{Rows: 24, Cols: 80})
+	command.SysProcAttr.Setsid = true
+	command.SysProcAttr.Setctty = true
+	file, err := pty.StartWithAttrs(command, &pty.Winsize{Rows: 24, Cols: 80}, command.SysProcAttr)
 	require.NoError(t, err)
 	x := &terminal{
 		t: t, pty: file, screen: vt.NewSafeEmulator(80, 24), process: command.Process, ended: make(chan error, 1),

@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"net/http/httptrace"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/balancertest"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -100,7 +100,7 @@ func (s *service) await(what string, holds func() bool) {
 // start starts a server, and waits until it has given a number.
 func (s *service) start(name string) {
 	s.t.Helper()
-	command := exec.Command(os.Args[0], name, "0")
+	command := testkit.Command(os.Args[0], name, "0")
 	command.Env = []string{
 		asServer + "=yes", "TENURE_ENDPOINTS=" + strings.Join(etcdtest.Shared(), ","), "TENURE_PREFIX=" + s.prefix,
 	}

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/kafkatest"
@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 
 // buildTenure returns the path of the tenure command.
 var buildTenure = sync.OnceValues(func() (string, error) {
-	build := exec.Command("go", "build", "-C", "../..", "-o", "bin/tenure", "./cmd/tenure")
+	build := testkit.Command("go", "build", "-C", "../..", "-o", "bin/tenure", "./cmd/tenure")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w\n%s", err, out)
 	}
@@ -202,7 +202,7 @@ func (p *play) whileProducing(do func()) {
 // start starts a process of the example. Its name is its owner ID.
 func (p *play) start(name string) *child.Process {
 	p.t.Helper()
-	cmd := exec.Command(os.Args[0])
+	cmd := testkit.Command(os.Args[0])
 	cmd.Env = append([]string{exampleEnv + "=1", "TENURE_OWNER_ID=" + name}, p.env...)
 	stderr, err := cmd.StderrPipe()
 	require.NoError(p.t, err)
@@ -241,7 +241,7 @@ func (p *play) tenure(subcommand string, args ...string) ([]byte, error) {
 	}
 
 	var stderr bytes.Buffer
-	cmd := exec.Command(binary, append(strings.Fields(subcommand+" "+p.topic+"/billing"), args...)...)
+	cmd := testkit.Command(binary, append(strings.Fields(subcommand+" "+p.topic+"/billing"), args...)...)
 	cmd.Env = p.env
 	cmd.Stderr = &stderr
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
@@ -57,7 +57,7 @@ func newFleet(t *testing.T) *fleet {
 func (f *fleet) start(name string) *child.Process {
 	f.t.Helper()
 
-	command := exec.Command(os.Args[0])
+	command := testkit.Command(os.Args[0])
 	command.Env = f.env
 	stdout, err := command.StdoutPipe()
 	require.NoError(f.t, err)
@@ -208,10 +208,10 @@ func TestOutbox_WaitsForTheOperatorAfterARestore(t *testing.T) {
 	f := newFleet(t)
 
 	binary := filepath.Join(t.TempDir(), "tenure")
-	output, err := exec.Command("go", "build", "-o", binary, "../../cmd/tenure").CombinedOutput()
+	output, err := testkit.Command("go", "build", "-o", binary, "../../cmd/tenure").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	tenure := func(args string) (string, error) {
-		command := exec.Command(binary, strings.Fields(args)...)
+		command := testkit.Command(binary, strings.Fields(args)...)
 		command.Env = f.env
 		output, err := command.CombinedOutput()
 		return string(output), err

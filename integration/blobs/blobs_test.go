@@ -23,6 +23,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/azurite"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -95,7 +96,7 @@ func goCheckpoint(partition string, sequence int64, offset string) azeventhubs.C
 }
 
 func (s *blobContainer) javascriptCommand(args ...string) *exec.Cmd {
-	command := exec.Command(s.test.Node, append([]string{"store.js", s.test.ConnectionString(), s.name}, args...)...)
+	command := testkit.Command(s.test.Node, append([]string{"store.js", s.test.ConnectionString(), s.name}, args...)...)
 	command.Dir = s.test.Clients
 	return command
 }
@@ -120,7 +121,7 @@ type result struct {
 // run runs a tenure command, with or without the key of the storage account.
 func (s *blobContainer) run(withKey bool, args ...string) result {
 	s.test.t.Helper()
-	command := exec.Command(tenuretest.Command(s.test.t), append(args, "--endpoints", s.test.etcd)...)
+	command := testkit.Command(tenuretest.Command(s.test.t), append(args, "--endpoints", s.test.etcd)...)
 	command.Env = append(os.Environ(), "AZURE_STORAGE_CONNECTION_STRING=")
 	if withKey {
 		command.Env = append(command.Env, "AZURE_STORAGE_CONNECTION_STRING="+s.test.ConnectionString())

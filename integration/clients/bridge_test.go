@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"os/exec"
 	"strconv"
 	"sync"
 	"testing"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
@@ -61,7 +61,7 @@ type bridgeRecord struct {
 
 func startBridge(t *testing.T, tenure, program string, arguments ...string) *bridge {
 	t.Helper()
-	cmd := exec.Command(program, arguments...)
+	cmd := testkit.Command(program, arguments...)
 	cmd.Env = append(os.Environ(), "TENURE_COMMAND="+tenure)
 	cmd.Stderr = t.Output()
 	stdin, err := cmd.StdinPipe()

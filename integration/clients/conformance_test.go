@@ -5,7 +5,6 @@ package clients
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
@@ -80,7 +80,7 @@ func TestAddresses(t *testing.T) {
 		{"--listen", socket},
 		{"--listen", address, "--tls-cert", cert, "--tls-key", filepath.Join(folder, "key.pem"), "--token-file", tokens},
 	} {
-		service := exec.Command(program, append([]string{"serve", "--endpoints", endpoints}, arguments...)...)
+		service := testkit.Command(program, append([]string{"serve", "--endpoints", endpoints}, arguments...)...)
 		service.Stderr = t.Output()
 		require.NoError(t, service.Start())
 		t.Cleanup(func() {
@@ -92,7 +92,7 @@ func TestAddresses(t *testing.T) {
 		b := startBridge(t, "no program", program, arguments...)
 		near := b.open(t, map[string]any{"address": " " + socket + "\n"}) // as from a file
 		far := b.open(t, map[string]any{"address": address, "ca": cert, "token_file": token})
-		group := tenure.NewGroup("hub", t.Name())
+		group := tenure.NewGroup("hub", testkit.UniqueName(t))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		claims := []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "near"}}

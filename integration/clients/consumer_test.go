@@ -25,6 +25,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
 
@@ -114,7 +115,7 @@ type consumer struct {
 
 func (s *hubTest) start(name, program string, arguments ...string) *consumer {
 	s.t.Helper()
-	c := &consumer{test: s, name: name, cmd: exec.Command(program, arguments...), ended: make(chan struct{})}
+	c := &consumer{test: s, name: name, cmd: testkit.Command(program, arguments...), ended: make(chan struct{})}
 	folder := s.t.TempDir()
 	c.services = filepath.Join(folder, "services")
 	launcher := filepath.Join(folder, "tenure")

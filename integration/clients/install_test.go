@@ -20,6 +20,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -51,7 +52,7 @@ func TestASharedServiceRestarts(t *testing.T) {
 		}
 		for range 2 {
 			require.ErrorContains(t, list(), "tenure serve at "+address)
-			service := exec.Command(tenure, "serve", "--endpoints", endpoints, "--listen", address)
+			service := testkit.Command(tenure, "serve", "--endpoints", endpoints, "--listen", address)
 			service.Stderr = t.Output()
 			require.NoError(t, service.Start())
 			stop := sync.OnceFunc(func() {
@@ -69,7 +70,7 @@ func TestASharedServiceRestarts(t *testing.T) {
 func TestThePackageHasTypes(t *testing.T) {
 	t.Parallel()
 	javascript(t)
-	check := exec.Command(filepath.Join("node_modules", ".bin", "tsc"), "--noEmit", "--strict", "--target", "es2022",
+	check := testkit.Command(filepath.Join("node_modules", ".bin", "tsc"), "--noEmit", "--strict", "--target", "es2022",
 		"--module", "nodenext", "--types", "node", "typed.ts")
 	out, err := check.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -83,7 +84,7 @@ func TestTheStoreWorksInABundle(t *testing.T) {
 		t.Run(format, func(t *testing.T) {
 			t.Parallel()
 			bundle := filepath.Join(t.TempDir(), name)
-			out, err := exec.Command(filepath.Join("node_modules", ".bin", "esbuild"), "bridge.mjs", "--bundle",
+			out, err := testkit.Command(filepath.Join("node_modules", ".bin", "esbuild"), "bridge.mjs", "--bundle",
 				"--platform=node", "--format="+format, "--outfile="+bundle).CombinedOutput()
 			require.NoError(t, err, "%s", out)
 			var etcd any = endpoints
@@ -170,9 +171,9 @@ func testProgram(t *testing.T, page, language, program string, stop syscall.Sign
 		folder, connect := t.TempDir(), s.hub.HubConnectionString()
 		var run *exec.Cmd
 		if language == "js" {
-			run = exec.Command(javascript(t), writeModule(t, program))
+			run = testkit.Command(javascript(t), writeModule(t, program))
 		} else {
-			run = exec.Command(python(t), "-c", program)
+			run = testkit.Command(python(t), "-c", program)
 			connect = fmt.Sprintf("Endpoint=sb://%s;SharedAccessKeyName=n;SharedAccessKey=k;EntityPath=%s",
 				s.hub.TLSHost(), language)
 		}

@@ -4,7 +4,6 @@ package clients
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/node"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/integration/internal/venv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }
@@ -44,7 +44,7 @@ var installPython = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	// The environment is cached, but the package may have changed. pip always reinstalls from a directory.
-	pip := exec.Command(path, "-m", "pip", "install", "--no-index", "--no-build-isolation", "../../clients/python")
+	pip := testkit.Command(path, "-m", "pip", "install", "--no-index", "--no-build-isolation", "../../clients/python")
 	if out, err := pip.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("install clients/python: %w\n%s", err, out)
 	}
@@ -55,7 +55,7 @@ var installPython = sync.OnceValues(func() (string, error) {
 func serve(t *testing.T, tenure, endpoints string) string {
 	t.Helper()
 	address := "unix:" + filepath.Join(t.TempDir(), "socket")
-	service := exec.Command(tenure, "serve", "--endpoints", endpoints, "--listen", address)
+	service := testkit.Command(tenure, "serve", "--endpoints", endpoints, "--listen", address)
 	service.Stderr = t.Output()
 	require.NoError(t, service.Start())
 	t.Cleanup(func() {

@@ -5,7 +5,6 @@ package clients
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 )
@@ -34,7 +34,7 @@ func TestClientsStartAtTheNewPosition(t *testing.T) {
 	group := s.group().String()
 	command := func(input string, args ...string) (string, error) {
 		t.Helper()
-		command := exec.CommandContext(t.Context(), s.tenure, append([]string{"checkpoint"}, args...)...)
+		command := testkit.CommandContext(t.Context(), s.tenure, append([]string{"checkpoint"}, args...)...)
 		command.Env = append(os.Environ(), "TENURE_ENDPOINTS="+s.etcd,
 			"EVENTHUB_CONNECTION_STRING="+s.hub.HubConnectionString())
 		command.Stdin = strings.NewReader(input)

@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -26,7 +26,7 @@ import (
 // intact. An unused store works, and starts its own service.
 func TestForksOfAPythonProcess(t *testing.T) {
 	t.Parallel()
-	cmd := exec.Command(python(t), "fork.py")
+	cmd := testkit.Command(python(t), "fork.py")
 	cmd.Env = append(os.Environ(), "TENURE_COMMAND="+tenuretest.Command(t),
 		"TENURE_ENDPOINTS="+strings.Join(etcdtest.Start(t).Endpoints(), ","))
 	out, err := cmd.CombinedOutput()
@@ -40,7 +40,7 @@ func TestAStoreOutlivesAnEventLoop(t *testing.T) {
 	p := &errorProxy{service: serve(t, tenuretest.Command(t), endpoints), calls: map[string]int{
 		"list_checkpoints": len(serviceErrors), // so that none of them fails
 	}}
-	cmd := exec.Command(program, "loops.py", encode(t, map[string]any{"address": p.listen(t), "session_timeout": 2}))
+	cmd := testkit.Command(program, "loops.py", encode(t, map[string]any{"address": p.listen(t), "session_timeout": 2}))
 	cmd.Stderr = t.Output()
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
@@ -79,7 +79,7 @@ exit $?
 			timeout *= 1000 // ms
 		}
 		s := startBridge(t, script, program, arguments...).open(t, map[string]any{"endpoints": endpoints, "timeout": timeout})
-		group := tenure.NewGroup("hub", t.Name())
+		group := tenure.NewGroup("hub", testkit.UniqueName(t))
 		ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
 		defer cancel()
 		works := func() bool {
@@ -116,7 +116,7 @@ func TestReconnect_ReaderWithoutClaimNoticesReset(t *testing.T) {
 		options := map[string]any{"endpoints": endpoints}
 		reader := startBridge(t, script, program, arguments...).open(t, options)
 		operator := startBridge(t, tool, program, arguments...).open(t, options)
-		group := tenure.NewGroup("hub", t.Name())
+		group := tenure.NewGroup("hub", testkit.UniqueName(t))
 		write := func(s *bridgeStore, n int64) error {
 			at := tenure.At(n).WithOffset(strconv.FormatInt(100*n, 10))
 			return s.UpdateCheckpoint(t.Context(), tenure.Checkpoint{Group: group, PartitionID: "0", Position: at})
@@ -150,7 +150,7 @@ func TestSession_OutlastsLongRound(t *testing.T) {
 		owner := startBridge(t, tool, program, arguments...).open(t, options)
 		other := startBridge(t, tool, program, arguments...).open(t, map[string]any{"endpoints": endpoints})
 
-		group := tenure.NewGroup("hub", t.Name())
+		group := tenure.NewGroup("hub", testkit.UniqueName(t))
 		won, err := owner.ClaimOwnership(t.Context(), []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "a"}})
 		require.NoError(t, err)
 		require.Len(t, won, 1)

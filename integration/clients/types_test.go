@@ -3,12 +3,12 @@
 package clients
 
 import (
-	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/venv"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The Python stores implement the SDK's abstract CheckpointStore classes with matching signatures, and a program that
@@ -20,7 +20,7 @@ func TestThePythonPackageHasTypes(t *testing.T) {
 	cache := t.TempDir()
 	// mypy reports no errors inside installed packages, so the source needs a separate run.
 	for _, path := range []string{"typed.py", "../../clients/python/src"} {
-		out, err := exec.Command(mypy, "-m", "mypy", "--strict", "--python-executable", python(t), "--cache-dir", cache,
+		out, err := testkit.Command(mypy, "-m", "mypy", "--strict", "--python-executable", python(t), "--cache-dir", cache,
 			path).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -15,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // cluster is the Kubernetes of up.sh. Its commands run in a folder that looks like the repository's root.
@@ -27,7 +28,7 @@ type cluster struct {
 // sh runs a script, and returns its output.
 func (c *cluster) sh(script string) string {
 	c.Helper()
-	command := exec.CommandContext(c.Context(), "bash", "-euo", "pipefail", "-c", script)
+	command := testkit.CommandContext(c.Context(), "bash", "-euo", "pipefail", "-c", script)
 	command.Dir, command.Stderr = c.folder, c.Output()
 	out, err := command.Output()
 	require.NoError(c, err, "%s\n%s", script, out)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/groupstest"
 	"github.com/tenure-go/tenure/lease"
@@ -130,7 +130,7 @@ func TestBenchmarks(t *testing.T) {
 // describeRun returns the date, the commit and the machine.
 func describeRun(t *testing.T, m mode) string {
 	t.Helper()
-	commit, err := exec.CommandContext(t.Context(), "git", "describe", "--always", "--dirty", "--exclude=*").Output()
+	commit, err := testkit.CommandContext(t.Context(), "git", "describe", "--always", "--dirty", "--exclude=*").Output()
 	require.NoError(t, err)
 
 	model := "unknown CPU"

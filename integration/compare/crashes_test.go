@@ -15,6 +15,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 const crashPartitions = 4
@@ -25,7 +26,7 @@ func benchCrashes(t *testing.T, m mode) figures {
 	w := newEnvironment(t, 1)
 	binary := buildTenure(t)
 	run := func(group tenure.Group, owner string) *exec.Cmd {
-		return exec.Command(binary, "run", "--endpoints", strings.Join(w.endpoints, ","), "--group", group.String(),
+		return testkit.Command(binary, "run", "--endpoints", strings.Join(w.endpoints, ","), "--group", group.String(),
 			"--owner-id", owner, "--partitions", strconv.Itoa(crashPartitions), "--output", "raw", "--log-level", "error", "--",
 			"sh", "-c", plainWorker)
 	}
@@ -34,7 +35,7 @@ func benchCrashes(t *testing.T, m mode) figures {
 			Endpoints: w.endpoints, Group: group, Partitions: []string{"0", "1", "2", "3"}, OwnerID: owner,
 		})
 		require.NoError(t, err)
-		member := exec.Command(os.Args[0])
+		member := testkit.Command(os.Args[0])
 		member.Env = append(os.Environ(), memberEnv+"="+string(spec))
 		return member
 	}

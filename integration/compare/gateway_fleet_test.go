@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -73,7 +74,7 @@ func (f *blobFleet) startProcess() {
 	if f.setup != gatewayWithoutIDs {
 		serve = append(serve, "--partitions", strconv.Itoa(f.partitions))
 	}
-	p := &blobProcess{command: exec.Command(os.Args[0]), open: make(map[string]bool)}
+	p := &blobProcess{command: testkit.Command(os.Args[0]), open: make(map[string]bool)}
 	env := []string{blobGroupEnv + "=" + f.group, blobHubEnv + "=" + f.hub.HubConnectionString()}
 	switch f.setup {
 	case onAzurite:
@@ -81,7 +82,7 @@ func (f *blobFleet) startProcess() {
 	case gatewayAsSidecar:
 		env = append(env, storageEnv+"="+f.startSidecar(serve))
 	case gatewayAsParent, gatewayWithoutIDs:
-		p.command = exec.Command(f.bench.tenure, append(serve, "--", os.Args[0])...)
+		p.command = testkit.Command(f.bench.tenure, append(serve, "--", os.Args[0])...)
 	}
 	p.command.Env, p.command.Stderr = env, f.t.Output()
 	stdout, err := p.command.StdoutPipe()
@@ -110,7 +111,7 @@ func (f *blobFleet) startSidecar(serve []string) string {
 	key := base64.StdEncoding.EncodeToString([]byte(rand.Text() + rand.Text()))
 	address, keyFile := etcdtest.FreeAddress(f.t), filepath.Join(f.t.TempDir(), "key")
 	require.NoError(f.t, os.WriteFile(keyFile, []byte(key), 0o600))
-	sidecar := exec.Command(f.bench.tenure, append(serve, "--blob-listen", address, "--account-key-file", keyFile)...)
+	sidecar := testkit.Command(f.bench.tenure, append(serve, "--blob-listen", address, "--account-key-file", keyFile)...)
 	sidecar.Env, sidecar.Stderr = []string{}, f.t.Output()
 	require.NoError(f.t, sidecar.Start())
 	f.t.Cleanup(func() {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/kafkatest"
@@ -237,7 +237,7 @@ func (f *kafkaFleet) add(t *testing.T) {
 	spec, err := json.Marshal(f.member)
 	require.NoError(t, err)
 
-	cmd := exec.Command(os.Args[0])
+	cmd := testkit.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), kafkaMemberEnv+"="+string(spec), "TENURE_ENDPOINTS="+f.etcd)
 	cmd.Stderr = os.Stderr
 	stdout, err := cmd.StdoutPipe()

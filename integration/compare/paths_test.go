@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Each test in this file measures a hot path or a delay that users notice, and prints a line of figures, for which
@@ -47,7 +47,7 @@ func TestLinesOfFiles(t *testing.T) {
 		text := bytes.Repeat([]byte(strings.Repeat("x", 79)+"\n"), each)
 		require.NoError(t, os.WriteFile(filepath.Join(folder, strconv.Itoa(i)), text, 0o600))
 	}
-	consume := exec.CommandContext(t.Context(), command, "consume", "--source", "files:"+folder, "--group", "files/all",
+	consume := testkit.CommandContext(t.Context(), command, "consume", "--source", "files:"+folder, "--group", "files/all",
 		"--log-level", "warn", "--endpoints", strings.Join(newApart(t).endpoints, ","))
 	pipe, err := consume.StdoutPipe()
 	require.NoError(t, err)
@@ -244,7 +244,7 @@ func TestListOfOwnerships(t *testing.T) {
 func TestCallsOfServe(t *testing.T) {
 	const callers, times, turns = 64, 125, 4
 	a := newApart(t)
-	service := exec.CommandContext(t.Context(), commandToMeasure(t), "serve", "--log-level", "error",
+	service := testkit.CommandContext(t.Context(), commandToMeasure(t), "serve", "--log-level", "error",
 		"--endpoints", strings.Join(a.endpoints, ","))
 	in, err := service.StdinPipe()
 	require.NoError(t, err)

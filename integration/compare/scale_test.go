@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -15,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 const (
@@ -80,7 +81,7 @@ func (g *group) pause(members int) float64 {
 	const duration = usualTTL + 3*time.Second
 	script := fmt.Sprintf(`kill -STOP %[1]s; sleep %.0[2]f; kill -CONT %[1]s`,
 		strings.Join(g.processes, " "), duration.Seconds())
-	require.NoError(g.t, exec.CommandContext(g.t.Context(), "sh", "-c", script).Run())
+	require.NoError(g.t, testkit.CommandContext(g.t.Context(), "sh", "-c", script).Run())
 	began := time.Now()
 	for s := g.mirror.Snapshot(); s.Ownerships[partition].ETag == before; s = g.mirror.Snapshot() {
 		<-s.Changed()
@@ -129,7 +130,7 @@ func (g *group) addProcess() (kill func()) {
 	require.NoError(g.t, err)
 	spec, err := json.Marshal(g.spec)
 	require.NoError(g.t, err)
-	cmd := exec.CommandContext(g.t.Context(), binary)
+	cmd := testkit.CommandContext(g.t.Context(), binary)
 	cmd.Env = append(os.Environ(), memberEnv+"="+string(spec))
 	cmd.Stderr = os.Stderr
 	require.NoError(g.t, cmd.Start())

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // session is a client of "tenure serve". It is written to use little CPU, so that it does not starve the server.
@@ -39,7 +39,8 @@ type session struct {
 // packages. Multiple clients use a socket.
 func (w *environment) serve(t *testing.T, sessions int) []*session {
 	t.Helper()
-	command := exec.Command(buildTenure(t), "serve", "--endpoints", strings.Join(w.endpoints, ","), "--log-level", "error")
+	command := testkit.Command(buildTenure(t), "serve", "--endpoints", strings.Join(w.endpoints, ","),
+		"--log-level", "error")
 	if sessions == 1 {
 		in, err := command.StdinPipe()
 		require.NoError(t, err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,6 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // runners is a set of "tenure run" processes on one etcd. Each worker appends a line to a file when it starts.
@@ -36,7 +37,7 @@ func newRunners(t *testing.T) *runners {
 // start starts a member, and returns a function that stops it.
 func (r *runners) start(stream, owner string, partitions int) (stop func()) {
 	r.t.Helper()
-	run := exec.CommandContext(r.t.Context(), r.command, "run", "--endpoints", strings.Join(r.endpoints, ","),
+	run := testkit.CommandContext(r.t.Context(), r.command, "run", "--endpoints", strings.Join(r.endpoints, ","),
 		"--group", stream+"/billing", "--partitions", strconv.Itoa(partitions), "--owner-id", owner,
 		"--log-level", "error", "--", "sh", "-c", `echo >>"$0"; exec sleep 900`, r.starts)
 	run.Stderr, run.Cancel = os.Stderr, func() error { return run.Process.Signal(syscall.SIGTERM) }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -14,6 +13,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // plainWorker is a script that prints a line when it starts.
@@ -43,7 +44,7 @@ func (w *environment) runWorkers(t *testing.T, binary string, n int) measures {
 	printed, pipe, err := os.Pipe()
 	require.NoError(t, err)
 	defer printed.Close() //nolint:errcheck // Nothing was written.
-	run := exec.Command(binary, "run", "--endpoints", strings.Join(w.endpoints, ","), "--group",
+	run := testkit.Command(binary, "run", "--endpoints", strings.Join(w.endpoints, ","), "--group",
 		fmt.Sprintf("workers/%d", w.groups), "--partitions", strconv.Itoa(n), "--output", "raw", "--log-level", "error", "--",
 		"sh", "-c", plainWorker)
 	run.Stdout, run.Stderr = pipe, os.Stderr
@@ -89,7 +90,7 @@ func forkWorkers(t *testing.T, n int) measures {
 	defer printed.Close() //nolint:errcheck // Nothing was written.
 	began := time.Now()
 	for range n {
-		command := exec.Command("sh", "-c", plainWorker)
+		command := testkit.Command("sh", "-c", plainWorker)
 		command.Stdout = pipe
 		require.NoError(t, command.Start())
 		defer func() { _ = command.Process.Kill(); _ = command.Wait() }()

@@ -66,7 +66,7 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(t.Context(), budget+90*time.Second) // Some tests fail by a timeout of 2 min.
 	defer cancel()
-	run := exec.CommandContext(ctx, binary, "-test.run", "^"+by.Test+"$", "-test.v")
+	run := testkit.CommandContext(ctx, binary, "-test.run", "^"+by.Test+"$", "-test.v")
 	if by.Package == "balancer" {
 		run.Args = append(run.Args, "-test.short") // selects virtual time, in which a test that hangs fails immediately
 	}

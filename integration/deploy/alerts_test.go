@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -65,7 +65,7 @@ func TestAlertsFireWhenTheyShould(t *testing.T) {
 // A job that is done raises no alert, although its group has no members any more.
 func TestAFinishedJobIsQuiet(t *testing.T) {
 	program, endpoints := build(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")
-	out, err := exec.Command(program, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group",
+	out, err := testkit.Command(program, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group",
 		"invoices/2026-05", "--partition-ids", "eu,us", "--", "true").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	var series strings.Builder

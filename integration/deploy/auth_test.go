@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"math/big"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -22,6 +21,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	batch "k8s.io/api/batch/v1"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -75,7 +75,7 @@ func (c *secureEtcd) issue(name string) {
 // run runs a command with a client's certificate, which tenure also reads from etcdctl's variables.
 func (c *secureEtcd) run(as, program string, args ...string) (string, error) {
 	c.t.Helper()
-	command := exec.Command(program, args...)
+	command := testkit.Command(program, args...)
 	command.Env = append(os.Environ(), "ETCDCTL_ENDPOINTS="+c.endpoints,
 		"ETCDCTL_CACERT="+filepath.Join(c.folder, "ca.crt"), "ETCDCTL_CERT="+filepath.Join(c.folder, as+".crt"),
 		"ETCDCTL_KEY="+filepath.Join(c.folder, as+".key"))
@@ -106,7 +106,7 @@ func monitorUser(t *testing.T) []object {
 	creates := regexp.MustCompile(`(?m)^(sed .* deploy/kubernetes/etcd-user.yaml) \| kubectl apply -f -$`)
 	script := creates.FindSubmatch(text)
 	require.NotNil(t, script)
-	command := exec.Command("sh", "-c", string(script[1]))
+	command := testkit.Command("sh", "-c", string(script[1]))
 	command.Dir = "../.."
 	out, err := command.Output()
 	require.NoError(t, err)

@@ -4,7 +4,6 @@ import (
 	"crypto"
 	"crypto/x509"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -12,6 +11,8 @@ import (
 	"github.com/cert-manager/cert-manager/pkg/util/pki"
 	"github.com/stretchr/testify/require"
 	core "k8s.io/api/core/v1"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // certificates are the two ways to create the Secrets of etcd and its clients. Each returns a folder, with a folder for
@@ -25,7 +26,7 @@ func byScript(t *testing.T) (folder string) {
 	t.Helper()
 	script, err := filepath.Abs("../../deploy/kubernetes/certificates.sh")
 	require.NoError(t, err)
-	command := exec.Command(script, "default", "etcd", "root", "billing", "tenure-monitor")
+	command := testkit.Command(script, "default", "etcd", "root", "billing", "tenure-monitor")
 	command.Dir = t.TempDir()
 	out, err := command.Output()
 	require.NoError(t, err)

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -20,6 +19,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -28,14 +28,14 @@ const helmVersion = "helm.sh/helm/v3/cmd/helm@v3.22.2"
 
 // installHelm returns the path of a Helm 3. "make cluster" tries Helm 4.
 var installHelm = sync.OnceValues(func() (string, error) {
-	if bin, err := exec.Command("../conda-forge.sh", "helm-3.19.0", "kubernetes-helm=3.19.0").Output(); err == nil {
+	if bin, err := testkit.Command("../conda-forge.sh", "helm-3.19.0", "kubernetes-helm=3.19.0").Output(); err == nil {
 		return filepath.Join(strings.TrimSpace(string(bin)), "helm"), nil
 	}
 	folder, err := filepath.Abs("../../bin")
 	if err != nil {
 		return "", err
 	}
-	command := exec.Command("go", "install", helmVersion)
+	command := testkit.Command("go", "install", helmVersion)
 	command.Env = append(os.Environ(), "GOBIN="+folder)
 	command.Stderr = os.Stderr
 	return filepath.Join(folder, "helm"), command.Run()
@@ -52,7 +52,7 @@ func helm(t *testing.T, args ...string) string {
 	}
 	program, err := installHelm()
 	require.NoError(t, err)
-	command := exec.Command(program, args...)
+	command := testkit.Command(program, args...)
 	command.Stderr = os.Stderr
 	out, err := command.Output()
 	require.NoError(t, err, "helm %v: %s", args, out)
@@ -103,7 +103,7 @@ func TestMisspelledValuesAreRejected(t *testing.T) {
 		"fleet.replica=7": "'replica'", "fleet.replicas=many": "'/fleet/replicas'", "monitr.enabled=true": "'monitr'",
 		"autoscaling.group=printer": "'/autoscaling/group'",
 	} {
-		out, err := exec.Command(program, "template", "shop", "../../deploy/chart", "--set", wrong).CombinedOutput()
+		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", wrong).CombinedOutput()
 		require.Error(t, err, wrong)
 		require.Contains(t, string(out), message)
 	}
@@ -177,7 +177,7 @@ func TestTheMonitorHasItsOwnLogin(t *testing.T) {
 		{"etcd.user=fleet,etcd.passwordSecret=login",
 			"monitor.etcd.user=monitor,monitor.etcd.passwordSecret=monitor-login", "etcd-login", "login monitor-login"},
 	} {
-		out, err := exec.Command(program, "template", "shop", "../../deploy/chart", "--set", c.fleet).CombinedOutput()
+		out, err := testkit.Command(program, "template", "shop", "../../deploy/chart", "--set", c.fleet).CombinedOutput()
 		require.Error(t, err, c.fleet)
 		require.Contains(t, string(out), "monitor.etcd needs")
 		chart(t, "--set="+c.fleet, "--set=monitor.enabled=false")
@@ -247,7 +247,7 @@ func TestTheChartsMonitorServes(t *testing.T) {
 		container := decode[apps.Deployment](t, o).Spec.Template.Spec.Containers[0]
 		address := "127.0.0.1:" + freePort(t)
 		args := append(slices.Clone(container.Args), "--metrics-addr="+address)
-		monitor := exec.Command(build(t), args...)
+		monitor := testkit.Command(build(t), args...)
 		monitor.Stderr = t.Output()
 		for _, e := range container.Env {
 			monitor.Env = append(monitor.Env, e.Name+"="+strings.ReplaceAll(e.Value, "/etc/tenure/login", secret))

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -45,7 +45,7 @@ var definitions = map[string][]string{
 
 func startControlPlane(t *testing.T) *controlPlane {
 	t.Helper()
-	install := exec.Command("../kubernetes.sh")
+	install := testkit.Command("../kubernetes.sh")
 	var failure bytes.Buffer
 	install.Stderr = &failure
 	programs, err := install.Output()
@@ -73,7 +73,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	}
 	run := func(program string, args ...string) {
 		t.Helper()
-		command := exec.Command(filepath.Join(bin, program), args...)
+		command := testkit.Command(filepath.Join(bin, program), args...)
 		log := &strings.Builder{}
 		command.Stderr = log
 		require.NoError(t, command.Start())
@@ -91,7 +91,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 		"--service-account-issuer=https://kubernetes", "--service-account-key-file="+accounts,
 		"--service-account-signing-key-file="+accounts)
 	require.Eventually(t, func() bool {
-		return exec.Command(c.kubectl, "--kubeconfig="+c.kubeconfig, "get", "--raw=/readyz").Run() == nil
+		return testkit.Command(c.kubectl, "--kubeconfig="+c.kubeconfig, "get", "--raw=/readyz").Run() == nil
 	}, 2*time.Minute, 200*time.Millisecond, "the API server is ready")
 	run("kube-controller-manager", "--kubeconfig="+c.kubeconfig, "--leader-elect=false", "--secure-port=0")
 	return c
@@ -100,7 +100,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 // do runs kubectl with an input, and returns its output.
 func (c *controlPlane) do(input string, args ...string) string {
 	c.Helper()
-	command := exec.Command(c.kubectl, append([]string{"--kubeconfig=" + c.kubeconfig}, args...)...)
+	command := testkit.Command(c.kubectl, append([]string{"--kubeconfig=" + c.kubeconfig}, args...)...)
 	command.Stdin, command.Stderr = strings.NewReader(input), c.Output()
 	out, err := command.Output()
 	require.NoError(c, err, "kubectl %v: %s", args, out)
@@ -224,7 +224,7 @@ func TestClustersAcceptTheManifests(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, values[1], 0o600))
 		edit := regexp.MustCompile(`(?m)^sed -i ('.*') deploy/kubernetes/\*\.yaml$`).FindSubmatch(readme)
 		require.NotNil(t, edit)
-		edited, err := exec.Command("sh", "-c", "sed -s "+string(edit[1])+" ../../deploy/kubernetes/[!k]*.yaml").Output()
+		edited, err := testkit.Command("sh", "-c", "sed -s "+string(edit[1])+" ../../deploy/kubernetes/[!k]*.yaml").Output()
 		require.NoError(t, err)
 		c.namespace("openshift", restricted, "openshift=true")
 		c.accepts("openshift", append(chart(t, "--values="+file), documents(t, "edited", string(edited))...))

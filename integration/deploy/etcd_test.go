@@ -28,6 +28,7 @@ import (
 	apps "k8s.io/api/apps/v1"
 	core "k8s.io/api/core/v1"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -89,7 +90,7 @@ func (m *etcdNodes) start(i int, args []string) {
 	for n, arg := range args {
 		args[n] = m.replace[i].Replace(strings.ReplaceAll(arg, "$(POD_NAME)", fmt.Sprintf("etcd-%d", i)))
 	}
-	member := exec.Command(m.program, args...)
+	member := testkit.Command(m.program, args...)
 	log := &strings.Builder{}
 	member.Stderr = log
 	require.NoError(m, member.Start())

@@ -3,7 +3,6 @@ package deploy
 import (
 	"debug/elf"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,6 +12,8 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/instructions"
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // buildImage requires that a Dockerfile is valid, and that its build command creates a static binary. It returns that
@@ -38,7 +39,7 @@ func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path s
 	output := regexp.MustCompile(`-o (/\w+) `).FindStringSubmatch(build)
 	require.NotNil(t, output, build)
 	binary = filepath.Join(t.TempDir(), output[1])
-	command := exec.Command("sh", "-c", strings.Replace(build, output[0], "-o "+binary+" ", 1))
+	command := testkit.Command("sh", "-c", strings.Replace(build, output[0], "-o "+binary+" ", 1))
 	command.Dir, command.Env = "../..", append(os.Environ(), args...)
 	out, err := command.CombinedOutput()
 	require.NoError(t, err, "%s: %s", build, out)
@@ -73,7 +74,7 @@ func TestTheImageIsBuilt(t *testing.T) {
 			require.Equal(t, path, c.Command[0], "%s: the command's path in each image", w)
 		}
 	}
-	require.NoError(t, exec.Command(binary, "version").Run())
+	require.NoError(t, testkit.Command(binary, "version").Run())
 }
 
 // The chart, the manifests and the instructions name the same image.

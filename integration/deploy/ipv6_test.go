@@ -3,7 +3,6 @@ package deploy
 import (
 	"net"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	apps "k8s.io/api/apps/v1"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -48,7 +48,7 @@ func TestPodsAnswerOverIPv6(t *testing.T) {
 			return o.Kind == "Deployment" && o.Metadata.Name == "shop-monitor"
 		})
 		container, port := decode[apps.Deployment](t, objects[i]).Spec.Template.Spec.Containers[0], freePort(t)
-		monitor := exec.CommandContext(t.Context(), build(t))
+		monitor := testkit.CommandContext(t.Context(), build(t))
 		for _, arg := range container.Args {
 			monitor.Args = append(monitor.Args, strings.Replace(arg, ":9090", ":"+port, 1))
 		}

@@ -14,6 +14,7 @@ import (
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -44,7 +45,7 @@ func TestTheJobIsDoneByItsPods(t *testing.T) {
 				args[n] = strings.NewReplacer("$(JOB_NAME)", job.Template.Labels["app.kubernetes.io/name"], "$(RUN)", run,
 					"$(POD_NAME)", run+string(rune('a'+i))).Replace(args[n])
 			}
-			pods[i] = exec.Command(tenure, args...)
+			pods[i] = testkit.Command(tenure, args...)
 			pods[i].Env = []string{"PATH=" + os.Getenv("PATH"), "TENURE_ENDPOINTS=" + endpoints, "SENT=" + sent}
 			pods[i].Stderr = &logs[i]
 			require.NoError(t, pods[i].Start())

@@ -28,6 +28,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tenure-go/tenure/internal/defaults"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // schemas is the module with Kubernetes' OpenAPI documents, and schemasRelease the release of Kubernetes.
@@ -218,7 +219,7 @@ func TestManifestsAreCurrent(t *testing.T) {
 	program, err := installHelm()
 	require.NoError(t, err)
 	folder := t.TempDir()
-	generate := exec.Command("../../deploy/generate.sh", folder)
+	generate := testkit.Command("../../deploy/generate.sh", folder)
 	generate.Env = append(os.Environ(), "HELM="+program)
 	out, err := generate.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -288,7 +289,7 @@ func schemaFolder(t *testing.T) string {
 // download returns the folder with the files of a module.
 func download(t *testing.T, module string) string {
 	t.Helper()
-	command := exec.Command("go", "mod", "download", "-json", module)
+	command := testkit.Command("go", "mod", "download", "-json", module)
 	command.Dir = t.TempDir() // outside of this module, which does not depend on it
 	out, err := command.Output()
 	require.NoError(t, err, "%s", out)
@@ -452,7 +453,7 @@ func TestTheCommandTakesTheArguments(t *testing.T) {
 			}
 			args[i] = strings.NewReplacer("$(POD_NAME)", "billing-0", "/etc/tenure/server", certificates).Replace(args[i])
 		}
-		command := exec.Command(tenure, args...)
+		command := testkit.Command(tenure, args...)
 		command.Env = []string{"HOME=" + t.TempDir(), "TENURE_DIAL_TIMEOUT=100ms", "EVENTHUB_CONNECTION_STRING=" +
 			"Endpoint=sb://localhost:1;SharedAccessKeyName=n;SharedAccessKey=c2VjcmV0;UseDevelopmentEmulator=true"}
 		for _, e := range c.Env {
@@ -489,7 +490,7 @@ func program(t *testing.T, name, dir, pkg string) string {
 	require.NoError(t, err)
 	building.Lock()
 	defer building.Unlock()
-	out, err := exec.Command("go", "build", "-C", dir, "-o", path, pkg).CombinedOutput()
+	out, err := testkit.Command("go", "build", "-C", dir, "-o", path, pkg).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return path
 }

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -25,6 +24,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -67,7 +67,7 @@ func serve(t *testing.T) metricLabels {
 // scrape runs a command, waits until it exports the metric last, and returns all metrics.
 func scrape(t *testing.T, last, program string, args ...string) map[string]*dto.MetricFamily {
 	t.Helper()
-	command := exec.Command(program, append(args, "--metrics-addr", "127.0.0.1:0", "--log-format", "json")...)
+	command := testkit.Command(program, append(args, "--metrics-addr", "127.0.0.1:0", "--log-format", "json")...)
 	log, err := command.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, command.Start())

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -87,7 +87,7 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 
 	address := "127.0.0.1:" + freePort(t)
 	pod := strings.NewReplacer("$(POD_NAME)", "orders-0", "$(POD_IP)", "10.0.0.7", "/etc/tenure/login", secret)
-	service := exec.CommandContext(t.Context(), binary, c.Args...)
+	service := testkit.CommandContext(t.Context(), binary, c.Args...)
 	variables := variablesOf(c)
 	require.Equal(t, ":9090", variables["TENURE_METRICS_ADDR"])
 	variables["TENURE_METRICS_ADDR"] = address
@@ -159,7 +159,7 @@ func TestTheChartRunsTheBlobGateway(t *testing.T) {
 	address := "127.0.0.1:" + freePort(t)
 	variables := variablesOf(c)
 	variables["TENURE_METRICS_ADDR"], variables["PATH"] = address, os.Getenv("PATH")
-	pod := exec.CommandContext(t.Context(), build(t), c.Args...)
+	pod := testkit.CommandContext(t.Context(), build(t), c.Args...)
 	for name, value := range variables {
 		pod.Env = append(pod.Env, name+"="+strings.ReplaceAll(value, "$(POD_NAME)", "billing-0"))
 	}

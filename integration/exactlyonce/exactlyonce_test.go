@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
@@ -57,7 +57,7 @@ func (f *fleet) start(i int) {
 	log, err := os.OpenFile(filepath.Join(f.t.ArtifactDir(), name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(f.t, err)
 	defer func() { _ = log.Close() }() // The process has its own copy.
-	cmd := exec.Command(self)
+	cmd := testkit.Command(self)
 	cmd.Env = append(append(os.Environ(), f.env...),
 		nameEnv+"="+name,
 		driverEnv+"="+[]string{"pgx", "database/sql"}[i%2],

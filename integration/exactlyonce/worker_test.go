@@ -5,7 +5,6 @@ package exactlyonce_test
 import (
 	"database/sql"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -22,7 +22,7 @@ import (
 func python(t *testing.T) string {
 	t.Helper()
 	for _, path := range []string{"python3", "/usr/bin/python3"} {
-		if exec.Command(path, "-c", "import psycopg").Run() == nil {
+		if testkit.Command(path, "-c", "import psycopg").Run() == nil {
 			return path
 		}
 	}
@@ -92,7 +92,7 @@ func (r *recipe) write() {
 }
 
 func (r *recipe) start(addr string) *child.Process {
-	cmd := exec.Command(r.interpreter, r.script)
+	cmd := testkit.Command(r.interpreter, r.script)
 	cmd.Env = append(os.Environ(), "DATABASE_URL="+pgtest.URL(addr, r.database), "EVENTS="+filepath.Dir(r.script),
 		"TENURE_WORKER_PARTITION=a", "TENURE_WORKER_GROUP=local/lines/insert")
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{r.reports}, os.Stderr

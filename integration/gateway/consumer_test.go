@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
@@ -68,7 +68,7 @@ func (f *fleet) member(name string) *consumer {
 func (f *fleet) launch(name string, command []string, env ...string) *consumer {
 	f.t.Helper()
 	c := &consumer{fleet: f, name: name, hold: filepath.Join(f.t.TempDir(), "hold")}
-	cmd := exec.Command(command[0], command[1:]...)
+	cmd := testkit.Command(command[0], command[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), f.storeEnv, env, []string{
 		fmt.Sprint("INTERVAL=", f.interval.Seconds()), fmt.Sprint("EXPIRATION=", f.expiration.Seconds()),
 		"EVENTHUB_CONNECTION_STRING=" + f.hub.HubConnectionString(), "START=" + f.start, "HOLD=" + c.hold,

@@ -16,6 +16,8 @@ import (
 
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // browserPage is a page in a headless Chromium, which the test controls through the DevTools protocol. Use it only in
@@ -42,11 +44,11 @@ func openPage(tb testing.TB, url string) *browserPage {
 	if program == "" {
 		tb.Fatal("Chromium is not installed")
 	}
-	command := exec.Command(program, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+	command := testkit.Command(program, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
 		"--hide-scrollbars", "--no-first-run", "--disable-background-timer-throttling", "--disable-renderer-backgrounding",
 		"--remote-debugging-port=0", "--remote-allow-origins=*",
 		"--user-data-dir="+tb.TempDir(), "about:blank")
-	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	command.SysProcAttr.Setpgid = true
 	log, err := command.StderrPipe()
 	require.NoError(tb, err)
 	require.NoError(tb, command.Start())

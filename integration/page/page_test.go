@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,6 +21,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -100,7 +100,8 @@ func owner(i int) string { return fmt.Sprintf("billing-%d", i) }
 // monitor runs "tenure monitor" and returns the page's address.
 func monitor(t *testing.T, endpoints []string, args ...string) (url string, process *os.Process) {
 	t.Helper()
-	command := exec.Command(tenuretest.Command(t), append([]string{"monitor", "--endpoints", strings.Join(endpoints, ","),
+	command := testkit.Command(tenuretest.Command(t), append([]string{
+		"monitor", "--endpoints", strings.Join(endpoints, ","),
 		"--metrics-addr", "127.0.0.1:0", "--log-format", "json"}, args...)...)
 	log, err := command.StderrPipe()
 	require.NoError(t, err)

@@ -5,13 +5,14 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // one returns the only file that matches a pattern.
@@ -55,7 +56,7 @@ func (u *user) download(pattern string) string {
 // run returns the standard output of a command that must succeed.
 func (u *user) run(name string, args ...string) string {
 	u.t.Helper()
-	command := exec.Command(name, args...)
+	command := testkit.Command(name, args...)
 	command.Dir, command.Env, command.Stderr = u.dir, append(os.Environ(), u.env...), u.t.Output()
 	out, err := command.Output()
 	require.NoError(u.t, err, "%s %v: %s", name, args, out)

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
@@ -71,7 +71,7 @@ func prepare(t *testing.T, s *services, example string) (start func() *child.Pro
 	require.NoError(t, err)
 	printed = &output{changed: make(chan struct{})}
 	return func() *child.Process {
-		command := exec.Command(program)
+		command := testkit.Command(program)
 		command.Env = append(os.Environ(), s.variables...)
 		stderr := &bytes.Buffer{}
 		command.Stderr = stderr

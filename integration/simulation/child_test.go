@@ -24,6 +24,7 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The behavior of a process depends on everything that ran in it before, for example through buffers that it reuses. So
@@ -110,7 +111,7 @@ const resultFile = "outcomes"
 // length wherever it runs; see package detsched.
 func command(ctx context.Context, folder, test string, seed uint64) *exec.Cmd {
 	number := strconv.FormatUint(seed, 10)
-	run := exec.CommandContext(ctx, binary)
+	run := testkit.CommandContext(ctx, binary)
 	run.Dir, run.Args = folder, []string{"simulation", "-test.run", "^" + test + "$", "-test.v"}
 	run.Env = append(detsched.Environment(number), resultEnv+"="+resultFile, seedEnv+"="+number, "TMPDIR=.")
 	run.Cancel = func() error { return run.Process.Signal(syscall.SIGQUIT) }

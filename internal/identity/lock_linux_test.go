@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func mustAcquire(t *testing.T) *Lock {
@@ -26,7 +28,7 @@ func mustAcquire(t *testing.T) *Lock {
 func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
 	t.Helper()
 	l := mustAcquire(t)
-	child = exec.Command("cat")
+	child = testkit.Command("cat")
 	child.ExtraFiles = []*os.File{l.File()}
 	input, err := child.StdinPipe()
 	require.NoError(t, err)

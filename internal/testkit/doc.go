@@ -1,4 +1,4 @@
-// Package testkit extends package testing: with golden files, build modes, and measurements of time, memory and
-// metrics. It imports no other package of this module, so that all of them can use it. Servers, fault injection and
-// conformance suites are in the packages below it.
+// Package testkit extends package testing: with golden files, build modes, commands, and measurements of time, memory
+// and metrics. It imports no other package of this module, so that all of them can use it. Servers, fault injection
+// and conformance suites are in the packages below it.
 package testkit

@@ -36,19 +36,6 @@ func Within(t *testing.T, limit time.Duration, scenario func(t *testing.T) time.
 	t.Skipf("the machine was overloaded in all %d tries, so the limit of %v was not checked", maxTries, limit)
 }
 
-// Stopwatch measures elapsed time, excluding the time in which processes waited for a CPU or a disk. A limit on that
-// time holds even on a busy machine, and in virtual time.
-type Stopwatch struct {
-	began   time.Time
-	stalled time.Duration
-}
-
-// StartStopwatch returns a running stopwatch.
-func StartStopwatch() Stopwatch { return Stopwatch{time.Now(), stalled()} }
-
-// Elapsed returns the time since the start.
-func (s Stopwatch) Elapsed() time.Duration { return time.Since(s.began) - (stalled() - s.stalled) }
-
 // stalled returns the total time since boot in which at least one process waited for a CPU or a disk. It reads Linux's
 // pressure stall information (https://docs.kernel.org/accounting/psi.html), and returns 0 on other systems.
 func stalled() (total time.Duration) {

@@ -5,12 +5,13 @@ package admission_test
 import (
 	"bytes"
 	"os"
-	"os/exec"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // A CPU quota of half a core stops the process for half of every 100 ms. Signals do the same without privileges.
@@ -19,7 +20,8 @@ func TestAdmission_WorksWithHalfACore(t *testing.T) {
 	require.NoError(t, err)
 
 	var output bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), binary, "-test.v", "-test.run=^TestAdmission_BusyConsumerKeepsItsPartitions$")
+	cmd := testkit.CommandContext(t.Context(), binary, "-test.v",
+		"-test.run=^TestAdmission_BusyConsumerKeepsItsPartitions$")
 	cmd.Stdout = &output
 	cmd.Stderr = &output
 	require.NoError(t, cmd.Start())

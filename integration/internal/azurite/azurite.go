@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"fmt"
 	"net"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/node"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Account and Key are Azurite's fixed credentials.
@@ -46,7 +46,7 @@ func Start(tb testing.TB) *Server {
 	host, port, err := net.SplitHostPort(s.address)
 	require.NoError(tb, err)
 	require.NoError(tb, listener.Close())
-	command := exec.Command(s.Node, "node_modules/azurite/dist/src/blob/main.js", "--inMemoryPersistence", "--silent",
+	command := testkit.Command(s.Node, "node_modules/azurite/dist/src/blob/main.js", "--inMemoryPersistence", "--silent",
 		"--skipApiVersionCheck", "--disableTelemetry", "--blobHost", host, "--blobPort", port)
 	command.Dir = s.Clients
 	var output bytes.Buffer

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -20,6 +19,8 @@ import (
 	"sync"
 
 	"github.com/gofrs/flock"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 const module = "github.com/tenure-go/tenure/"
@@ -145,7 +146,7 @@ func run(dir string, edits []Edit, verb string, args ...string) error {
 }
 
 func command(name string, args ...string) error {
-	out, err := exec.Command(name, args...).CombinedOutput()
+	out, err := testkit.Command(name, args...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%s %s: %w\n%s", name, strings.Join(args, " "), err, out)
 	}
@@ -154,7 +155,7 @@ func command(name string, args ...string) error {
 
 // output returns what the go command prints, without the final newline.
 func output(args ...string) (string, error) {
-	out, err := exec.Command("go", args...).Output()
+	out, err := testkit.Command("go", args...).Output()
 	if err != nil {
 		return "", fmt.Errorf("go %s: %w", strings.Join(args, " "), err)
 	}

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"net"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 func TestServerItself(t *testing.T) {
 	t.Parallel()
 	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages
-	cmd := exec.CommandContext(testContext(t), "node", "--test")
+	cmd := testkit.CommandContext(testContext(t), "node", "--test")
 	cmd.Dir = "../../hubsim"
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -124,7 +124,7 @@ func TestEndsWithItsParent(t *testing.T) {
 	}
 	t.Parallel()
 	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages for the child
-	child := exec.CommandContext(testContext(t), os.Args[0], "-test.run=^TestEndsWithItsParent$")
+	child := testkit.CommandContext(testContext(t), os.Args[0], "-test.run=^TestEndsWithItsParent$")
 	child.Env = append(os.Environ(), childVariable+"=1")
 	stdout, err := child.StdoutPipe()
 	require.NoError(t, err)

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/tenure-go/tenure/integration/internal/node"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
@@ -63,7 +63,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		return nil, err
 	}
 
-	cmd := exec.Command(program, "server.js",
+	cmd := testkit.Command(program, "server.js",
 		"--hub", options.Hub,
 		"--partitions", strconv.Itoa(options.Partitions),
 		"--host", cmp.Or(options.Host, "127.0.0.1"),

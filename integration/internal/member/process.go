@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
@@ -41,7 +41,7 @@ func (p *Process) start(binary string, config Config, observe func(Report)) erro
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(binary)
+	cmd := testkit.Command(binary)
 	cmd.Env = append(os.Environ(), configEnv+"="+string(encoded))
 	if p.commands, err = cmd.StdinPipe(); err != nil {
 		return err

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/gofrs/flock"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // minVersion is the minimum major version of Node.
@@ -24,7 +26,7 @@ func Find() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w, but not installed: %w", ErrNone, err)
 	}
-	out, err := exec.Command(node, "--version").Output()
+	out, err := testkit.Command(node, "--version").Output()
 	version := strings.TrimSpace(string(out))
 	major, _, _ := strings.Cut(strings.TrimPrefix(version, "v"), ".")
 	if n, convErr := strconv.Atoi(major); err != nil || convErr != nil || n < minVersion {
@@ -48,7 +50,7 @@ func Install(dir string) error {
 	if err != nil {
 		return fmt.Errorf("%w, but npm is not installed: %w", ErrNone, err)
 	}
-	cmd := exec.Command(npm, "ci")
+	cmd := testkit.Command(npm, "ci")
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w, but npm ci failed in %s: %w\n%s", ErrNone, dir, err, out)

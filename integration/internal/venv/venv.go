@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // ErrNone means that the machine has no suitable Python, or that pip cannot install the packages.
@@ -32,7 +32,7 @@ func Install(name, requirements string) (string, error) {
 		if err := create(dir); err != nil {
 			return err
 		}
-		pip := exec.Command(interpreter(dir), "-m", "pip", "install", "--quiet", "--requirement", requirements)
+		pip := testkit.Command(interpreter(dir), "-m", "pip", "install", "--quiet", "--requirement", requirements)
 		if out, err := pip.CombinedOutput(); err != nil {
 			return fmt.Errorf("%w, but pip cannot install %s: %w\n%s", ErrNone, requirements, err, out)
 		}
@@ -52,7 +52,7 @@ assert sys.version_info >= (3, 10), sys.version
 venv.create(sys.argv[1], clear=True, symlinks=True, with_pip=True)`
 	var failures []error
 	for _, python := range []string{"python3", "/usr/bin/python3"} {
-		out, err := exec.Command(python, "-c", script, dir).CombinedOutput()
+		out, err := testkit.Command(python, "-c", script, dir).CombinedOutput()
 		if err == nil {
 			return nil
 		}

@@ -1,5 +1,4 @@
-// Package child runs child processes for tests and reads their output. On Linux, the kernel kills them when the test
-// process exits. On other systems, they only see their standard output close.
+// Package child runs child processes for tests and reads their output.
 package child
 
 import (
@@ -25,14 +24,10 @@ type Stream struct {
 	Line func([]byte)
 }
 
-// Start starts a process in its own process group, so that it does not receive a terminal's Ctrl-C. It overwrites all
-// fields of cmd.SysProcAttr except Credential.
+// Start starts a command from testkit.Command in its own process group, so that it does not receive a terminal's
+// Ctrl-C.
 func Start(name string, cmd *exec.Cmd, streams ...Stream) (*Process, error) {
-	given := cmd.SysProcAttr
-	cmd.SysProcAttr = attributes()
-	if given != nil {
-		cmd.SysProcAttr.Credential = given.Credential
-	}
+	cmd.SysProcAttr.Setpgid = true
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"os/signal"
 	"slices"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
@@ -322,7 +322,7 @@ func (p *Processes) restart(all []*process) {
 func (m *process) start() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	cmd := exec.Command(m.command[0], m.command[1:]...)
+	cmd := testkit.Command(m.command[0], m.command[1:]...)
 	cmd.Env = append(os.Environ(), memberEnv+"="+m.command[len(m.command)-1])
 	m.stderr = &strings.Builder{}
 	cmd.Stderr = m.stderr

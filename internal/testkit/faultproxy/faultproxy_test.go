@@ -11,8 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
-
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -137,7 +135,7 @@ func TestDelayKeepsOrderAndRate(t *testing.T) {
 	conn := connect(t, p)
 	p.Delay(delay)
 	text := bytes.Repeat([]byte("0123456789"), 100_000)
-	start, watch := time.Now(), testkit.StartStopwatch()
+	start := time.Now()
 	go func() {
 		for rest := text; len(rest) > 0; rest = rest[1000:] {
 			if _, err := conn.Write(rest[:1000]); err != nil {
@@ -147,7 +145,7 @@ func TestDelayKeepsOrderAndRate(t *testing.T) {
 	}()
 	receive(t, conn, string(text))
 	require.GreaterOrEqual(t, time.Since(start), 2*delay)
-	require.Less(t, watch.Elapsed(), 5*time.Second, "a delay for each of the 1,000 chunks would take 200 s")
+	require.Less(t, time.Since(start), time.Minute, "a delay for each of the 1,000 chunks would take 200 s")
 }
 
 func TestResetAndCut(t *testing.T) {
@@ -219,9 +217,9 @@ func TestThrottleLimitsTheRate(t *testing.T) {
 		receive(t, conn, text)
 	}
 	require.GreaterOrEqual(t, time.Since(start), 200*time.Millisecond)
+
+	p.Throttle(1) // At this rate, receive would time out.
 	p.Heal(DeliverHeld)
-	watch := testkit.StartStopwatch()
 	send(t, conn, text)
 	receive(t, conn, text)
-	require.Less(t, watch.Elapsed(), 40*time.Millisecond)
 }

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -31,7 +32,7 @@ func Context(t *testing.T) context.Context {
 // Group returns a group that only this test uses.
 func Group(t *testing.T) tenure.Group {
 	t.Helper()
-	return tenure.Group{Namespace: "ns", Stream: t.Name(), Name: "group"}
+	return tenure.Group{Namespace: "ns", Stream: testkit.UniqueName(t), Name: "group"}
 }
 
 // Partitions returns the ids 0 to n-1.

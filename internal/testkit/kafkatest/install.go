@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/gofrs/flock"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 //go:embed pom.xml
@@ -28,7 +30,7 @@ var install = sync.OnceValues(func() (string, error) {
 		}
 	}
 
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tenure-go/tenure").Output()
+	root, err := testkit.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tenure-go/tenure").Output()
 	if err != nil {
 		return "", fmt.Errorf("find the repository: %w", err)
 	}
@@ -60,7 +62,7 @@ func download(libraries string) error {
 		return err
 	}
 
-	maven := exec.Command("mvn", "--batch-mode", "--quiet", "--file", project, "dependency:copy-dependencies",
+	maven := testkit.Command("mvn", "--batch-mode", "--quiet", "--file", project, "dependency:copy-dependencies",
 		"-DoutputDirectory="+libraries)
 	if out, err := maven.CombinedOutput(); err != nil {
 		return fmt.Errorf("download Kafka with Maven: %w\n%s", err, out)

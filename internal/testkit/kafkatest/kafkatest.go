@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
@@ -78,7 +79,7 @@ func (b *Broker) config() string { return filepath.Join(b.dir, "server.propertie
 // java returns a command that runs a class. Its flags minimize the CPU time of a short run.
 func (b *Broker) java(class string, args ...string) *exec.Cmd {
 	flags := []string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Djava.io.tmpdir=" + b.dir}
-	return exec.Command("java", append(append(flags, "-cp", b.classPath, class), args...)...)
+	return testkit.Command("java", append(append(flags, "-cp", b.classPath, class), args...)...)
 }
 
 // Restart starts the broker after [Broker.Stop] or [Broker.Restore], and waits until it accepts requests.

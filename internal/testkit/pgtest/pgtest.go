@@ -20,13 +20,14 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/child"
 )
 
 // Server is a Postgres server on this machine. Its user is "postgres" and needs no password.
 type Server struct {
 	dir, binaries, port string
-	account             *syscall.SysProcAttr
+	account             *syscall.Credential
 	process             *child.Process
 	databases           int
 	mu                  sync.Mutex
@@ -103,7 +104,7 @@ func (s *Server) dropRoot() error {
 	}
 	uid, _ := strconv.ParseUint(account.Uid, 10, 32) // On Unix, both are numbers.
 	gid, _ := strconv.ParseUint(account.Gid, 10, 32)
-	s.account = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
+	s.account = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	return os.Chown(s.dir, int(uid), int(gid))
 }
 
@@ -115,14 +116,15 @@ func (s *Server) write(path, text string) error {
 	if s.account == nil {
 		return nil
 	}
-	return os.Chown(path, int(s.account.Credential.Uid), int(s.account.Credential.Gid))
+	return os.Chown(path, int(s.account.Uid), int(s.account.Gid))
 }
 
 func (s *Server) data() string { return filepath.Join(s.dir, "data") }
 
 func (s *Server) command(name string, args ...string) *exec.Cmd {
-	cmd := exec.Command(filepath.Join(s.binaries, name), args...)
-	cmd.Dir, cmd.SysProcAttr = s.dir, s.account
+	cmd := testkit.Command(filepath.Join(s.binaries, name), args...)
+	cmd.Dir = s.dir
+	cmd.SysProcAttr.Credential = s.account
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	return cmd
 }

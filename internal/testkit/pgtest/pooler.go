@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // PgBouncer starts PgBouncer in front of a server, in transaction pooling mode, and returns its host and port. It fails
@@ -37,8 +39,9 @@ default_pool_size = 8
 	if err != nil {
 		tb.Fatalf("pgtest: %v", err)
 	}
-	cmd := exec.Command(program, settings)
-	cmd.Dir, cmd.SysProcAttr = s.dir, s.account
+	cmd := testkit.Command(program, settings)
+	cmd.Dir = s.dir
+	cmd.SysProcAttr.Credential = s.account
 	log, err := cmd.StderrPipe()
 	if err != nil {
 		tb.Fatalf("pgtest: %v", err)

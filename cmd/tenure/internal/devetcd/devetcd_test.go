@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"strconv"
@@ -30,6 +29,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/devetcd"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // The test binary also runs as the server and as a client process.
@@ -182,7 +182,7 @@ func TestConcurrentClientsShareOneServer(t *testing.T) {
 func TestServerOutlivesTheClientThatStartedIt(t *testing.T) {
 	t.Parallel()
 	dir := newFolder(t)
-	starter := exec.Command(os.Args[0], "client", dir, "20s")
+	starter := testkit.Command(os.Args[0], "client", dir, "20s")
 	starter.Stderr = os.Stderr
 	stdin, err := starter.StdinPipe()
 	require.NoError(t, err)

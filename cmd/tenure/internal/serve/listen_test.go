@@ -19,7 +19,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // certificate creates a self-signed certificate for servers and clients.
@@ -185,7 +184,7 @@ func TestManyUnauthenticatedConnections(t *testing.T) {
 	authenticated := bufio.NewScanner(connect(hello))
 	require.True(t, authenticated.Scan(), "%v", authenticated.Err())
 
-	login := testkit.StartStopwatch()
+	began := time.Now()
 	for range 2 * maxUnauthenticated {
 		connect("")
 	}
@@ -193,7 +192,7 @@ func TestManyUnauthenticatedConnections(t *testing.T) {
 	lines := bufio.NewScanner(late)
 	require.True(t, lines.Scan(), "%v", lines.Err())
 	require.Contains(t, lines.Text(), `"session_timeout_ms"`)
-	require.Less(t, login.Elapsed(), helloTimeout, "the client must not wait for the timeouts of the others")
+	require.Less(t, time.Since(began), helloTimeout, "the client must not wait for the timeouts of the others")
 
 	_, err = io.WriteString(late, `{"jsonrpc":"2.0","id":2,"method":"ping","params":{}}`+"\n")
 	require.NoError(t, err)

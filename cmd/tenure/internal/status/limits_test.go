@@ -17,7 +17,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/internal/authfail"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // memoryListener accepts in-memory connections, so that tests can use a fake clock.
@@ -121,12 +120,12 @@ func TestSilentClientsDoNotBlockProbes(t *testing.T) {
 		require.NoError(t, err)
 		defer silent.Close() //nolint:errcheck // The server may have closed it.
 	}
-	probe := testkit.StartStopwatch()
+	began := time.Now()
 	response, err := http.Get(server.URL() + "/healthz")
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	require.Equal(t, http.StatusOK, response.StatusCode)
-	require.Less(t, probe.Elapsed(), headerTimeout, "the probe must not wait for their timeouts")
+	require.Less(t, time.Since(began), headerTimeout, "the probe must not wait for their timeouts")
 }
 
 // The server accepts only known host names, to prevent DNS rebinding.

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 const (
@@ -295,7 +296,7 @@ func TestGuardIgnoresSignals(t *testing.T) {
 }
 
 func TestMainWithoutASupervisor(t *testing.T) {
-	out, err := exec.Command(os.Args[0], "guard").CombinedOutput()
+	out, err := testkit.Command(os.Args[0], "guard").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "cannot be used by hand")
 }
@@ -339,7 +340,7 @@ func supervisor(args []string) {
 func supervise(t *testing.T, length time.Duration, order, script string) (*exec.Cmd, *program, time.Duration) {
 	t.Helper()
 	output, three, four, input := pipes(t)
-	cmd := exec.Command(os.Args[0], "supervisor", length.String(), order, script)
+	cmd := testkit.Command(os.Args[0], "supervisor", length.String(), order, script)
 	cmd.ExtraFiles = []*os.File{three, four}
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
