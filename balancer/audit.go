@@ -16,20 +16,24 @@ import (
 const auditsPerTTL = 3
 
 // auditor periodically makes the store compare its ownerships with the keys on its lease. The store cancels the
-// ownerships that were lost.
+// ownerships that were lost. Members do not watch their ownerships, so if another client deletes one, a handler that
+// writes no checkpoints would otherwise never find out.
 type auditor struct {
-	*env
+	env  *env
+	loop *loop
 
+	// Only the loop accesses these.
 	ttl       time.Duration
 	task      task
 	auditedAt time.Time // zero if the next audit is due
 	alerts    int       // calls of soon
 }
 
-func newAuditor(e *env) *auditor { return &auditor{env: e} }
-
 // reset starts the audit interval at the start of a period of trust, when the store knows what it owns.
-func (a *auditor) reset(now time.Time, ttl time.Duration) { a.auditedAt, a.ttl = now, ttl }
+func (a *auditor) reset(now time.Time, ttl time.Duration) {
+	a.auditedAt = now
+	a.ttl = ttl
+}
 
 // soon makes the next step audit the lease, because records on it are likely to be missing.
 func (a *auditor) soon() {
@@ -39,40 +43,51 @@ func (a *auditor) soon() {
 
 // step starts an audit if one is due.
 func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
-	often := a.mixed.Load()
+	often := a.env.mixed.Load()
 	for s := range all.busy {
 		often = often || s.phase == draining
 	}
 
-	due := a.auditedAt.Add(a.timing.audit)
+	due := a.auditedAt.Add(a.env.timing.audit)
 	if often {
 		due = a.auditedAt.Add(a.ttl / auditsPerTTL)
 	}
 
 	if now.Before(due) {
-		a.wakeBy(due)
+		a.loop.wakeBy(due)
 		return
 	}
 
-	if !a.isDue(&a.task, now) {
+	if !a.loop.isDue(&a.task, now) {
 		return
 	}
 
-	alerts := a.alerts
-	a.runTask(ctx, &a.task, "audit the lease", a.store.Audit, func(err error) {
-		switch {
-		case err == nil:
-			// Otherwise the audit may have been too early.
-			if a.alerts == alerts {
-				// Spread out members that start together.
-				a.auditedAt = time.Now().Add(-retry.Jitter(a.timing.audit / 4))
-			}
-
-			a.refusals.Accepted(readsRefused)
-		case errors.Is(err, tenure.ErrPermissionDenied):
-			a.refusals.Refused(readsRefused, err)
-		case errors.Is(err, groups.ErrOwnerInUse):
-			a.fail(err)
-		}
+	result := auditResult{alertsBefore: a.alerts}
+	a.loop.runTask(ctx, &a.task, "audit the lease", func(ctx context.Context) (taskResult, error) {
+		return result, a.env.store.Audit(ctx)
 	})
+}
+
+// auditResult identifies an audit.
+type auditResult struct {
+	alertsBefore int // auditor.alerts when it was sent
+}
+
+// audited handles the result of an audit. After an error, the audit is still due.
+func (a *auditor) audited(result auditResult, err error) {
+	switch {
+	case err == nil:
+		// If an alert has arrived while the audit was in flight, the audit may have read the keys before the change. So
+		// the next one stays due. The jitter spreads out members that start together.
+		if a.alerts == result.alertsBefore {
+			a.auditedAt = time.Now().Add(-retry.Jitter(a.env.timing.audit / 4))
+		}
+
+		a.env.status.authFailures.Accepted(readRequests)
+	case errors.Is(err, tenure.ErrPermissionDenied):
+		a.env.status.authFailures.Refused(readRequests, err)
+	case errors.Is(err, groups.ErrOwnerInUse):
+		// Our record was gone, and another process has joined with the same owner ID.
+		a.loop.fail(err)
+	}
 }

@@ -20,10 +20,10 @@ func callback[T any](ctx context.Context, e *env, name string, f func() (T, erro
 	defer e.timeCall(driver.Timed{Purpose: name, Began: time.Now()}, "", func(time.Duration) {})()
 
 	var result, zero T
-	err := errGoexit
+	err := errGoexit // stays if f calls runtime.Goexit
 	returned := make(chan struct{})
 
-	// Member.Run does not wait for callbacks that never return.
+	// This is not one of loop.goroutines, because Member.Run must not wait for a callback that never returns.
 	go func() {
 		defer close(returned)
 
@@ -40,10 +40,10 @@ func callback[T any](ctx context.Context, e *env, name string, f func() (T, erro
 	return result, err
 }
 
-// awaitCallback waits for a callback, and reports whether it returned. It gives up callbackStopTimeout after both ctx
-// is canceled and the member has started to leave.
+// awaitCallback waits for a callback, and reports whether it returned. It abandons the call callbackStopTimeout after
+// both ctx is canceled and the member has started to leave.
 func (e *env) awaitCallback(ctx context.Context, name string, returned <-chan struct{}) bool {
-	for _, canceled := range [...]<-chan struct{}{ctx.Done(), e.ending.Done()} {
+	for _, canceled := range [...]<-chan struct{}{ctx.Done(), e.leavingCtx.Done()} {
 		select {
 		case <-returned:
 			return true

@@ -104,7 +104,7 @@ func OpenDirectory(
 // partition's handler, even if the directory names the local process.
 func (d *Directory) Owner(partition string) (Owner, bool) {
 	owner := d.owners.Lookup(partition).Owner
-	return Owner{owner.ID, owner.Address, owner.Revision}, owner.ID != ""
+	return Owner{ID: owner.ID, Address: owner.Address, FencingToken: owner.Revision}, owner.ID != ""
 }
 
 // Bounds of the backoff before Do calls send again for the same ownership.
@@ -127,7 +127,10 @@ const (
 // comes from send, and the request may have had an effect. So ctx's error alone does not mean that a retry is safe.
 func (d *Directory) Do(ctx context.Context, partition string, send func(ctx context.Context, owner Owner) error) error {
 	delay := retry.NewBackoff(minResendDelay, maxResendDelay)
+
+	// Why the latest attempt did not deliver the request.
 	var waiting error
+
 	for ctx.Err() == nil {
 		found := d.owners.Lookup(partition)
 		switch owner := found.Owner; {
@@ -136,6 +139,7 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 		case owner.ID == "" && !found.HasList:
 			waiting = fmt.Errorf("no member has joined under the prefix %q", d.store.Keys.Prefix)
 		case owner.ID == "" && !found.Listed:
+			// Our copy of the list may be stale. Have it checked, so that a later call can succeed.
 			d.owners.SuspectList()
 			return d.failure(partition, ErrUnknownPartition)
 		case owner.ID == "":
@@ -144,7 +148,8 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 			d.owners.Suspect(partition)
 			return d.failure(partition, fmt.Errorf("%.128q: %w", owner.ID, ErrNoAddress))
 		default:
-			err := send(ctx, Owner{owner.ID, owner.Address, owner.Revision})
+			// After any other error, the request may have had an effect, so it must not be sent again.
+			err := send(ctx, Owner{ID: owner.ID, Address: owner.Address, FencingToken: owner.Revision})
 			if !errors.Is(err, ErrNotOwner) {
 				return err
 			}
@@ -152,6 +157,8 @@ func (d *Directory) Do(ctx context.Context, partition string, send func(ctx cont
 			waiting = fmt.Errorf("%.128q at %s: %w", owner.ID, owner.Address, err)
 		}
 
+		// If the watch has stalled without an error, we would wait or retry the former owner forever. So have the
+		// ownership checked against etcd.
 		d.owners.Suspect(partition)
 		if d.awaitChange(ctx, partition, found, delay.Next()) {
 			delay.Reset()
@@ -170,9 +177,11 @@ func (d *Directory) awaitChange(ctx context.Context, partition string, found gro
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 
-	for now := found; now.Owner == found.Owner && now.Err == nil; now = d.owners.Lookup(partition) {
+	current := found
+	for current.Owner == found.Owner && current.Err == nil {
 		select {
-		case <-now.Changed:
+		case <-current.Changed:
+			current = d.owners.Lookup(partition)
 		case <-timer.C:
 			return false
 		case <-ctx.Done():

@@ -12,40 +12,49 @@ import (
 	"github.com/tenure-go/tenure/internal/retry"
 )
 
-// inboxSize is how many functions can be queued while the loop is busy.
+// inboxSize is how many messages can be queued while the loop is busy.
 const inboxSize = 256
 
-// loop is an event loop. It runs functions one at a time in the goroutine of Member.Run, so the state that they share
-// needs no locks. They never wait for etcd: requests run in goroutines, which post their results.
+// loop is the member's event loop, which runs in the goroutine of Member.Run. It alternates between a step of the
+// reconciler and delivering messages, see messages.go. So the state that these share needs no locks.
+//
+// While the member works, the loop never waits for etcd: requests run in goroutines, which post their results.
 type loop struct {
-	inbox      chan func()
-	stopped    chan struct{} // closed when the loop no longer reads the inbox
-	goroutines sync.WaitGroup
-	logger     *zap.Logger
+	// Any goroutine may use these, and call post and postAfter.
+	log        *zap.Logger
+	inbox      chan message
+	stopped    chan struct{}  // closed when the loop no longer reads the inbox
+	goroutines sync.WaitGroup // those that Member.Run waits for
 
+	// Only the loop may use these, and call the other methods.
 	timer    *time.Timer
 	wakeAt   time.Time     // when the timer fires, zero if it is not set
 	lastStep time.Duration // how long the latest step took
-
-	fatal error // the first unrecoverable error
+	fatal    error         // the first unrecoverable error
 }
 
 func newLoop(log *zap.Logger) *loop {
 	return &loop{
-		inbox: make(chan func(), inboxSize), stopped: make(chan struct{}), timer: time.NewTimer(time.Hour), logger: log,
+		log:     log,
+		inbox:   make(chan message, inboxSize),
+		stopped: make(chan struct{}),
+		timer:   time.NewTimer(time.Hour),
 	}
 }
 
-// post makes the loop run f and then take a step. It does nothing once the loop has stopped.
-func (l *loop) post(f func()) {
+// post sends a message to the loop. It does nothing once the loop has stopped.
+//
+// It blocks while the inbox is full. So the loop itself must not call it, and neither must a goroutine that holds a
+// lock for which the loop may be waiting.
+func (l *loop) post(m message) {
 	select {
-	case l.inbox <- f:
+	case l.inbox <- m:
 	case <-l.stopped:
 	}
 }
 
 // postAfter calls post after a delay.
-func (l *loop) postAfter(delay time.Duration, f func()) { time.AfterFunc(delay, func() { l.post(f) }) }
+func (l *loop) postAfter(delay time.Duration, m message) { time.AfterFunc(delay, func() { l.post(m) }) }
 
 // wakeBy makes the loop take a step at the given time, or earlier.
 func (l *loop) wakeBy(at time.Time) {
@@ -62,26 +71,28 @@ func (l *loop) fail(err error) {
 	}
 }
 
-// wait blocks until the next step is due, and runs the posted functions. It returns false if done is closed first.
-func (l *loop) wait(done <-chan struct{}) bool {
+// wait blocks until the next step is due, and delivers the messages that arrive. It returns false if done is closed
+// first.
+func (l *loop) wait(done <-chan struct{}, to *reconciler) bool {
 	select {
 	case <-done:
 		return false
 	case <-l.timer.C:
 		l.wakeAt = time.Time{}
 		return true
-	case f := <-l.inbox:
-		f()
+	case m := <-l.inbox:
+		m.deliver(to)
 	}
 
-	// A step visits all partitions, so batch the posted functions: a thousand handlers may return together.
+	// A step visits all partitions. If a thousand handlers return together and each message caused a step, the cost
+	// would be quadratic. So collect messages for a few times as long as a step takes.
 	limit := time.NewTimer(min(4*l.lastStep, time.Second/2))
 	defer limit.Stop()
 
 	for {
 		select {
-		case f := <-l.inbox:
-			f()
+		case m := <-l.inbox:
+			m.deliver(to)
 		case <-limit.C:
 			return true
 		}
@@ -98,18 +109,23 @@ func (l *loop) stop() {
 // because an operator may be changing a role. The returned channel is closed after the last call of f.
 func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan struct{} {
 	done := make(chan struct{})
+
 	l.goroutines.Go(func() {
 		defer close(done)
 
-		err := f(ctx)
-		for wait := retry.NewBackoff(minRetryPause, maxRetryPause); errors.Is(err, tenure.ErrPermissionDenied); err = f(ctx) {
-			l.logger.Warn("permission denied (will retry)", zap.Error(err))
-			if wait.Wait(ctx) != nil {
+		pauses := retry.NewBackoff(minRetryPause, maxRetryPause)
+		for {
+			err := f(ctx)
+			if !errors.Is(err, tenure.ErrPermissionDenied) {
+				l.post(followEndedMsg{err: err})
+				return
+			}
+
+			l.log.Warn("permission denied (will retry)", zap.Error(err))
+			if pauses.Wait(ctx) != nil {
 				return
 			}
 		}
-
-		l.post(func() { l.fail(err) })
 	})
 
 	return done
@@ -117,10 +133,11 @@ func (l *loop) follow(ctx context.Context, f func(context.Context) error) <-chan
 
 // task paces one kind of housekeeping request to etcd. Claims, checkpoints and lease renewals are not tasks.
 //
-// A task has at most one request in flight, which carries all pending changes. The next request follows after a
-// backoff, which doubles while there is more to do, and is reset after an idle period. So the number of requests does
-// not depend on how many partitions have problems: a member sends at most ten requests per task in the first ten
-// seconds, and then one every three to five seconds.
+// If a database that all handlers use goes down, thousands of partitions fail together. With a request for each, the
+// members would overload etcd and lose their leases. So a task has at most one request in flight, which carries all
+// pending changes. The next request follows after a backoff, which doubles while there is more to do, and is reset
+// after an idle period. A member sends at most ten requests per task in the first ten seconds, and then one every three
+// to five seconds.
 type task struct {
 	inFlight  bool
 	notBefore time.Time // when the next request may be sent
@@ -135,8 +152,9 @@ const (
 
 // isDue reports whether a request may be sent now. If not, it schedules a step for when it may.
 func (l *loop) isDue(t *task, now time.Time) bool {
+	// The response will wake the loop.
 	if t.inFlight {
-		return false // the response wakes the loop
+		return false
 	}
 
 	if now.Before(t.notBefore) {
@@ -147,25 +165,26 @@ func (l *loop) isDue(t *task, now time.Time) bool {
 	return true
 }
 
-// runTask sends a request that is due, and runs done in the loop with its result. name identifies the task in
-// logs.
-func (l *loop) runTask(
-	ctx context.Context, t *task, name string, request func(context.Context) error, done func(error),
-) {
+// runTask calls request in the background, so request must not touch the loop's state. It must return a result even
+// with an error: both are delivered to the loop. name identifies the task in logs.
+func (l *loop) runTask(ctx context.Context, t *task, name string, request func(context.Context) (taskResult, error)) {
 	if t.backoff == nil || time.Since(t.notBefore) > maxTaskPause {
 		t.backoff = retry.NewBackoff(minTaskPause, maxTaskPause)
 	}
 
 	t.inFlight = true
 	l.goroutines.Go(func() {
-		err := request(ctx)
-		l.post(func() {
-			t.inFlight, t.notBefore = false, time.Now().Add(t.backoff.Next())
-			if err != nil && ctx.Err() == nil {
-				l.logger.Warn("housekeeping failed (will retry)", zap.String("task", name), zap.Error(err))
-			}
-
-			done(err)
-		})
+		result, err := request(ctx)
+		l.post(taskDoneMsg{ctx: ctx, task: t, name: name, result: result, err: err})
 	})
+}
+
+// endTask starts the pause before a task's next request.
+func (l *loop) endTask(done taskDoneMsg) {
+	done.task.inFlight = false
+	done.task.notBefore = time.Now().Add(done.task.backoff.Next())
+
+	if done.err != nil && done.ctx.Err() == nil {
+		l.log.Warn("housekeeping failed (will retry)", zap.String("task", done.name), zap.Error(done.err))
+	}
 }

@@ -56,7 +56,7 @@ func TestOneOfTwoConcurrentMembersRemains(t *testing.T) {
 func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		m := f.make("", Fixed(f.ids...), idleHandler)
-		other := m.processInfo()
+		other := processInfo(&m.options)
 		other.OwnerID, other.Instance, other.Process, other.Lacks = "other", "other", "other", f.ids
 		_, err := groups.New(f.make("other", Fixed(), idleHandler).store.Session()).
 			Join(soon(t), f.group, other)
@@ -70,7 +70,7 @@ func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 func TestAPredecessorInTheSameProcess(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
-		left := f.make("", Fixed(f.ids...), idleHandler).processInfo()
+		left := processInfo(&f.make("", Fixed(f.ids...), idleHandler).options)
 		left.Instance = "left"
 		granted, err := f.client.Grant(soon(t), 10)
 		require.NoError(t, err)

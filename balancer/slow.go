@@ -22,6 +22,8 @@ func (e *env) timeCall(
 	var timer *time.Timer
 	var stopped, isSlow bool
 	took := driver.SlowAfter(e.options.DrainTimeout)
+
+	// If the call is already slow, the function runs immediately, and must not read timer before it is assigned.
 	mu.Lock()
 	defer mu.Unlock()
 
@@ -33,6 +35,7 @@ func (e *env) timeCall(
 			return
 		}
 
+		// If the timer is late, as after a suspend, report once instead of once for each doubling that was missed.
 		for took <= time.Since(call.Began)/2 {
 			took *= 2
 		}
@@ -40,7 +43,8 @@ func (e *env) timeCall(
 		e.logSlowCall(call, partition, took)
 		slow(took)
 		isSlow = true
-		took = 2 * took
+
+		took *= 2
 		timer.Reset(took - time.Since(call.Began))
 	})
 
@@ -112,7 +116,7 @@ func (all *slowCalls) oldest() (oldest driver.Timed, took time.Duration) {
 func (r *handlerRun) Time(call driver.Timed) (end func()) {
 	set := func(took time.Duration) {
 		r.slow.set(&call, took)
-		r.env.post(r.slowChanged)
+		r.loop.post(slowCallMsg{slot: r.slot})
 	}
 
 	stop := r.env.timeCall(call, r.ID(), set)
@@ -138,22 +142,26 @@ func (r *handlerRun) timeOverdue() {
 func (r *handlerRun) observeBacklog(lag int64, asked time.Time) {
 	since := r.backlogSince
 
-	// The lag includes events whose mark is not stored yet.
-	if r.backlogSince = asked; lag == 0 || r.HasLast() {
+	// The lag counts from the stored checkpoint. If a mark is pending, the handler may have processed all those events.
+	if lag == 0 || r.HasLast() {
 		r.backlogSince = time.Time{}
 		return
 	}
 
+	r.backlogSince = asked
+
+	// Events were waiting at the previous reading, and the handler has made no progress since.
 	waits := func() bool {
 		progressed, _ := r.Progress()
 		return progressed.Before(since) && r.lag.Load() != 0
 	}
 
+	// One goroutine is enough to time the wait.
 	if !waits() || r.timesBacklog.Swap(true) {
 		return
 	}
 
-	r.env.goroutines.Go(func() {
+	r.loop.goroutines.Go(func() {
 		defer r.timesBacklog.Store(false)
 		defer r.Time(driver.Timed{Purpose: "make progress while events are waiting", Began: since})()
 

@@ -22,9 +22,12 @@ import (
 //   - that a partition keeps failing on this member, in a record of the partition. Whichever member the partition next
 //     works on deletes all such records.
 type statements struct {
-	*env
-
+	// These never change, and other goroutines use them too.
+	env    *env
+	loop   *loop
 	policy failure.Policy
+
+	// Only the loop accesses the remaining fields.
 	health failure.Health
 	stated groups.Health // the health in the member's record
 
@@ -37,9 +40,10 @@ type statements struct {
 	task task
 }
 
-func newStatements(e *env, policy failure.Policy) *statements {
+func newStatements(e *env, l *loop, policy failure.Policy) *statements {
 	return &statements{
 		env:      e,
+		loop:     l,
 		policy:   policy,
 		health:   failure.Health{Hold: failure.Hold{Initial: e.timing.hold}},
 		stated:   e.initialHealth(),
@@ -60,12 +64,14 @@ func (e *env) initialHealth() groups.Health {
 
 // noteFailure is called after each failure that the machine may have caused. move means that another member should try.
 func (st *statements) noteFailure(s *slot, failures int, move bool) {
-	// A poison partition keeps failing on its last member. That must not cast doubt on the member again and again.
+	// A partition that fails everywhere stays on its last member, and keeps failing there. If each of those failures
+	// counted against the member, it would never look healthy.
 	isNews := !st.hasFailedHere(s.id)
 	if isNews && (move || failures >= failure.SuspectAfter) {
 		st.health.FailingSince(s.failures.Began)
 
-		// With concurrent calls, some may have succeeded after the first failure. A move means that none has since.
+		// If calls run concurrently, one may have succeeded after the first failure, and the member would count as
+		// healthy because of it. A request to move means that none has succeeded since, so date the failures after it.
 		if at, progressed := s.run.Progress(); move && progressed {
 			st.health.FailingSince(at.Add(time.Nanosecond))
 		}
@@ -106,6 +112,7 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 	st.findSuccess(now, all)
 	recovered := st.findRecovered(now, all)
 
+	// An assignment that lists the failure and still contains the partition is the planner's decision that it stays.
 	for s, stays := range st.waiting {
 		if st.hasFailedHere(s.id) {
 			close(stays)
@@ -113,8 +120,9 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 		}
 	}
 
+	// Drop the statements that have become untrue or redundant while they waited for their request.
 	for s := range st.failed {
-		stillFails := s.phase == resting || (s.phase == handling && s.failures.trouble.Move)
+		stillFails := s.phase == backoff || (s.phase == handling && s.failures.report.Move)
 		if !stillFails || st.hasFailedHere(s.id) {
 			delete(st.failed, s)
 		}
@@ -122,14 +130,14 @@ func (st *statements) step(ctx context.Context, now time.Time, a *assigned, all 
 
 	health := st.currentHealth(now)
 	isCurrent := health == st.stated && len(st.failed) == 0 && len(recovered) == 0
-	if !isCurrent && st.isDue(&st.task, now) {
+	if !isCurrent && st.loop.isDue(&st.task, now) {
 		st.write(ctx, now, recovered, member)
 	}
 }
 
 // hasFailedHere reports whether the planner knows that an assigned partition has failed on this member.
 func (st *statements) hasFailedHere(id string) bool {
-	return slices.Contains(st.known[id].On, st.options.OwnerID)
+	return slices.Contains(st.known[id].On, st.env.options.OwnerID)
 }
 
 // findSuccess looks for a handler that works, if the member's health is in doubt. Successes are too frequent to wake
@@ -144,7 +152,7 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 			continue
 		}
 
-		st.wakeBy(now.Add(st.timing.restartFirst))
+		st.loop.wakeBy(now.Add(st.env.timing.restartFirst))
 
 		if at, progressed := s.run.Progress(); progressed {
 			st.health.Succeeded(at)
@@ -152,8 +160,9 @@ func (st *statements) findSuccess(now time.Time, all *slots) {
 
 		// A plain handler need not write checkpoints, so it works if it keeps running. But it may also just be idle, so
 		// one that was already running does not end the member's pause. A consumer or a job reports its successes.
-		provenAt := s.run.Began().Add(st.timing.worksAfter)
-		if st.options.Driver.ReportsFailures || s.failures.Count > 0 || now.Before(provenAt) {
+		provenAt := s.run.Began().Add(st.env.timing.worksAfter)
+		keepsRunning := s.failures.Count == 0 && !now.Before(provenAt)
+		if st.env.options.Driver.ReportsFailures || !keepsRunning {
 			continue
 		}
 
@@ -174,13 +183,13 @@ func (st *statements) findRecovered(now time.Time, all *slots) map[string][]stri
 		}
 
 		run := s.describeRun()
-		hasProgressed := run.Progressed && !s.failures.trouble.Move
+		hasProgressed := run.Progressed && !s.failures.report.Move
 		keepsRunning := s.failures.Count == 0 && st.policy.Works(run, now)
 
 		// If the partition fails only on the other members, it must not return to them too soon for the sake of balance
 		// or a pin. A part of a job never should. If it has failed here too, the cause was not theirs.
 		hasLasted := now.Sub(run.Began) >= time.Duration(failed.Seconds)*time.Second
-		hasRecovered := (hasProgressed || keepsRunning) && hasLasted && !st.isFinite()
+		hasRecovered := (hasProgressed || keepsRunning) && hasLasted && !st.env.isFinite()
 		if st.hasFailedHere(id) {
 			hasRecovered = hasProgressed || (keepsRunning && hasLasted)
 		}
@@ -188,7 +197,7 @@ func (st *statements) findRecovered(now time.Time, all *slots) map[string][]stri
 		if hasRecovered {
 			recovered[id] = failed.On
 		} else {
-			st.wakeBy(now.Add(st.timing.worksAfter))
+			st.loop.wakeBy(now.Add(st.env.timing.worksAfter))
 		}
 	}
 
@@ -199,11 +208,11 @@ func (st *statements) findRecovered(now time.Time, all *slots) map[string][]stri
 func (st *statements) currentHealth(now time.Time) groups.Health {
 	switch {
 	case !st.health.IsTested():
-		return st.initialHealth()
+		return st.env.initialHealth()
 	case st.health.Succeeds():
 		return groups.Healthy
 	case now.Before(st.health.PausedUntil()):
-		st.wakeBy(st.health.PausedUntil())
+		st.loop.wakeBy(st.health.PausedUntil())
 		return groups.Failing
 	}
 
@@ -234,38 +243,52 @@ func (st *statements) write(ctx context.Context, now time.Time, recovered map[st
 	clear(st.finished)
 	clear(st.failed)
 
-	var recorded []groups.FailedOwnership
-	st.runTask(ctx, &st.task, "tell the planner about failures", func(ctx context.Context) (err error) {
+	result := statementsResult{health: health, isChanged: isChanged, failed: failed, slots: slots}
+	st.loop.runTask(ctx, &st.task, "tell the planner about failures", func(ctx context.Context) (taskResult, error) {
 		if isChanged {
 			if err := member.update(func(m *groups.MemberRecord) { m.Health = health }); err != nil {
-				return err
+				return result, err
 			}
 		}
 
-		if err := st.records.ClearFailedOn(ctx, st.group, recovered); err != nil || len(failed) == 0 {
-			return err
+		err := st.env.records.ClearFailedOn(ctx, st.env.group, recovered)
+		if err == nil && len(failed) > 0 {
+			result.recorded, err = st.env.records.RecordFailedOn(ctx, failed)
 		}
 
-		recorded, err = st.records.RecordFailedOn(ctx, failed)
-		return err
-	}, func(err error) {
-		// The next failure may be a long time away.
-		if err != nil {
-			for _, f := range failed {
-				st.failed[slots[f.Ownership.PartitionID]] = f.Control.Reason
-			}
-		}
-
-		switch {
-		case err != nil && isChanged:
-			st.stated = unknownHealth
-		case isChanged:
-			st.logHealth(health)
-			st.stated = health
-		}
-
-		st.logRecorded(recorded, slots)
+		return result, err
 	})
+}
+
+// statementsResult describes a request of write.
+type statementsResult struct {
+	health    groups.Health
+	isChanged bool // health was sent
+
+	failed   []groups.FailedOwnership // what was sent
+	recorded []groups.FailedOwnership // the part of it that etcd has stored
+	slots    map[string]*slot         // of failed, by partition
+}
+
+// written handles the result of write.
+func (st *statements) written(result statementsResult, err error) {
+	// Queue the partitions again. Otherwise they would not move until their next failure, which may be far away.
+	if err != nil {
+		for _, f := range result.failed {
+			st.failed[result.slots[f.Ownership.PartitionID]] = f.Control.Reason
+		}
+	}
+
+	switch {
+	case err != nil && result.isChanged:
+		// The record may have either value now. If the health changed back, we would wrongly skip the write.
+		st.stated = unknownHealth
+	case result.isChanged:
+		st.logHealth(result.health)
+		st.stated = result.health
+	}
+
+	st.logRecorded(result.recorded, result.slots)
 }
 
 // control returns the record of a partition that has failed on this member.
@@ -291,12 +314,13 @@ func (st *statements) logHealth(health groups.Health) {
 	switch health {
 	case groups.Healthy, groups.Untested:
 		if st.stated.Fails() {
-			st.log.Info("calls succeed again")
+			st.env.log.Info("calls succeed again")
 		}
 	case groups.Failing:
-		st.log.Warn("no call succeeds, asking for no further partitions", zap.Duration("for", st.health.Hold.Duration()))
+		st.env.log.Warn("no call succeeds, asking for no further partitions",
+			zap.Duration("for", st.health.Hold.Duration()))
 	case groups.Probing:
-		st.log.Info("no call succeeds, accepting partitions to find out why")
+		st.env.log.Info("no call succeeds, accepting partitions to find out why")
 	}
 }
 
@@ -307,11 +331,12 @@ func (st *statements) logRecorded(recorded []groups.FailedOwnership, slots map[s
 
 	for _, f := range recorded {
 		s := slots[f.Ownership.PartitionID]
-		st.emitFor(s, EventExcluded, f.Control.Reason, s.failures.last)
+		st.env.emitFor(s, EventExcluded, f.Control.Reason, s.failures.last)
 	}
 
 	first := recorded[0]
-	st.log.Warn("partitions keep failing here, and move if another member works", zap.Int("partitions", len(recorded)),
+	st.env.log.Warn("partitions keep failing here, and move if another member works",
+		zap.Int("partitions", len(recorded)),
 		zap.String("first", first.Ownership.PartitionID), zap.String("reason", first.Control.Reason),
 		zap.Error(slots[first.Ownership.PartitionID].failures.last))
 }

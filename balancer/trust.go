@@ -16,10 +16,13 @@ type trust struct {
 	remaining   func() time.Duration // how long the term can be trusted
 	stopTimeout time.Duration        // how long a handler has to return
 
-	ctx context.Context // canceled with ErrTrustEnded
+	// ctx is the parent of the handlers' contexts. It is canceled with ErrTrustEnded when the period is over.
+	ctx context.Context
 	end context.CancelCauseFunc
 
-	termCtx context.Context // canceled when the term is over
+	// termCtx is the parent of ctx, and the context of the member's requests. It is canceled only when the term is over,
+	// so a claim or a last checkpoint that is in flight survives a late renewal.
+	termCtx context.Context
 }
 
 // The stop timeout is TTL/stopTimeoutPart, but at least the time that a process needs to react.
@@ -32,38 +35,40 @@ func stopTimeout(ttl time.Duration) time.Duration {
 	return max(ttl/stopTimeoutPart, minimumStopTimeout)
 }
 
-// lapsed reports whether the period is over. It checks the clock, because timers fire late after a suspend.
-func (t *trust) lapsed() bool { return t.remaining() <= t.stopTimeout }
+// isExpired reports whether the period is over. It checks the clock, because timers fire late after a suspend.
+func (t *trust) isExpired() bool { return t.remaining() <= t.stopTimeout }
 
-// err returns [ErrTrustEnded] if the trust has lapsed.
+// err returns [ErrTrustEnded] if the period is over.
 func (t *trust) err() error {
-	if t.lapsed() {
+	if t.isExpired() {
 		return ErrTrustEnded
 	}
 
 	return nil
 }
 
-// followTrust calls begun and ended for each period of trust, until ctx is canceled or the keeper is closed. It returns
-// the reason.
-func followTrust(ctx context.Context, keeper *lease.Keeper, begun, ended func(*trust)) error {
+// followTrust tells the loop when each period of trust begins and ends, until ctx is canceled or the keeper is closed.
+// It returns the reason.
+func followTrust(ctx context.Context, keeper *lease.Keeper, to *loop) error {
 	for {
 		term, err := keeper.Term(ctx)
 		if err != nil {
 			return fmt.Errorf("waiting for a lease: %w", err)
 		}
 
-		followTerm(ctx, term, begun, ended)
+		followTerm(ctx, term, to)
 	}
 }
 
-func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)) {
+// followTerm reports the periods of trust within one term.
+func followTerm(ctx context.Context, term *lease.Term, to *loop) {
 	termCtx, endTerm := context.WithCancelCause(ctx)
 	defer endTerm(ErrTrustEnded)
 
 	timeout := stopTimeout(term.TTL())
 	for {
-		// Require twice the stop timeout, so that handlers are not started for a period that ends immediately.
+		// With little more than a stop timeout left, handlers would be canceled right after their start. So wait for
+		// twice that. A renewal sends no signal, so poll.
 		wait := func() time.Duration { return min(2*timeout-term.Remaining(), timeout/4) }
 		if !sleepInTerm(ctx, term, wait) {
 			return
@@ -71,11 +76,14 @@ func followTerm(ctx context.Context, term *lease.Term, begun, ended func(*trust)
 
 		t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}
 		t.ctx, t.end = context.WithCancelCause(termCtx) //nolint:fatcontext // The contexts are not nested.
-		begun(t)
-		lasts := sleepInTerm(ctx, term, func() time.Duration { return term.Remaining() - timeout })
+		to.post(trustBeganMsg{trust: t})
+
+		// The handlers are canceled here and not in the loop, which may be busy or stuck.
+		termLasts := sleepInTerm(ctx, term, func() time.Duration { return term.Remaining() - timeout })
 		t.end(ErrTrustEnded)
-		ended(t)
-		if !lasts {
+		to.post(trustEndedMsg{trust: t})
+
+		if !termLasts {
 			return
 		}
 	}

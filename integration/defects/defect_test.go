@@ -164,7 +164,7 @@ func All() []Defect {
 		}, Finder{"internal/groups", "TestALateControlDoesNotComeBack"}},
 		{"A member does not wait for an assigned partition that still has another owner", []build.Edit{
 			edit("balancer", "claim.go", `	rc.awaitRelease(lost, retryAt)`, `	for _, s := range lost {
-		s.awaiting = true
+		s.enter(awaiting)
 	}`),
 		}, simulation},
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{

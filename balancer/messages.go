@@ -1,0 +1,187 @@
+package balancer
+
+import (
+	"context"
+
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// This file lists everything that other goroutines tell the loop. Apart from these messages, only its timer and the
+// context of Member.Run wake it.
+
+// message is an event for the loop. Any goroutine may post one. The loop calls deliver, and then takes a step.
+type message interface {
+	deliver(rc *reconciler)
+}
+
+// What happens to the member.
+type (
+	// trustBeganMsg: the lease can be trusted, for the first time or again.
+	trustBeganMsg struct{ trust *trust }
+
+	// trustEndedMsg: the lease was not renewed in time, or is gone.
+	trustEndedMsg struct{ trust *trust }
+
+	// assignmentMsg: the member's assignment was written.
+	assignmentMsg struct{ assignment groups.Assignment }
+
+	// recordChangedMsg: another client has changed or deleted the member's record.
+	recordChangedMsg struct{}
+
+	// sourceReturnedMsg: a call of the source has returned.
+	sourceReturnedMsg struct {
+		ids []string
+		err error
+	}
+
+	// followEndedMsg: a goroutine that the member cannot work without has returned, see loop.follow.
+	followEndedMsg struct{ err error }
+)
+
+func (m trustBeganMsg) deliver(rc *reconciler)     { rc.trustBegan(m.trust) }
+func (m trustEndedMsg) deliver(rc *reconciler)     { rc.trustEnded(m.trust) }
+func (m assignmentMsg) deliver(rc *reconciler)     { rc.setAssignment(m.assignment) }
+func (recordChangedMsg) deliver(rc *reconciler)    { rc.auditor.soon() }
+func (m sourceReturnedMsg) deliver(rc *reconciler) { rc.listing.sourceReturned(m.ids, m.err) }
+func (m followEndedMsg) deliver(rc *reconciler)    { rc.loop.fail(m.err) }
+
+// What happens to ownerships.
+type (
+	// claimedMsg: a batch of claims has a result.
+	claimedMsg struct {
+		trust  *trust // in which they were sent
+		claims []claim
+		won    []*etcdstore.Claim
+		err    error
+	}
+
+	// unownedMsg: a partition that the member is waiting for can be claimed.
+	unownedMsg struct {
+		wait     context.Context // identifies the wait, see assigned.waitCtx
+		id, etag string
+	}
+
+	// ownershipLostMsg: the store has found that a claim's record is gone or replaced.
+	ownershipLostMsg struct {
+		slot  *slot
+		owned *etcdstore.Claim
+	}
+
+	// batchReleasedMsg: a batch of releases without checkpoints has a result.
+	batchReleasedMsg struct {
+		slots []*slot
+		err   error
+	}
+
+	// releasedMsg: a release with a last checkpoint has a result.
+	releasedMsg struct {
+		slot *slot
+		err  error
+	}
+
+	// finishRecordedMsg: a release that finishes a part of a job has a result.
+	finishRecordedMsg struct {
+		slot *slot
+		run  *handlerRun
+		err  error
+	}
+
+	// spaceCheckedMsg: etcd has space, or it had none and the next check is due.
+	spaceCheckedMsg struct{ hasSpace bool }
+)
+
+func (m claimedMsg) deliver(rc *reconciler)        { rc.claimsCompleted(m.trust, m.claims, m.won, m.err) }
+func (m unownedMsg) deliver(rc *reconciler)        { rc.partitionUnowned(m.wait, m.id, m.etag) }
+func (m ownershipLostMsg) deliver(rc *reconciler)  { rc.ownershipLost(m.slot, m.owned) }
+func (m batchReleasedMsg) deliver(rc *reconciler)  { rc.batchReleased(m.slots, m.err) }
+func (m releasedMsg) deliver(rc *reconciler)       { rc.releaseCompleted(m.slot, m.err) }
+func (m finishRecordedMsg) deliver(rc *reconciler) { rc.finishRecorded(m.slot, m.run, m.err) }
+func (m spaceCheckedMsg) deliver(rc *reconciler)   { rc.space.checked(m.hasSpace) }
+
+// What happens to handlers.
+type (
+	// handlerReturnedMsg: a handler has returned or panicked.
+	handlerReturnedMsg struct {
+		slot *slot
+		err  error
+	}
+
+	// handlerOverdueMsg: a stop timeout has passed since a run's Owned context was canceled.
+	handlerOverdueMsg struct{ run *handlerRun }
+
+	// lastStoredMsg: the write of storeLast is over, whatever its result.
+	lastStoredMsg struct{ slot *slot }
+
+	// checkpointRejectedMsg: etcd has rejected a checkpoint of a run.
+	checkpointRejectedMsg struct {
+		run *handlerRun
+		err error
+	}
+
+	// failureReportMsg: a consumer or a job reports on the calls that it retries itself.
+	failureReportMsg struct {
+		run    *handlerRun
+		report driver.FailureReport
+	}
+
+	// slowCallMsg: a call has become slow or slower, or a slow call has returned.
+	slowCallMsg struct{ slot *slot }
+)
+
+func (m handlerReturnedMsg) deliver(rc *reconciler) { rc.handlerReturned(m.slot, m.err) }
+func (m handlerOverdueMsg) deliver(rc *reconciler)  { rc.handlerOverdue(m.run.slot, m.run) }
+func (m lastStoredMsg) deliver(*reconciler)         { m.slot.handler.apply(saveEnded) }
+func (m checkpointRejectedMsg) deliver(rc *reconciler) {
+	rc.checkpointRejected(m.run.slot, m.run, m.err)
+}
+func (m failureReportMsg) deliver(rc *reconciler) { rc.failing.reported(m.run.slot, m.run, m.report) }
+func (m slowCallMsg) deliver(rc *reconciler)      { rc.failing.slots[m.slot] = true }
+
+// Housekeeping, see task.
+type (
+	// taskDoneMsg: the request of a task has returned.
+	taskDoneMsg struct {
+		ctx    context.Context // of the request
+		task   *task
+		name   string
+		result taskResult
+		err    error
+	}
+
+	// compareDueMsg: the backoff after a failed sync of the group's partition list is over.
+	compareDueMsg struct{}
+)
+
+func (m taskDoneMsg) deliver(rc *reconciler) {
+	rc.loop.endTask(m)
+	m.result.deliver(rc, m.err)
+}
+
+func (compareDueMsg) deliver(rc *reconciler) { rc.listing.compareSoon() }
+
+// taskResult is the part of a taskDoneMsg that depends on the task. Each type is declared next to its request.
+type taskResult interface {
+	deliver(rc *reconciler, err error)
+}
+
+func (r auditResult) deliver(rc *reconciler, err error)      { rc.auditor.audited(r, err) }
+func (r syncResult) deliver(rc *reconciler, err error)       { rc.listing.synced(r, err) }
+func (r publishResult) deliver(rc *reconciler, err error)    { rc.failing.recordsPublished(r, err) }
+func (r statementsResult) deliver(rc *reconciler, err error) { rc.failing.statements.written(r, err) }
+func (r exhaustedResult) deliver(rc *reconciler, err error)  { rc.exhaustionChecked(r, err) }
+
+// Queries.
+type (
+	// pingMsg: the lease keeper checks that the loop responds, see Member.loopResponds.
+	pingMsg struct{}
+
+	// snapshotMsg: a health check, a scrape or the lag poller wants the state of the partitions.
+	snapshotMsg struct {
+		response chan<- snapshot // buffered, because the sender may have stopped waiting
+	}
+)
+
+func (pingMsg) deliver(rc *reconciler)       { rc.env.status.pingPending.Store(false) }
+func (m snapshotMsg) deliver(rc *reconciler) { m.response <- rc.slots.snapshot() }
