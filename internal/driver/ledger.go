@@ -9,7 +9,7 @@ import (
 // Ledger is implemented by the ledgers of package exactlyonce. A consumer or a job calls Attach right after it has
 // opened one.
 //
-// Other ledgers get no drain signal, because one that stopped midway could count as done (decision 61). These use it
+// Other ledgers get no drain signal, because one that stopped midway and returned nil would count as done. These use it
 // only while they wait for a connection or a takeover, before the program's function is called.
 type Ledger interface {
 	Attach(owner LedgerOwner)

@@ -47,7 +47,7 @@ type Run interface {
 	CheckpointOverdue() bool
 
 	// Report replaces the previous report of failures that the driver retries internally.
-	Report(trouble FailureReport)
+	Report(report FailureReport)
 
 	// Time reports a call of user code while it is slow, until end is called, even after Owned is canceled.
 	Time(call Timed) (end func())
@@ -55,7 +55,7 @@ type Run interface {
 	// Abort cancels Owned. Unlike a return, it works while a call hangs.
 	Abort(cause error)
 
-	// Finish marks the partition as finished when the handler returns. It has no effect once Owned is canceled.
+	// Finish records the partition as finished when the handler returns. It has no effect once Owned is canceled.
 	Finish()
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
-// Finish makes the last checkpoint mark the partition as finished. It has no effect once Owned is canceled.
+// Finish makes the last checkpoint record the partition as finished. It has no effect once Owned is canceled.
 func (r *Run) Finish() {
 	if r.owned.Err() != nil {
 		return
@@ -20,7 +20,7 @@ func (r *Run) Finish() {
 	r.noteProgress(true)
 }
 
-// Finished reports whether the last checkpoint marks the partition as finished.
+// Finished reports whether the last checkpoint records the partition as finished.
 func (r *Run) Finished() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -91,7 +91,8 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 
 	owned := r.config.Ownership
 
-	// A checkpoint that was in flight has covered the mark, or its outcome is unknown.
+	// The caller has seen a pending mark. But while we waited for the checkpoints in flight, one of them may have
+	// covered it, or ended with an unknown outcome.
 	if !r.HasLast() {
 		if release {
 			return owned.Release(ctx, tenure.Position{})
@@ -103,14 +104,16 @@ func (r *Run) StoreLast(ctx context.Context, release bool) error {
 	r.mu.Lock()
 	call := r.calls
 	r.mu.Unlock()
+
 	return r.write(r.Last(), call, func(c tenure.Checkpoint) error {
 		c.Finished = r.Finished()
 
-		// The record needs an offset or a sequence number.
+		// A part can finish without ever having a position, but the record needs an offset or a sequence number.
 		c.EmptyOffset = c.Finished && c.Position.IsZero()
+
 		if release {
-			// The call must be canceled with the term, so a member's store does not extend it. A later response could
-			// only report that the expired record is gone, and the member would forget that a part is done.
+			// A member's store returns as soon as ctx is canceled with the term. If it kept waiting, the response could
+			// only say that the expired record is gone, and the member would forget that a part is done.
 			return owned.ReleaseWithCheckpoint(ctx, c)
 		}
 

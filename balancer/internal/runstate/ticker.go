@@ -26,7 +26,9 @@ func (t *Ticker) Run(ctx context.Context, interval time.Duration) {
 	var writes sync.WaitGroup
 	defer writes.Wait()
 
-	for retry.Sleep(ctx, interval-time.Duration(time.Now().UnixNano())%interval) == nil {
+	untilNextTick := func() time.Duration { return interval - time.Duration(time.Now().UnixNano())%interval }
+
+	for retry.Sleep(ctx, untilNextTick()) == nil {
 		for key := range t.runs.Range {
 			if r, _ := key.(*Run); r.pendingMark() != nil {
 				writes.Go(r.StoreMark)
