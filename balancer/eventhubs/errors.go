@@ -67,18 +67,20 @@ func isUnreachable(err error) bool {
 		return false
 	}
 
-	sdk, ok := errors.AsType[*azeventhubs.Error](err)
-
-	// The SDK returns some errors unwrapped.
+	// The SDK returns some network errors unwrapped.
 	_, isNet := errors.AsType[*net.OpError](err)
-	return isNet || ok && sdk.Code == azeventhubs.ErrorCodeConnectionLost
+	return isNet || hasCode(err, azeventhubs.ErrorCodeConnectionLost)
 }
 
-func isStartRefused(err error) bool { return strings.Contains(err.Error(), conditionArgument) }
+func isStartRejected(err error) bool { return strings.Contains(err.Error(), conditionArgument) }
 
 func isLinkStolen(err error) bool {
-	sdk, ok := errors.AsType[*azeventhubs.Error](err)
-	return ok && sdk.Code == azeventhubs.ErrorCodeOwnershipLost || strings.Contains(err.Error(), conditionStolen)
+	return hasCode(err, azeventhubs.ErrorCodeOwnershipLost) || strings.Contains(err.Error(), conditionStolen)
+}
+
+func hasCode(err error, code azeventhubs.ErrorCode) bool {
+	sdkErr, ok := errors.AsType[*azeventhubs.Error](err)
+	return ok && sdkErr.Code == code
 }
 
 // isForeignOffset reports whether the offset is from before geo-replication was enabled for the namespace.

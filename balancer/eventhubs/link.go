@@ -29,36 +29,46 @@ const (
 
 // link receives the events of a partition. It never requests more events than its reader's limit.
 type link struct {
-	reader    *reader
-	sdk       *azeventhubs.ConsumerClient
-	receiver  *azeventhubs.PartitionClient
-	requested int // events that may be in flight
+	reader   *reader
+	sdk      *azeventhubs.ConsumerClient // created receiver; the stream may since have replaced it
+	receiver *azeventhubs.PartitionClient
 
-	purpose  string      // for package authfail
-	accepted *time.Timer // nil once the link has delivered an event
+	// requested is the number of events that the service has credit for, and that receive has not yet returned.
+	requested int
+
+	// operation names the link in the stream's log of auth failures. acceptTimer clears those failures once the link
+	// has stayed open for a while: otherwise, after a key was fixed, a hub without new events would keep the process
+	// unhealthy. The first event fires it early, and sets it to nil.
+	operation   string
+	acceptTimer *time.Timer
 }
 
+// openLink creates a link at the reader's position. The SDK does not attach it until the first receive.
 func (r *reader) openLink() (*link, error) {
-	group := r.Group()
+	client := r.stream.client
+	group := client.Group()
 	level := r.ownerLevel()
-	l := &link{
-		reader: r, sdk: r.client.SDK(),
-		purpose: "reading event hub " + group.Namespace + "/" + group.Stream,
-	}
+	sdk := client.SDK()
 
-	var err error
-	l.receiver, err = l.sdk.NewPartitionClient(r.partition.ID, &azeventhubs.PartitionClientOptions{
+	// Prefetching is disabled, because the SDK would buffer events regardless of the consumer's memory limit.
+	receiver, err := sdk.NewPartitionClient(r.partition.ID, &azeventhubs.PartitionClientOptions{
 		StartPosition: r.start, OwnerLevel: level, Prefetch: -1,
 	})
-
 	if err != nil {
 		return nil, fmt.Errorf("create the partition client: %w", err)
 	}
 
 	r.partition.Logger().Debug("opening the link",
 		zap.String("start", describe(r.start)), zap.Int64p("owner_level", level))
-	l.accepted = time.AfterFunc(hubclient.LinkAcceptedAfter, func() { r.client.AuthFailures.Accepted(l.purpose) })
-	return l, nil
+
+	operation := "reading event hub " + group.Namespace + "/" + group.Stream
+	return &link{
+		reader:      r,
+		sdk:         sdk,
+		receiver:    receiver,
+		operation:   operation,
+		acceptTimer: time.AfterFunc(hubclient.LinkAcceptedAfter, func() { client.AuthFailures.Accepted(operation) }),
+	}, nil
 }
 
 // ownerLevel returns the owner level for a new link, or nil for none. While the group includes an SDK Processor, it
@@ -76,42 +86,53 @@ func (r *reader) ownerLevel() *int64 {
 
 // receive waits for an event, requests up to limit, and returns those that arrive at the same time.
 //
-// Only the first of the three calls may open the link, because the SDK must not be interrupted while it does.
+// The SDK's ReceiveEvents returns only when it has the whole count or its context is canceled. One call for limit
+// events would hold back those of a quiet partition, so receive makes up to three.
 func (l *link) receive(ctx context.Context, limit int) ([]*azeventhubs.ReceivedEventData, error) {
+	// Wait for one event. The SDK attaches the link during this call. It must not be interrupted while it does, so the
+	// calls with a canceled or short context come only after an event has shown that the link is attached.
 	events, err := l.awaitEvent(ctx)
 	if err != nil {
-		return nil, l.reader.client.Renew(ctx, l.sdk, l.purpose, err)
+		return nil, l.reader.stream.client.Renew(ctx, l.sdk, l.operation, err)
 	}
 
-	if l.accepted != nil {
-		l.accepted.Reset(0)
-		l.accepted = nil
+	if l.acceptTimer != nil {
+		l.acceptTimer.Reset(0)
+		l.acceptTimer = nil
 	}
 
-	if limit = min(limit, creditLimit); limit <= len(events) {
+	limit = min(limit, creditLimit)
+	if limit <= len(events) {
 		return events, nil
 	}
 
+	// Give the service credit for the rest, and collect the events that have already arrived.
 	immediately, cancel := context.WithCancel(ctx)
 	cancel()
-	more, err := l.take(immediately, limit-len(events))
+
+	more, err := l.request(immediately, limit-len(events))
 	events = append(events, more...)
+
+	// If the link has failed, its error is dropped so that the events are not. The next receive returns it.
+	hasFailed := err != nil && !errors.Is(err, context.Canceled)
 	wanted := max(min(limit, minPage), limit/2)
-	if err != nil && !errors.Is(err, context.Canceled) || len(events) >= wanted {
-		// If the link has failed, the next call returns the error.
+	if hasFailed || len(events) >= wanted {
 		return events, nil
 	}
 
+	// The page is small, so wait briefly for the events that are in flight.
 	briefly, cancel := context.WithTimeout(ctx, pageWait)
 	defer cancel()
 
-	more, _ = l.take(briefly, wanted-len(events))
+	more, _ = l.request(briefly, wanted-len(events))
 	return append(events, more...), nil
 }
 
 // awaitEvent waits for one event, unless the link turns out to be silent.
 func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData, error) {
 	waiting, cancel := context.WithCancelCause(ctx)
+
+	// awaitSilence reads the reader's position without a lock, so it must have returned before the reader advances.
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
@@ -122,7 +143,7 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 		}
 	})
 
-	events, err := l.take(waiting, 1)
+	events, err := l.request(waiting, 1)
 	switch {
 	case err != nil && errors.Is(context.Cause(waiting), errSilent):
 		return nil, errSilent
@@ -135,36 +156,44 @@ func (l *link) awaitEvent(ctx context.Context) ([]*azeventhubs.ReceivedEventData
 
 // awaitSilence reports whether the link stayed silent for a whole SilenceLimit while the hub had more events. It
 // returns false if ctx is canceled first.
+//
+// A link can stay open and yet deliver nothing. The SDK reports no error then, so we would wait forever.
 func (r *reader) awaitSilence(ctx context.Context) bool {
+	// If the reader starts at a time, an offset or the latest event, we cannot tell which events it should get. All
+	// retained events would count as lag, and a link that is right to be silent would be reopened again and again.
 	if !r.last.HasSequenceNumber() && !isSet(r.start.Earliest) {
-		// The next event may be in the distant future.
 		return false
 	}
 
-	for behind := false; retry.Sleep(ctx, r.options.SilenceLimit) == nil; {
-		if behind {
+	// An event may be enqueued just before we ask, and still be in flight. So the link fails only if it stays silent for
+	// another interval after the hub has reported a lag.
+	interval := r.stream.options.SilenceLimit
+	hasLag := false
+	for retry.Sleep(ctx, interval) == nil {
+		if hasLag {
 			return true
 		}
 
-		properties, err := r.client.PartitionProperties(ctx, r.partition.ID, time.Now().Add(-r.options.SilenceLimit))
-		behind = err == nil && hubclient.LagAfter(properties, r.generation, r.last, nil) > 0
+		properties, err := r.stream.client.PartitionProperties(ctx, r.partition.ID, time.Now().Add(-interval))
+		hasLag = err == nil && hubclient.LagAfter(properties, r.generation, r.last, nil) > 0
 	}
 
 	return false
 }
 
-// take raises the link's credit to at least the given number of events, and waits for them until ctx is canceled. If
-// ctx is already canceled, it returns the events that have arrived.
-func (l *link) take(ctx context.Context, most int) ([]*azeventhubs.ReceivedEventData, error) {
-	l.requested = max(l.requested, most)
-	events, err := l.receiver.ReceiveEvents(ctx, most, nil)
+// request raises the link's credit to at least count events, and waits for them until ctx is canceled. If ctx is
+// already canceled, it returns the events that have arrived.
+func (l *link) request(ctx context.Context, count int) ([]*azeventhubs.ReceivedEventData, error) {
+	l.requested = max(l.requested, count)
+	events, err := l.receiver.ReceiveEvents(ctx, count, nil)
 	l.requested -= len(events)
+
 	return events, err //nolint:wrapcheck // awaitEvent adds the context.
 }
 
 func (l *link) close() error {
-	if l.accepted != nil {
-		l.accepted.Stop()
+	if l.acceptTimer != nil {
+		l.acceptTimer.Stop()
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)

@@ -51,7 +51,7 @@ func (o Options) withDefaults(client *hubclient.Client) (Options, error) {
 	problems := new(validate.Problems)
 	problems.At("Options").Check(o.SilenceLimit >= 0, "SilenceLimit", o.SilenceLimit, "0 or more")
 
-	// The SDK validates it without connecting.
+	// The SDK validates a start position when it creates a partition client, which does not connect.
 	check := func(field string, start azeventhubs.StartPosition) {
 		if _, err := client.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{StartPosition: start}); err != nil {
 			problems.At("Options.StartPositions").Add(field, describe(start), "one position: "+err.Error())

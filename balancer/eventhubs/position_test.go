@@ -63,9 +63,9 @@ func TestStartWithoutACheckpoint(t *testing.T) {
 		"time":     {"at 2026-05-01T12:00:00Z", false},
 		"another":  {"after 2026-05-01T12:00:00Z", false},
 	} {
-		start := startWithout(starts, partition)
+		start := configuredStart(starts, partition)
 		require.Equal(t, want.words, describe(start), partition)
 		require.Equal(t, want.latest, isLatest(start), partition)
 	}
-	require.Equal(t, azeventhubs.StartPosition{Earliest: new(true)}, startWithout(azeventhubs.StartPositions{}, "0"))
+	require.Equal(t, azeventhubs.StartPosition{Earliest: new(true)}, configuredStart(azeventhubs.StartPositions{}, "0"))
 }
