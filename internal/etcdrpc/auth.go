@@ -25,11 +25,12 @@ const (
 	// minutes, and a watch stream whose token has expired cannot start watches.
 	TokenReuse = time.Minute
 
-	// refusalReuse is how long a rejected password is not sent again. A rejection costs etcd as much as a success.
-	refusalReuse = 10 * time.Second
+	// rejectionReuse is how long a rejected password is not sent again. A rejection costs etcd as much as a success.
+	rejectionReuse = 10 * time.Second
 
 	// These bound the backoff after etcd fails an authentication with an error.
-	minRetryDelay, maxRetryDelay = 500 * time.Millisecond, 5 * time.Second
+	minRetryDelay = 500 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
 )
 
 // HasPassword reports whether the client authenticates with a password.
@@ -37,7 +38,7 @@ func HasPassword(client *clientv3.Client) bool { return client.Username != "" &&
 
 // Interceptor shares authentications among a client's requests and gRPC streams.
 type Interceptor struct {
-	running singleflight.Group
+	inFlight singleflight.Group // the authentications in progress, by account
 
 	mu     sync.Mutex
 	latest authResult
@@ -45,11 +46,11 @@ type Interceptor struct {
 
 // authResult is etcd's response to an authentication.
 type authResult struct {
-	number  int
-	account account
-	at      time.Time
-	answer  *pb.AuthenticateResponse
-	err     error // etcd refused the password
+	number   int // counts the cached results, see expire
+	account  account
+	at       time.Time
+	response *pb.AuthenticateResponse
+	err      error // etcd rejected the password
 
 	// expired is set when etcd no longer accepts the token, or may have forgotten it: etcd keeps tokens in memory.
 	expired bool
@@ -62,13 +63,13 @@ type account struct{ target, name, password string }
 // InterceptRequest serves Authenticate requests, from the cache if possible. For all other requests, it expires the
 // cached token if etcd rejects it. The client then authenticates and repeats the request.
 func (l *Interceptor) InterceptRequest(
-	ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	options ...grpc.CallOption,
 ) error {
-	asked, isAuth := request.(*pb.AuthenticateRequest)
+	credentials, isAuth := request.(*pb.AuthenticateRequest)
 	if !isAuth {
-		number := l.current()
-		err := invoke(ctx, method, request, answer, conn, options...)
+		number := l.latestNumber()
+		err := invoke(ctx, method, request, response, conn, options...)
 		if TokenRefused(err) {
 			l.expire(number)
 		}
@@ -76,68 +77,91 @@ func (l *Interceptor) InterceptRequest(
 		return err
 	}
 
-	user := account{conn.Target(), asked.GetName(), asked.GetPassword()}
+	// Start an authentication, or join the one in progress. It may outlive this call, so it uses neither the caller's
+	// messages nor its options, which point to the caller's variables.
+	user := account{target: conn.Target(), name: credentials.GetName(), password: credentials.GetPassword()}
+	send := func(ctx context.Context, into *pb.AuthenticateResponse) error {
+		return invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, into, conn)
+	}
 
-	// The authentication outlives ctx, because other callers may be waiting for it. It does not use the caller's options,
-	// which point to the caller's variables.
-	running := l.running.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
-		if earlier := l.recall(user); earlier != nil {
-			return earlier.answer, earlier.err
-		}
-
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
-		defer cancel()
-
-		received := &pb.AuthenticateResponse{}
-		for pause := retry.NewBackoff(minRetryDelay, maxRetryDelay); ; {
-			err := invoke(ctx, method, &pb.AuthenticateRequest{Name: user.name, Password: user.password}, received, conn)
-
-			// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time.
-			if errors.Is(Classify(err), tenure.ErrNoLeader) && pause.Wait(ctx) == nil {
-				continue
-			}
-
-			l.remember(user, received, err)
-			return received, err
-		}
+	results := l.inFlight.DoChan(user.target+"\x00"+user.name+"\x00"+user.password, func() (any, error) {
+		return l.authenticate(ctx, user, send)
 	})
 
 	select {
-	case done := <-running:
-		received, _ := done.Val.(*pb.AuthenticateResponse)
-		if into, ok := answer.(*pb.AuthenticateResponse); ok && done.Err == nil {
-			into.Header, into.Token = received.GetHeader(), received.GetToken()
+	case result := <-results:
+		shared, _ := result.Val.(*pb.AuthenticateResponse)
+		if into, ok := response.(*pb.AuthenticateResponse); ok && result.Err == nil {
+			into.Header = shared.GetHeader()
+			into.Token = shared.GetToken()
 		}
 
-		return done.Err
+		return result.Err
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
 }
 
-// InterceptStream expires the cached token when a gRPC stream fails without having been canceled: etcd may have
-// restarted, in which case new ones need a new token. They also fail when etcd has no leader, but then it keeps its
-// tokens.
+// authenticate returns the cached result for user, or gets a new one with send.
+func (l *Interceptor) authenticate(
+	ctx context.Context, user account, send func(context.Context, *pb.AuthenticateResponse) error,
+) (*pb.AuthenticateResponse, error) {
+	if earlier := l.cached(user); earlier != nil {
+		return earlier.response, earlier.err
+	}
+
+	// If the first caller's timeout canceled the request, etcd would still check the password, but no caller would get
+	// the token, and their retries would add to etcd's backlog. So the authentication outlives ctx.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AuthTimeout)
+	defer cancel()
+
+	response := &pb.AuthenticateResponse{}
+	backoff := retry.NewBackoff(minRetryDelay, maxRetryDelay)
+	for {
+		err := send(ctx, response)
+
+		// An etcd that is busy checking passwords accepts some, but cannot commit their tokens in time, and fails as if
+		// it had no leader. The retry happens here, so that all callers share one backoff.
+		if errors.Is(Classify(err), tenure.ErrNoLeader) && backoff.Wait(ctx) == nil {
+			continue
+		}
+
+		l.cache(user, response, err)
+		return response, err
+	}
+}
+
+// InterceptStream expires the cached token when a gRPC stream suggests that etcd no longer accepts it.
 //
 //nolint:ireturn // gRPC demands it.
 func (l *Interceptor) InterceptStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	number := l.current()
+	number := l.latestNumber()
 	opened, err := open(ctx, desc, conn, method, options...)
 	if err != nil {
 		return nil, err
 	}
 
-	return &observedStream{ClientStream: opened, onReceive: func(message any, err error) {
-		answer, isWatch := message.(*pb.WatchResponse)
-		lost := err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil &&
-			!errors.Is(Classify(err), tenure.ErrNoLeader)
-		if lost || isWatch && TokenRefused(errors.New(answer.GetCancelReason())) {
+	onReceive := func(message any, err error) {
+		// If etcd restarts, it forgets its tokens, and the client would reopen its gRPC streams with an invalid one. So a
+		// gRPC stream that breaks expires the token. They also break when etcd has no leader, but then it keeps its
+		// tokens, and authenticating again would only add load.
+		isBroken := err != nil && !errors.Is(err, io.EOF) && ctx.Err() == nil
+		mayHaveRestarted := isBroken && !errors.Is(Classify(err), tenure.ErrNoLeader)
+		if mayHaveRestarted || rejectsWatchToken(message) {
 			l.expire(number)
 		}
-	}}, nil
+	}
+
+	return &observedStream{ClientStream: opened, onReceive: onReceive}, nil
+}
+
+// rejectsWatchToken reports whether a message cancels a watch because of its token. The gRPC stream itself stays open.
+func rejectsWatchToken(message any) bool {
+	response, isWatch := message.(*pb.WatchResponse)
+	return isWatch && TokenRefused(errors.New(response.GetCancelReason()))
 }
 
 // observedStream calls onReceive with the outcome of each RecvMsg.
@@ -153,15 +177,19 @@ func (s *observedStream) RecvMsg(message any) error {
 	return err //nolint:wrapcheck // etcd's client expects gRPC's errors.
 }
 
-// current returns the number of the latest authentication.
-func (l *Interceptor) current() int {
+// latestNumber returns the number of the latest authentication.
+func (l *Interceptor) latestNumber() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	return l.latest.number
 }
 
-// expire makes the next Authenticate request reach etcd, unless number is no longer the latest authentication.
+// expire makes the next Authenticate request reach etcd. number is the latest authentication as of when the failed
+// request was sent.
+//
+// If many requests are sent with an old token, the first rejection leads to a new one, and the other rejections may
+// arrive after that. If they expired the new token, each would cost another authentication. So they are ignored.
 func (l *Interceptor) expire(number int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,17 +199,18 @@ func (l *Interceptor) expire(number int) {
 	}
 }
 
-// recall returns the cached result if it is still valid for user.
-func (l *Interceptor) recall(user account) *authResult {
+// cached returns the cached result if it is still valid for user.
+func (l *Interceptor) cached(user account) *authResult {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	valid := TokenReuse
+	maxAge := TokenReuse
 	if l.latest.err != nil {
-		valid = refusalReuse
+		maxAge = rejectionReuse
 	}
 
-	if l.latest.account != user || l.latest.expired || time.Since(l.latest.at) > valid {
+	isStale := l.latest.expired || time.Since(l.latest.at) > maxAge
+	if l.latest.account != user || isStale {
 		return nil
 	}
 
@@ -189,8 +218,8 @@ func (l *Interceptor) recall(user account) *authResult {
 	return &latest
 }
 
-// remember caches a success or a rejected password. Other errors do not predict the next attempt.
-func (l *Interceptor) remember(user account, answer *pb.AuthenticateResponse, err error) {
+// cache stores a success or a rejected password. Other errors do not predict the next attempt.
+func (l *Interceptor) cache(user account, response *pb.AuthenticateResponse, err error) {
 	if err != nil && !PasswordRefused(err) {
 		return
 	}
@@ -198,5 +227,5 @@ func (l *Interceptor) remember(user account, answer *pb.AuthenticateResponse, er
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.latest = authResult{number: l.latest.number + 1, account: user, at: time.Now(), answer: answer, err: err}
+	l.latest = authResult{number: l.latest.number + 1, account: user, at: time.Now(), response: response, err: err}
 }

@@ -19,9 +19,9 @@ import (
 type Connection struct {
 	grpc.ClientConnInterface
 
-	mu      sync.Mutex
-	running chan struct{} // closed when the authentication in progress finishes; nil if there is none
-	ended   int           // number of finished authentications
+	mu         sync.Mutex
+	inProgress chan struct{} // closed when the authentication in progress finishes; nil if there is none
+	finished   int           // number of finished authentications
 }
 
 // ConnectionOf returns the client's connection. For clients with a password, it is a [Connection].
@@ -44,62 +44,82 @@ func KV(client *clientv3.Client, connection grpc.ClientConnInterface) clientv3.K
 }
 
 // Invoke implements [grpc.ClientConnInterface]. It returns when ctx is canceled, but an authentication in progress runs
-// to completion and may then send the request. As with a slow network, etcd can apply it after the caller has given up.
+// to completion and may then send the request. As with a slow network, etcd can apply it after the call has returned.
 func (c *Connection) Invoke(
-	ctx context.Context, method string, request, answer any, options ...grpc.CallOption,
+	ctx context.Context, method string, request, response any, options ...grpc.CallOption,
 ) error {
 	for {
-		repeat, err := c.try(ctx, method, request, answer, options)
+		repeat, err := c.try(ctx, method, request, response, options)
 		if !repeat {
 			return err
 		}
 	}
 }
 
+// The states of an attempt. It leaves the first one only when etcd rejects its token, and never leaves the others.
+const (
+	attemptOrdinary       int32 = iota
+	attemptAuthenticating       // this attempt gets a new token for all requests
+	attemptSuperseded           // another attempt does, or has already done so
+)
+
 // try makes one attempt for Invoke. repeat is true if etcd rejected the token and another request is authenticating.
+//
+// One Invoke of etcd's client sends the request, authenticates if the token is rejected, and sends the request again,
+// all with the same context. try cannot change that. It follows the steps through two of gRPC's callbacks, and steers
+// them by canceling that context.
 func (c *Connection) try(
-	ctx context.Context, method string, request, answer any, options []grpc.CallOption,
+	ctx context.Context, method string, request, response any, options []grpc.CallOption,
 ) (repeat bool, err error) {
-	ended, err := c.await(ctx)
+	// A request that was sent during an authentication would only be rejected too.
+	finishedBefore, err := c.awaitAuth(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	var authenticating, tooLate atomic.Bool
+	// If the caller's timeout canceled an authentication, etcd would complete it anyway, and the next request would
+	// start another. So the client gets a context that ctx does not cancel directly.
 	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
 
-	// gRPC calls this function before the client authenticates.
-	refused := grpc.OnFinish(func(err error) {
-		switch {
-		case authenticating.Load() || !TokenRefused(err):
-		case c.begin(ended):
-			authenticating.Store(true)
+	var state atomic.Int32
+	isAuthenticating := func() bool { return state.Load() == attemptAuthenticating }
+	endAuth := sync.OnceFunc(c.endAuth)
+
+	// gRPC calls this function with etcd's response, before the client decides to authenticate. When a token expires,
+	// all requests in flight are rejected. The first one may authenticate, and the others are canceled before they can.
+	afterResponse := grpc.OnFinish(func(err error) {
+		if isAuthenticating() || !TokenRefused(err) {
+			return
+		}
+
+		if c.beginAuth(finishedBefore) {
+			state.Store(attemptAuthenticating)
 			time.AfterFunc(AuthTimeout, cancel)
-		default:
-			tooLate.Store(true)
-			cancel() // so that the client does not authenticate
+		} else {
+			state.Store(attemptSuperseded)
+			cancel()
 		}
 	})
 
-	end := sync.OnceFunc(c.end)
-
-	// gRPC calls this function each time it sends the request, so the second call follows the authentication. Other
-	// requests need not wait for etcd's response.
-	sent := grpc.PerRPCCredentials(onSend(func() {
-		if authenticating.Load() {
-			end()
+	// gRPC calls this function each time it sends the request, so the second call shows that the client has a new token.
+	// Other requests need not wait for etcd's response to this one, and its caller may cancel it again.
+	beforeSend := grpc.PerRPCCredentials(onSend(func() {
+		if isAuthenticating() {
+			endAuth()
 			context.AfterFunc(ctx, cancel)
 		}
 	}))
 
-	all := append([]grpc.CallOption{refused, sent}, options...)
+	allOptions := append([]grpc.CallOption{afterResponse, beforeSend}, options...)
 	result := make(chan error, 1)
 	go func() {
 		defer cancel()
 
-		err := c.ClientConnInterface.Invoke(sending, method, request, answer, all...)
-		if authenticating.Load() {
-			end()
+		err := c.ClientConnInterface.Invoke(sending, method, request, response, allOptions...)
+
+		// If the authentication has failed, the request was not sent again, and the others are still waiting.
+		if isAuthenticating() {
+			endAuth()
 		}
 
 		result <- err
@@ -108,7 +128,8 @@ func (c *Connection) try(
 	select {
 	case err = <-result:
 	case <-ctx.Done():
-		if authenticating.Load() {
+		// The authentication continues without this caller.
+		if isAuthenticating() {
 			return false, status.FromContextError(ctx.Err()).Err()
 		}
 
@@ -116,7 +137,7 @@ func (c *Connection) try(
 		err = <-result
 	}
 
-	return tooLate.Load() && ctx.Err() == nil, err
+	return state.Load() == attemptSuperseded && ctx.Err() == nil, err
 }
 
 // onSend is called when a request is sent. It adds no credentials.
@@ -131,43 +152,47 @@ func (call onSend) GetRequestMetadata(context.Context, ...string) (map[string]st
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
 func (onSend) RequireTransportSecurity() bool { return false }
 
-// await waits until no authentication is in progress, and returns how many have finished.
-func (c *Connection) await(ctx context.Context) (ended int, err error) {
+// awaitAuth waits until no authentication is in progress, and returns how many have finished.
+func (c *Connection) awaitAuth(ctx context.Context) (int, error) {
 	for {
 		c.mu.Lock()
-		running := c.running
-		ended := c.ended
+		inProgress := c.inProgress
+		finished := c.finished
 		c.mu.Unlock()
-		if running == nil {
-			return ended, nil
+
+		if inProgress == nil {
+			return finished, nil
 		}
 
 		select {
-		case <-running:
+		case <-inProgress:
 		case <-ctx.Done():
 			return 0, status.FromContextError(ctx.Err()).Err()
 		}
 	}
 }
 
-// begin starts an authentication, unless another has started since the rejected request was sent.
-func (c *Connection) begin(ended int) bool {
+// beginAuth reports whether a request whose token was rejected may authenticate. finishedBefore is the result of
+// awaitAuth from before that request was sent. If another authentication has started since, the rejection concerns
+// the old token, and the request only needs to be repeated.
+func (c *Connection) beginAuth(finishedBefore int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.running != nil || c.ended != ended {
+	if c.inProgress != nil || c.finished != finishedBefore {
 		return false
 	}
 
-	c.running = make(chan struct{})
+	c.inProgress = make(chan struct{})
 	return true
 }
 
-func (c *Connection) end() {
+// endAuth lets the waiting requests proceed, whether or not the authentication has succeeded.
+func (c *Connection) endAuth() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	close(c.running)
-	c.running = nil
-	c.ended = c.ended + 1
+	close(c.inProgress)
+	c.inProgress = nil
+	c.finished++
 }

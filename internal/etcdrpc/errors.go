@@ -80,7 +80,7 @@ func IsClassified(err error) bool {
 // IsTransient reports whether the same request may succeed later: the cluster has lost or changed its leader, or is
 // unreachable, out of space or overloaded; the attempt timed out; or the client's token has expired. A wrong password
 // is also transient: it was valid when the client was created, and a rotation may reach etcd and the program at
-// different times. [context.Canceled] is not transient, because the caller gave up. If a request has no per-attempt
+// different times. [context.Canceled] is not transient, because the caller canceled. If a request has no per-attempt
 // timeout, check the caller's context first: IsTransient cannot distinguish the caller's deadline from an attempt's.
 func IsTransient(err error) bool {
 	if err == nil {
@@ -122,8 +122,10 @@ func TokenRefused(err error) bool {
 		return false
 	}
 
+	// A cancel reason is a whole gRPC error as text: "rpc error: code = ... desc = <message>".
 	_, text := describe(err)
 	_, reason, _ := strings.Cut(text, "desc = ")
+
 	known := []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty}
 	return is(text, known...) || is(reason, known...)
 }
@@ -140,8 +142,10 @@ func NotApplied(err error) bool {
 	}
 
 	code, text := describe(err)
+
+	// The request exceeded the client's own limit, and was never sent.
 	if code == codes.ResourceExhausted && strings.HasPrefix(text, textSendTooLarge) {
-		return true // the client's own limit
+		return true
 	}
 
 	return is(text,
@@ -163,8 +167,10 @@ func TooLarge(err error) bool {
 	}
 
 	code, text := describe(err)
-	return is(text, rpctypes.ErrGRPCRequestTooLarge) || code == codes.ResourceExhausted &&
-		(strings.HasPrefix(text, textSendTooLarge) || strings.HasPrefix(text, textReceivedTooLarge))
+	namesGRPCLimit := strings.HasPrefix(text, textSendTooLarge) || strings.HasPrefix(text, textReceivedTooLarge)
+	exceedsGRPCLimit := code == codes.ResourceExhausted && namesGRPCLimit
+
+	return exceedsGRPCLimit || is(text, rpctypes.ErrGRPCRequestTooLarge)
 }
 
 // describe returns the gRPC code and the original text of err, without the text of errors that wrap it.

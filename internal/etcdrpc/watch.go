@@ -37,9 +37,10 @@ func Watch(
 	ctx context.Context, client *clientv3.Client, key string, options ...clientv3.OpOption,
 ) iter.Seq[clientv3.WatchResponse] {
 	return func(yield func(clientv3.WatchResponse) bool) {
-		pause := retry.NewBackoff(10*time.Millisecond, time.Second)
+		backoff := retry.NewBackoff(10*time.Millisecond, time.Second)
 		for attempt := 0; ctx.Err() == nil; attempt++ {
-			if !watchOn(streamFor(ctx, client, attempt), client, key, options, yield) || pause.Wait(ctx) != nil {
+			rejected := watchOn(streamFor(ctx, client, attempt), client, key, options, yield)
+			if !rejected || backoff.Wait(ctx) != nil {
 				return
 			}
 		}
@@ -62,21 +63,29 @@ func watchOn(
 	ctx context.Context, client *clientv3.Client, key string, options []clientv3.OpOption,
 	yield func(clientv3.WatchResponse) bool,
 ) (rejected bool) {
+	// client.Watch blocks until etcd has confirmed the watch. If ctx canceled it before that, the client would leave
+	// the watch stream open. So during this call, the cancellation is delayed by creationTimeout.
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(creationTimeout, cancel) })
+	stopDelayedCancel := context.AfterFunc(ctx, func() { time.AfterFunc(creationTimeout, cancel) })
 	responses := client.Watch(watching, key, options...)
-	stop()
-	defer context.AfterFunc(ctx, cancel)()
+	stopDelayedCancel()
+
+	// From now on, it takes effect immediately.
+	stopCancel := context.AfterFunc(ctx, cancel)
+	defer stopCancel()
 
 	first := true
 	for response := range responses {
-		if first && HasPassword(client) && TokenRefused(response.Err()) {
+		// Only a watch that has yielded nothing can be repeated from its start revision.
+		mayRepeat := first && HasPassword(client)
+		if mayRepeat && TokenRefused(response.Err()) {
 			return true
 		}
 
-		if first = false; !yield(response) {
+		first = false
+		if !yield(response) {
 			break
 		}
 	}
