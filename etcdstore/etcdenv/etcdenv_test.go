@@ -284,7 +284,7 @@ func TestCloseStopsTheMonitor(t *testing.T) {
 	isMonitored := func() bool {
 		var stacks bytes.Buffer
 		require.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
-		return strings.Contains(stacks.String(), "connect.(*nodes).monitor")
+		return strings.Contains(stacks.String(), "connect.(*monitor).run")
 	}
 	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
 	require.Eventually(t, isMonitored, time.Minute, 10*time.Millisecond)

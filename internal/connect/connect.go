@@ -30,7 +30,7 @@ const (
 	keepAliveTimeout = 3 * time.Second
 
 	// authKeepAliveTimeout replaces keepAliveTimeout for clients with a password. An etcd that is busy checking passwords
-	// answers pings late, by up to a third of the time for the whole backlog, and closing the connection loses the
+	// responds to pings late, by up to a third of the time for the whole backlog, and closing the connection loses the
 	// authentication.
 	authKeepAliveTimeout = 40 * time.Second
 
@@ -75,30 +75,22 @@ func Open(ctx context.Context, settings Settings, log *zap.Logger) (*Connection,
 		}
 
 		if c.Client != nil {
-			// It has only read.
+			// The client has written nothing, so an error from closing it does not matter.
 			_ = c.Client.Close()
 		}
 
-		if !settings.Wait || !errors.Is(err, tenure.ErrUnreachable) || !pause(ctx, retryDelay) {
+		// Other errors, such as a wrong password, do not go away by waiting.
+		mayRetry := settings.Wait && errors.Is(err, tenure.ErrUnreachable)
+		if !mayRetry || !pause(ctx, retryDelay) {
 			return nil, err
 		}
 	}
 }
 
-func (c *Connection) connect(ctx context.Context) (err error) {
-	c.tls = func() *tls.Config { return nil }
-
-	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
-	options := append(lease.DialOptions(), grpc.WithNoProxy())
-	if c.settings.usesTLS() {
-		if c.tls, err = reload.Files(c.log, c.settings.tlsConfig); err != nil {
-			return err
-		}
-
-		// The client's scheme is that of its first endpoint.
-		if !strings.HasPrefix(c.settings.Endpoints[0], "http://") {
-			options = append(options, grpc.WithTransportCredentials(reloadingCredentials{credentials.NewTLS(c.tls()), c.tls}))
-		}
+// connect makes one attempt to create and verify the client. If it fails, c.Client may still have to be closed.
+func (c *Connection) connect(ctx context.Context) error {
+	if err := c.loadTLS(); err != nil {
+		return err
 	}
 
 	password, err := reload.Files(c.log, c.settings.password)
@@ -111,51 +103,95 @@ func (c *Connection) connect(ctx context.Context) (err error) {
 		timeout = max(timeout, authTimeout)
 	}
 
+	bounded, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	stopWarning := c.warnIfSlow(bounded)
+	defer stopWarning()
+
+	err = c.createClient(bounded, password, timeout)
+	if err == nil {
+		err = c.verify(bounded)
+	}
+
+	if err != nil {
+		// The probes of explain would fail too, and blame etcd for the cancellation.
+		if ctx.Err() != nil {
+			return err
+		}
+
+		return c.explain(ctx, err)
+	}
+
+	if !c.settings.Unmonitored {
+		// The first listing happens now, while etcd is known to respond. If the only configured endpoint failed before
+		// it, the monitor could never learn the other nodes' addresses.
+		m := &monitor{conn: c}
+		m.listNodes(bounded)
+		c.Client.Lease = closeHook{Lease: c.Client.Lease, stopMonitor: start(context.WithoutCancel(ctx), m.run)}
+	}
+
+	return nil
+}
+
+// loadTLS reads the certificates, if any, and sets c.tls.
+func (c *Connection) loadTLS() (err error) {
+	if !c.settings.usesTLS() {
+		c.tls = func() *tls.Config { return nil }
+		return nil
+	}
+
+	c.tls, err = reload.Files(c.log, c.settings.tlsConfig)
+	return err
+}
+
+func (c *Connection) dialOptions() []grpc.DialOption {
+	// Bypass HTTPS_PROXY, which is meant for the Internet. gRPC would use it even for an etcd on the local network.
+	options := append(lease.DialOptions(), grpc.WithNoProxy())
+
+	// etcd's client takes its scheme from the first endpoint. With http://, it uses no TLS even if it has certificates.
+	if c.settings.usesTLS() && !strings.HasPrefix(c.settings.Endpoints[0], "http://") {
+		reloading := reloadingCredentials{TransportCredentials: credentials.NewTLS(c.tls()), latest: c.tls}
+		options = append(options, grpc.WithTransportCredentials(reloading))
+	}
+
+	return options
+}
+
+// createClient sets c.Client. If the client has a password, it also authenticates, for as long as ctx allows.
+func (c *Connection) createClient(ctx context.Context, password func() string, dialTimeout time.Duration) (err error) {
 	pingTimeout := keepAliveTimeout
 	if c.settings.User != "" {
 		pingTimeout = authKeepAliveTimeout
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	defer c.warnIfSlow(bounded)()
-
-	// The client keeps its context until it is closed. New also authenticates with it, which our context must bound.
-	lifetime, end := context.WithCancel(cmp.Or(c.settings.Values, context.Background()))
-	stop := context.AfterFunc(bounded, end)
+	// clientv3.New authenticates with the context that the client then keeps for life. With ctx itself, the client would
+	// stop working at the dial timeout. Without it, the caller could not interrupt New. So ctx cancels that context only
+	// until New returns.
+	lifetime, cancel := context.WithCancel(cmp.Or(c.settings.Values, context.Background()))
+	detach := context.AfterFunc(ctx, cancel)
 	c.Client, err = clientv3.New(clientv3.Config{
 		Endpoints:            c.settings.Endpoints,
 		TLS:                  c.tls(),
 		Username:             c.settings.User,
 		Password:             password(),
 		Context:              lifetime,
-		DialTimeout:          timeout,
+		DialTimeout:          dialTimeout,
 		DialKeepAliveTime:    keepAliveTime,
 		DialKeepAliveTimeout: pingTimeout,
-		DialOptions:          options,
+		DialOptions:          c.dialOptions(),
 		// The client would log every retry of every request. The callers log what matters.
 		Logger: zap.NewNop(),
 	})
 
-	stop()
-	if err == nil {
-		c.Client.Auth = &authenticator{Auth: c.Client.Auth, password: password, failures: c.settings.AuthFailures}
-		err = c.verify(bounded)
-	} else {
-		end()
+	detach()
+	if err != nil {
+		cancel()
+		return err //nolint:wrapcheck // explain adds the context.
 	}
 
-	if err != nil && ctx.Err() == nil {
-		return c.explain(ctx, err)
-	}
-
-	if err == nil && !c.settings.Unmonitored {
-		m := nodes{Connection: c}
-		m.list(bounded)
-		c.Client.Lease = closeHook{c.Client.Lease, start(context.WithoutCancel(ctx), m.monitor)}
-	}
-
-	return err
+	c.Client.Auth = &authenticator{Auth: c.Client.Auth, password: password, failures: c.settings.AuthFailures}
+	return nil
 }
 
 // closeHook makes the client's Close wait for the monitor. The client offers no hook, but it closes its Lease before
@@ -221,24 +257,25 @@ func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
 
 // verify waits until one endpoint serves requests, and makes a linearizable read.
 func (c *Connection) verify(ctx context.Context) error {
-	asking, stop := context.WithCancel(ctx)
-	answers := c.ask(asking, c.Client.Endpoints())
+	requesting, stop := context.WithCancel(ctx)
+	results := c.requestStatus(requesting, c.Client.Endpoints())
 	defer func() {
 		stop()
 
-		// Wait for the other requests.
-		for range answers {
+		// Wait for the other requests, so that none outlives this call.
+		for range results {
 		}
 	}()
 
+	// One endpoint is enough. Waiting for all of them would delay every start while one etcd node is down.
 	var failures []error
-	for first := range answers {
-		if first.err != nil {
-			failures = append(failures, first.err)
+	for result := range results {
+		if result.err != nil {
+			failures = append(failures, result.err)
 			continue
 		}
 
-		advice, err := CheckVersion(first.endpoint, first.status.Version)
+		advice, err := CheckVersion(result.endpoint, result.status.Version)
 		if err != nil {
 			return err
 		}
@@ -247,13 +284,13 @@ func (c *Connection) verify(ctx context.Context) error {
 			c.log.Warn(advice)
 		}
 
-		c.Revision = first.status.Header.Revision
+		c.Revision = result.status.Header.Revision
 		if err := c.read(ctx); err != nil {
 			return err
 		}
 
 		c.log.Info("connected to etcd", zap.Strings("endpoints", c.settings.Endpoints),
-			zap.String("version", first.status.Version), zap.String("prefix", c.settings.Prefix))
+			zap.String("version", result.status.Version), zap.String("prefix", c.settings.Prefix))
 		return nil
 	}
 
@@ -271,16 +308,17 @@ func (c *Connection) read(ctx context.Context) error {
 	return nil
 }
 
-// answer is the status of an endpoint, or the reason why Tenure cannot use it.
-type answer struct {
+// endpointStatus is the status of an endpoint, or the reason why Tenure cannot use it.
+type endpointStatus struct {
 	endpoint string
 	status   *clientv3.StatusResponse
 	err      error
 }
 
-// ask requests the status of all endpoints concurrently. It closes the channel after the last answer.
-func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer {
-	answers := make(chan answer, len(endpoints))
+// requestStatus requests the status of all endpoints concurrently. It closes the channel after the last result.
+func (c *Connection) requestStatus(ctx context.Context, endpoints []string) <-chan endpointStatus {
+	results := make(chan endpointStatus, len(endpoints))
+
 	var requests sync.WaitGroup
 	for _, endpoint := range endpoints {
 		requests.Go(func() {
@@ -298,21 +336,22 @@ func (c *Connection) ask(ctx context.Context, endpoints []string) <-chan answer 
 						"etcdctl member promote ID")
 			}
 
-			answers <- answer{endpoint, status, err}
+			results <- endpointStatus{endpoint: endpoint, status: status, err: err}
 		})
 	}
 
 	go func() {
 		requests.Wait()
-		close(answers)
+		close(results)
 	}()
 
-	return answers
+	return results
 }
 
 // start runs work in a goroutine. stop cancels its context and waits for it, and can be called more than once.
 func start(ctx context.Context, work func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
+
 	var working sync.WaitGroup
 	working.Go(func() { work(ctx) })
 	return func() {

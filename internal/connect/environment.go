@@ -62,7 +62,8 @@ func (s *Settings) FindPassword(lookup Environment) (wasInUser bool) {
 		return false
 	}
 
-	if _, s.Password = lookup.Find("password"); s.Password != "" {
+	_, s.Password = lookup.Find("password")
+	if s.Password != "" {
 		return false
 	}
 

@@ -41,13 +41,16 @@ func (e *Error) Unwrap() error { return e.Err }
 func (s Settings) problem(class error, what, do string) *Error {
 	if s.FromVariables {
 		flags := []string{"endpoints", "cacert", "cert", "key", "user", "password-file"}
+
+		// The first pair keeps a text that names both from becoming "TENURE_USER or TENURE_USER".
 		names := append(make([]string, 0, 2*len(flags)+2), "--user or TENURE_USER", "TENURE_USER")
 		for _, flag := range flags {
 			names = append(names, "--"+flag, Variables(flag)[0])
 		}
 
 		asVariables := strings.NewReplacer(names...)
-		what, do = asVariables.Replace(what), asVariables.Replace(do)
+		what = asVariables.Replace(what)
+		do = asVariables.Replace(do)
 	}
 
 	return &Error{Class: class, What: what, Do: do}

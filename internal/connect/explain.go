@@ -104,42 +104,58 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 		address = parsed.Host
 	}
 
-	accepts := address + " accepts connections but does not answer"
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
+	// The probe uses TLS even if the client does not, to find out whether the server requires it.
 	isPlain := config == nil || strings.HasPrefix(endpoint, "http://")
 	if isPlain {
 		config = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // This only checks whether the server speaks TLS.
 	}
 
+	// etcd completes the handshake only with gRPC's protocol.
 	config = config.Clone()
-	config.NextProtos = []string{"h2"} // etcd completes the handshake only with gRPC's protocol.
+	config.NextProtos = []string{"h2"}
+
 	connection, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	if err == nil {
 		defer connection.Close() //nolint:errcheck // It was opened only to probe the server.
 
+		// With TLS 1.3, the handshake succeeds on our side even if the server then rejects our certificate. Its alert
+		// arrives with the first read.
 		if !isPlain {
-			// With TLS 1.3, a server rejects the client's certificate only after the handshake.
-			// Otherwise Read fails, too.
+			// If the deadline cannot be set, the connection is closed, and Read fails too.
 			_ = connection.SetReadDeadline(time.Now().Add(probeTimeout))
-			if _, err = connection.Read(make([]byte, 1)); operationOf(err) != rejected {
-				return accepts, ""
+
+			_, err = connection.Read(make([]byte, 1))
+			if operationOf(err) != operationAlert {
+				return address + acceptsSilently, ""
 			}
 		}
 	}
 
+	return explainHandshake(address, isPlain, err)
+}
+
+// acceptsSilently follows the address of an endpoint whose probe has found nothing wrong.
+const acceptsSilently = " accepts connections but does not answer"
+
+// explainHandshake returns the result of [probe] for the outcome of its TLS handshake. isPlain means that the client
+// itself does not use TLS.
+func explainHandshake(address string, isPlain bool, err error) (reason, do string) {
 	operation := operationOf(err)
+	speaksTLS := err == nil || operation == operationAlert
+
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "nothing listens at " + address, ""
 	case operation == "dial":
 		return fmt.Sprintf("%s: %v", address, err), ""
-	case isPlain && (err == nil || operation == rejected):
+	case isPlain && speaksTLS:
 		return address + " requires TLS",
 			"Write the endpoint as https://" + address + ", and pass its CA certificate with --cacert."
 	case isPlain:
-		return accepts, ""
+		return address + acceptsSilently, ""
 	case errors.As(err, new(tls.RecordHeaderError)), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		// An etcd without TLS closes the connection, because it does not recognize the protocol.
 		return address + " does not speak TLS",
@@ -153,7 +169,7 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return fmt.Sprintf("the certificate of %s cannot be verified: %v", address, err),
 			"Pass its CA certificate with --cacert."
-	case operation == rejected:
+	case operation == operationAlert:
 		return fmt.Sprintf("%s rejects this client's certificate, or requires one: %v", address, err),
 			"Give one that etcd trusts with --cert and --key."
 	}
@@ -161,8 +177,8 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 	return fmt.Sprintf("%s: %v", address, err), ""
 }
 
-// rejected is the operation in the error for a TLS alert from the server.
-const rejected = "remote error"
+// operationAlert is the operation in the error for a TLS alert from the server.
+const operationAlert = "remote error"
 
 func operationOf(err error) string {
 	if failed, ok := errors.AsType[*net.OpError](err); ok {

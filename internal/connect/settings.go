@@ -41,7 +41,7 @@ type Settings struct {
 	// FromVariables makes errors name environment variables instead of flags.
 	FromVariables bool
 
-	// AuthFailures receives etcd's refusals of the connection. Defaults to a new log, see [authfail.ClientErr].
+	// AuthFailures receives etcd's rejections of the connection. Defaults to a new log, see [authfail.ClientErr].
 	AuthFailures *authfail.Log
 
 	// Values supplies the values of the client's context, and must never be canceled. Defaults to none.
@@ -50,22 +50,28 @@ type Settings struct {
 
 // check returns the first error that can be detected without connecting.
 func (s Settings) check() error {
+	hasPassword := s.Password != "" || s.PasswordFile != ""
+
 	switch {
 	case len(s.Endpoints) == 0:
 		return s.misuse("no etcd endpoints are given", "Name them with --endpoints, TENURE_ENDPOINTS or "+
 			"ETCDCTL_ENDPOINTS, or use --dev for a local development etcd.")
 	case (s.Cert == "") != (s.Key == ""):
 		return s.misuse("--cert and --key go together", "Give both, or neither.")
-	case s.User != "" && s.Password == "" && s.PasswordFile == "":
+	case s.User != "" && !hasPassword:
 		return s.misuse(fmt.Sprintf("there is no password for --user %s", RedactUser(s.User)),
 			"Give it in TENURE_PASSWORD, or in a file with --password-file.")
-	case s.User == "" && (s.Password != "" || s.PasswordFile != ""):
+	case s.User == "" && hasPassword:
 		return s.misuse("there is a password but no user", "Give the user with --user or TENURE_USER.")
 	}
 
-	if slices.ContainsFunc(s.Endpoints, func(endpoint string) bool {
+	// If "user:pass,word@host" is given, the list is split at the comma, and the error for the first part would quote
+	// half of the password. So all endpoints are checked for credentials before any is quoted.
+	hasCredentials := func(endpoint string) bool {
 		return strings.Contains(endpoint, "@") && !strings.HasPrefix(endpoint, "unix")
-	}) { // Check this before quoting any endpoint: a comma in a password splits the endpoint.
+	}
+
+	if slices.ContainsFunc(s.Endpoints, hasCredentials) {
 		return s.misuse("--endpoints contain a user or a password (not shown here)",
 			"Write them as HOST:PORT. Give the user with --user, and its password in TENURE_PASSWORD or --password-file.")
 	}
@@ -88,7 +94,9 @@ func (s Settings) check() error {
 // invalid endpoint until the dial timeout.
 func endpointProblem(endpoint string) string {
 	if scheme, path, _ := strings.Cut(endpoint, ":"); scheme == "unix" || scheme == "unixs" {
-		if path = strings.TrimPrefix(path, "//"); path == "" || path[0] == '@' {
+		// "@" starts the name of an abstract socket, which has no file permissions.
+		path = strings.TrimPrefix(path, "//")
+		if path == "" || path[0] == '@' {
 			return "names no file; every user of this machine could listen there and get the password"
 		}
 
@@ -100,8 +108,10 @@ func endpointProblem(endpoint string) string {
 	}
 
 	address, err := url.Parse(endpoint)
+	isBareIPv6 := err == nil && strings.Count(address.Host, ":") > 1 && address.Host[0] != '['
+
 	switch {
-	case err != nil || strings.Count(address.Host, ":") > 1 && address.Host[0] != '[':
+	case err != nil || isBareIPv6:
 		return "is not an address; write IPv6 addresses in brackets, as in [::1]:2379"
 	case address.Scheme != "http" && address.Scheme != "https":
 		return "is neither http:// nor https://"
@@ -154,7 +164,8 @@ func (s Settings) password() (string, error) {
 
 // usesTLS reports whether a TLS flag or an https endpoint is given, following etcdctl's rules.
 func (s Settings) usesTLS() bool {
-	return s.CACert != "" || s.Cert != "" || s.InsecureSkipVerify || isTLS(s.Endpoints[0])
+	hasTLSFlag := s.CACert != "" || s.Cert != "" || s.InsecureSkipVerify
+	return hasTLSFlag || isTLS(s.Endpoints[0])
 }
 
 // tlsConfig reads the files that the flags name.

@@ -23,22 +23,28 @@ var fixedIn = map[int64]semver.Version{ //nolint:gochecknoglobals // A constant 
 func CheckVersion(endpoint, version string) (advice string, err error) {
 	v, err := semver.NewVersion(version)
 	if err != nil {
-		return "", &Error{Class: tenure.ErrUnsupported, What: fmt.Sprintf("%s reports the version %q", endpoint, version),
-			Do: "Check that the endpoint is an etcd, version 3.5.0 or newer.", Err: err}
+		return "", &Error{
+			Class: tenure.ErrUnsupported,
+			What:  fmt.Sprintf("%s reports the version %q", endpoint, version),
+			Do:    "Check that the endpoint is an etcd, version 3.5.0 or newer.",
+			Err:   err,
+		}
 	}
 
 	if v.LessThan(minVersion) {
 		return "", &Error{
-			Class: tenure.ErrUnsupported, What: fmt.Sprintf("the etcd at %s is version %s, which is too old", endpoint, v),
-			Do: "Tenure needs 3.5.0 or newer; 3.5.33, 3.6.14, 3.7.1 or newer is recommended. Upgrade etcd.",
+			Class: tenure.ErrUnsupported,
+			What:  fmt.Sprintf("the etcd at %s is version %s, which is too old", endpoint, v),
+			Do:    "Tenure needs 3.5.0 or newer; 3.5.33, 3.6.14, 3.7.1 or newer is recommended. Upgrade etcd.",
 		}
 	}
 
-	first, known := fixedIn[v.Minor]
-	if v.Major == minVersion.Major && known && v.LessThan(first) {
+	fixed, known := fixedIn[v.Minor]
+	hasKnownBugs := v.Major == minVersion.Major && known && v.LessThan(fixed)
+	if hasKnownBugs {
 		return fmt.Sprintf("the etcd at %s is version %s: upgrade to %s or newer, which fixes a bypass of permissions by "+
 			"nested transactions (CVE-2026-33343), renewals that succeed on revoked leases, and stale reads after a pause",
-			endpoint, v, first), nil
+			endpoint, v, fixed), nil
 	}
 
 	return "", nil
