@@ -49,27 +49,33 @@ func (c *Conn) Read(to []byte) (int, error) {
 
 // fill reads until there are bytes to return, and processes all complete frames.
 func (c *Conn) fill() error {
-	for size := headerSize; c.ready.Len() == 0 || size <= c.buffer.Buffered(); {
+	// size is how much to peek at: first the header, and then the whole frame. Once there are bytes to return, the loop
+	// must not block for more, because the service may be waiting for the SDK's response to them.
+	size := headerSize
+	for c.ready.Len() == 0 || size <= c.buffer.Buffered() {
 		frame, err := c.buffer.Peek(size)
 		if err != nil {
 			return err //nolint:wrapcheck // Returned as a net.Conn would.
 		}
 
-		whole := headerSize
+		// A frame begins with its size. A protocol header begins with "AMQP" instead.
+		frameSize := headerSize
 		if string(frame[:4]) != "AMQP" {
-			whole = int(binary.BigEndian.Uint32(frame))
+			frameSize = int(binary.BigEndian.Uint32(frame))
 		}
 
 		switch {
-		case whole < headerSize || whole > bufferSize:
+		case frameSize < headerSize || frameSize > bufferSize:
 			c.opaque = true
 			return nil
-		case whole > size:
-			size = whole
+		case frameSize > size:
+			size = frameSize
 			continue
 		}
 
 		c.ready.Write(c.examine(frame))
+
+		// Discard cannot fail after Peek.
 		_, _ = c.buffer.Discard(size)
 		size = headerSize
 	}
@@ -86,7 +92,8 @@ func (c *Conn) examine(frame []byte) []byte {
 
 	m := c.partial[t.link]
 	if m == nil {
-		if t.aborted || !t.more && isPlain(frame[t.head:]) {
+		// The usual case is a plain message in a single frame, which is passed on without a copy.
+		if t.aborted || (!t.more && isPlain(frame[t.head:])) {
 			return frame
 		}
 
@@ -94,6 +101,7 @@ func (c *Conn) examine(frame []byte) []byte {
 		c.partial[t.link] = m
 	}
 
+	// Hold the frame back until its message is complete. It points into the buffer, which the next read overwrites.
 	frame = bytes.Clone(frame)
 	m.heads = append(m.heads, frame[:t.head])
 	m.parts = append(m.parts, frame[t.head:])
@@ -110,7 +118,10 @@ func (c *Conn) examine(frame []byte) []byte {
 }
 
 // message is a message received so far, in one or more frames.
-type message struct{ heads, parts [][]byte }
+type message struct {
+	heads [][]byte // of each frame, up to the end of its performative
+	parts [][]byte // each frame's part of the message
+}
 
 // convert replaces the message if the SDK would reject it. The new message is put into the first frame, because links
 // count frames and the SDK accepts frames of any size.
@@ -121,6 +132,7 @@ func (m *message) convert() {
 	}
 }
 
+// frames reassembles the frames, with their sizes corrected.
 func (m *message) frames() []byte {
 	var frames []byte
 	for i, head := range m.heads {
@@ -134,7 +146,7 @@ func (m *message) frames() []byte {
 // transfer is a frame that carries a message or a part of one.
 type transfer struct {
 	link    uint64 // channel and handle
-	head    int    // length of the frame's header
+	head    int    // length of the frame's header and performative
 	more    bool   // more frames of the message follow
 	aborted bool   // the message must be discarded
 }
@@ -142,12 +154,19 @@ type transfer struct {
 // parseTransfer parses a complete frame. ok is false if it is not a transfer.
 func parseTransfer(frame []byte) (t transfer, ok bool) {
 	const (
-		performativeTransfer                 = 0x14
-		fieldHandle, fieldMore, fieldAborted = 0, 5, 9
+		performativeTransfer = 0x14
+
+		// Indexes of the performative's fields.
+		fieldHandle  = 0
+		fieldMore    = 5
+		fieldAborted = 9
 	)
 
+	// The header has the size (4 bytes), the offset of the body in units of 4 bytes, the type, and the channel (2 bytes).
+	// Type 0 is AMQP, and 1 is SASL.
 	begin := 4 * int(frame[4])
-	if frame[5] != 0 || begin < headerSize || begin > len(frame) {
+	hasValidOffset := headerSize <= begin && begin <= len(frame)
+	if frame[5] != 0 || !hasValidOffset {
 		return t, false
 	}
 
@@ -157,6 +176,7 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 	}
 
 	t.head = len(frame) - len(rest)
+
 	i := 0
 	for field := range parts(performative) {
 		switch {
@@ -177,5 +197,5 @@ func parseTransfer(frame []byte) (t transfer, ok bool) {
 }
 
 func isTrue(value []byte) bool {
-	return value[0] == codeTrue || value[0] == codeBoolean && value[1] != 0
+	return value[0] == codeTrue || (value[0] == codeBoolean && value[1] != 0)
 }

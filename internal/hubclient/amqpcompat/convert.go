@@ -65,10 +65,11 @@ func convertValue(value []byte) []byte {
 		return textValue(text)
 	}
 
-	isArray := value[0]|0x10 == codeArray32
+	isArray := isArrayCode(value[0])
 	count := 0
 	var converted []byte
 	for part := range parts(value) {
+		// All elements of an array have the same type, so the first one decides.
 		if _, unsupported := textOf(part[0], part[1:]); isArray && !unsupported {
 			return value
 		}

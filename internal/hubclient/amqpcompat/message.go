@@ -28,7 +28,11 @@ const (
 // its value, or nil if there are no more sections.
 func section(message []byte) (kind uint64, descriptor, value, rest []byte) {
 	n := extent(message)
-	if n == 0 || message[0] != codeDescribed || message[1] != codeSmallUlong && message[1] != codeUlong {
+	if n == 0 || message[0] != codeDescribed {
+		return 0, nil, nil, nil
+	}
+
+	if message[1] != codeSmallUlong && message[1] != codeUlong {
 		return 0, nil, nil, nil
 	}
 
@@ -41,15 +45,16 @@ func section(message []byte) (kind uint64, descriptor, value, rest []byte) {
 func isPlain(message []byte) bool {
 	for len(message) > 0 {
 		kind, _, value, rest := section(message)
-		switch message = rest; kind {
+		message = rest
+
+		switch kind {
 		case sectionData:
 			if !isBinary(value) {
 				return false
 			}
 		case sectionMessageAnnotations, sectionApplicationProperties:
 			for key, value := range entries(value) {
-				if value == nil || !isText(key) || !isText(value) && (strings.IndexByte(simple, value[0]) < 0 ||
-					string(textIn(key)) == partitionKey || string(textIn(key)) == offset) {
+				if !isPlainEntry(key, value) {
 					return false
 				}
 			}
@@ -65,6 +70,19 @@ func isPlain(message []byte) bool {
 	return true
 }
 
+// isPlainEntry reports whether the SDK is certain to accept an annotation or a property.
+func isPlainEntry(key, value []byte) bool {
+	switch {
+	case value == nil || !isText(key):
+		return false
+	case isText(value):
+		return true
+	}
+
+	mustBeText := string(textIn(key)) == partitionKey || string(textIn(key)) == offset
+	return !mustBeText && strings.IndexByte(simple, value[0]) >= 0
+}
+
 // normalize returns a replacement for a message that the SDK rejects. changed is false if the SDK accepts the message,
 // or if the event cannot be identified.
 func normalize(message []byte) (replacement []byte, changed bool) {
@@ -77,8 +95,10 @@ func normalize(message []byte) (replacement []byte, changed bool) {
 		return nil, false
 	}
 
+	// convert relies on the sizes in the message.
 	if !errors.Is(rejection, errSizes) {
-		if replacement = convert(message); try(replacement) == nil {
+		replacement = convert(message)
+		if try(replacement) == nil {
 			return replacement, true
 		}
 	}
@@ -107,7 +127,10 @@ func try(message []byte) error {
 	return nil
 }
 
+// decode runs the SDK's decoder, and returns its panic as an error.
 func decode(message []byte) (decoded amqp.Message, rejection error) {
+	// If a few bytes declare billions of elements, the decoder would allocate them, and running out of memory cannot be
+	// recovered from. So the sizes are checked first.
 	for left := message; len(left) > 0; {
 		_, _, value, rest := section(left)
 		if !isComplete(value, 0) {
@@ -149,14 +172,16 @@ func undecoded(message []byte, reason error) (replacement []byte, ok bool) {
 		for key, value := range entries(annotations) {
 			switch name := string(textIn(key)); name {
 			case sequenceNumber, offset, enqueuedTime:
-				// The service sets them.
+				// The service sets these, not the producer, so they can be decoded even if the rest cannot.
 				event.Annotations[name], _ = decodeValue(value)
 			}
 		}
 	}
 
 	replacement, err := event.MarshalBinary()
-	return replacement, err == nil && event.Annotations[sequenceNumber] != nil && try(replacement) == nil
+	isEvent := event.Annotations[sequenceNumber] != nil
+
+	return replacement, err == nil && isEvent && try(replacement) == nil
 }
 
 // Undecodable returns the reason why the SDK could not decode an event, given its system properties, or "" if it could.

@@ -10,13 +10,13 @@ import (
 // textOf returns the text of a value whose type the SDK does not support: a char or a decimal.
 func textOf(code byte, value []byte) (text string, unsupported bool) {
 	switch code {
-	case 0x73:
+	case codeChar:
 		return string(rune(binary.BigEndian.Uint32(value))), true //nolint:gosec // Invalid values become U+FFFD.
-	case 0x74:
+	case codeDecimal32:
 		return decimal(value, 8, 101), true
-	case 0x84:
+	case codeDecimal64:
 		return decimal(value, 10, 398), true
-	case 0x94:
+	case codeDecimal128:
 		return decimal(value, 14, 6176), true
 	}
 
@@ -30,21 +30,25 @@ const plainZeros = 40
 // significand.
 func decimal(value []byte, exponentBits, bias int) string {
 	sign := strings.Repeat("-", int(value[0]>>7))
-	rest := uint(8*len(value) - 1 - exponentBits)
-	implied := int64(0)
+
+	// The five bits after the sign select the form. If they begin with 11, the exponent comes two bits later, and the
+	// stored significand is preceded by the implied bits 100.
+	storedBits := uint(8*len(value) - 1 - exponentBits)
+	var implied int64
 	switch {
 	case value[0]&0x7c == 0x7c:
 		return "NaN"
 	case value[0]&0x78 == 0x78:
 		return sign + "Infinity"
 	case value[0]&0x60 == 0x60:
-		rest, implied = rest-2, 4 // the significand has three bits more, 100
+		storedBits -= 2
+		implied = 0b100
 	}
 
 	all := new(big.Int).SetBytes(value)
-	exponent := int(new(big.Int).Rsh(all, rest).Int64()&(1<<exponentBits-1)) - bias
-	significand := new(big.Int).Lsh(big.NewInt(implied), rest)
-	for i := range int(rest) {
+	exponent := int(new(big.Int).Rsh(all, storedBits).Int64()&(1<<exponentBits-1)) - bias
+	significand := new(big.Int).Lsh(big.NewInt(implied), storedBits)
+	for i := range int(storedBits) {
 		significand.SetBit(significand, i, all.Bit(i))
 	}
 

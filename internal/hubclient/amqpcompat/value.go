@@ -15,6 +15,10 @@ const (
 	codeSmallUlong = 0x53
 	codeUlong      = 0x80
 	codeBoolean    = 0x56
+	codeChar       = 0x73
+	codeDecimal32  = 0x74
+	codeDecimal64  = 0x84
+	codeDecimal128 = 0x94
 	codeString32   = 0xb1
 	codeList8      = 0xc0
 	codeList32     = 0xd0
@@ -30,7 +34,10 @@ const (
 
 func isText(value []byte) bool   { return strings.IndexByte(texts, value[0]) >= 0 }
 func isBinary(value []byte) bool { return strings.IndexByte(binaries, value[0]) >= 0 }
+
+// The codes of a compound type's short and long forms differ only in the bit 0x10.
 func isMap(value []byte) bool    { return value[0]|0x10 == codeMap32 }
+func isArrayCode(code byte) bool { return code|0x10 == codeArray32 }
 
 // textIn returns the text of a string value, or nothing for other values.
 func textIn(value []byte) []byte {
@@ -59,8 +66,10 @@ func length(code byte, b []byte) int {
 	n := -1
 	switch kind := code >> 4; {
 	case kind < 0x4:
+		// No type has such a code.
 	case kind < 0xa:
-		n = 1 << (kind - 4) / 2 // 0, 1, 2, 4, 8, 16
+		// A fixed width of 0, 1, 2, 4, 8 or 16 bytes.
+		n = 1 << (kind - 4) / 2
 	case kind%2 == 0 && len(b) >= 1:
 		n = 1 + int(b[0])
 	case kind%2 == 1 && len(b) >= 4:
@@ -76,9 +85,12 @@ func length(code byte, b []byte) int {
 
 // extent returns the length of the value at the start of b, or 0 if the value is incomplete.
 func extent(b []byte) int {
-	for at, isDescriptor := 0, false; at < len(b); {
+	// A described value is codeDescribed, a descriptor, and then a value, which may itself be described.
+	at := 0
+	isDescriptor := false
+	for at < len(b) {
 		if b[at] == codeDescribed && !isDescriptor {
-			at = at + 1
+			at++
 			isDescriptor = true
 			continue
 		}
@@ -107,42 +119,29 @@ const spareElements = 1 << 10
 func parts(value []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		code := value[0]
-		left := []byte(nil)
-		count := -1
-		switch {
-		case code == codeDescribed:
-			left = value[1:]
-			count = 2
-		case code < codeList8:
+		if code != codeDescribed && code < codeList8 {
 			return
-		case code>>4%2 == 0 && len(value) >= 3:
-			left, count = value[3:], int(value[2])
-		case code>>4%2 == 1 && len(value) >= 9:
-			left, count = value[9:], int(binary.BigEndian.Uint32(value[5:]))
 		}
 
-		isArray := code|0x10 == codeArray32
-		if count < 0 || isArray && (len(left) == 0 || count > len(left)+spareElements) {
+		left, count := contents(value)
+		if count < 0 {
 			yield(nil)
 			return
 		}
 
-		if isArray {
-			code = left[0]
-			left = left[1:]
+		if isArrayCode(code) {
+			yieldElements(left, count, yield)
+			return
 		}
 
 		for range count {
 			n := extent(left)
-			if isArray {
-				n = length(code, left)
-			}
-
-			switch {
-			case n < 0 || n == 0 && !isArray:
+			if n == 0 {
 				yield(nil)
 				return
-			case isArray && !yield(append([]byte{code}, left[:n]...)), !isArray && !yield(left[:n]):
+			}
+
+			if !yield(left[:n]) {
 				return
 			}
 
@@ -155,20 +154,69 @@ func parts(value []byte) iter.Seq[[]byte] {
 	}
 }
 
+// contents returns the bytes that follow the header of a described or compound value, and the number of parts that it
+// declares. count is negative if the header is incomplete.
+func contents(value []byte) (body []byte, count int) {
+	isShortForm := value[0]>>4%2 == 0
+
+	switch {
+	case value[0] == codeDescribed:
+		return value[1:], 2
+	case isShortForm && len(value) >= 3:
+		return value[3:], int(value[2])
+	case !isShortForm && len(value) >= 9:
+		return value[9:], int(binary.BigEndian.Uint32(value[5:]))
+	}
+
+	return nil, -1
+}
+
+// yieldElements is [parts] for the body of an array, which has one code for all its elements. Each part is a copy of an
+// element with that code in front.
+func yieldElements(body []byte, count int, yield func([]byte) bool) {
+	// If the elements take no bytes, nothing else would keep a short array from declaring billions of them.
+	if len(body) == 0 || count > len(body)+spareElements {
+		yield(nil)
+		return
+	}
+
+	code := body[0]
+	left := body[1:]
+	for range count {
+		n := length(code, left)
+		if n < 0 {
+			yield(nil)
+			return
+		}
+
+		if !yield(append([]byte{code}, left[:n]...)) {
+			return
+		}
+
+		left = left[n:]
+	}
+
+	if len(left) > 0 {
+		yield(nil)
+	}
+}
+
 // entries iterates over the keys and values of a map. If the map does not have the sizes that it declares, the last
 // value is nil.
 func entries(value []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		var key []byte
 		for part := range parts(value) {
-			switch {
-			case key == nil && part != nil:
+			if key == nil && part != nil {
 				key = part
-			case !yield(key, part):
-				return
-			default:
-				key = nil
+				continue
 			}
+
+			if !yield(key, part) {
+				return
+			}
+
+			key = nil
 		}
 
 		if key != nil {
