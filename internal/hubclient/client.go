@@ -28,7 +28,7 @@ import (
 // at an event with a .NET decimal or char. Producers in other languages send such events. This client delivers these
 // values as text.
 type Client struct {
-	// AuthFailures receives Event Hubs' refusals of the client's credentials. It is never nil. To share one log among
+	// AuthFailures receives Event Hubs' rejections of the client's credentials. It is never nil. To share one log among
 	// clients, replace it before the client is used.
 	AuthFailures *authfail.Log
 
@@ -36,10 +36,11 @@ type Client struct {
 	transport *transport
 	cache     cache
 
-	// credentials describes the credentials in errors. file is the file that holds the connection string, if any.
-	credentials, file string
+	credentials string // describes the credentials in errors
+	file        string // holds the connection string; "" if there is no file
 
-	renewing sync.Mutex
+	// The SDK's client keeps its connection string for life, so Renew replaces the whole client.
+	renewing sync.Mutex // held by Renew
 	current  atomic.Pointer[azeventhubs.ConsumerClient]
 	secret   string // the connection string of current; guarded by renewing
 }
@@ -52,14 +53,17 @@ func NewClient(
 	options *azeventhubs.ConsumerClientOptions,
 ) (*Client, error) {
 	fullyQualifiedNamespace = trim.Space(fullyQualifiedNamespace)
-	eventHub, consumerGroup = trim.Space(eventHub), trim.Space(consumerGroup)
-	to := newTransport(options, fullyQualifiedNamespace, false, false)
-	client, err := azeventhubs.NewConsumerClient(fullyQualifiedNamespace, eventHub, consumerGroup, credential, &to.options)
+	eventHub = trim.Space(eventHub)
+	consumerGroup = trim.Space(consumerGroup)
+
+	transport := newTransport(options, endpoint{namespace: fullyQualifiedNamespace})
+	client, err := azeventhubs.NewConsumerClient(
+		fullyQualifiedNamespace, eventHub, consumerGroup, credential, &transport.options)
 	if err != nil {
 		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
 	}
 
-	return newClient(client, to, eventHub, consumerGroup), nil
+	return newClient(client, transport, eventHub, consumerGroup), nil
 }
 
 // NewClientFromConnectionString is [azeventhubs.NewConsumerClientFromConnectionString]. eventHub must be empty if the
@@ -69,7 +73,9 @@ func NewClientFromConnectionString(
 	connectionString, eventHub, consumerGroup string, options *azeventhubs.ConsumerClientOptions,
 ) (*Client, error) {
 	connectionString = trim.Space(connectionString)
-	eventHub, consumerGroup = trim.Space(eventHub), trim.Space(consumerGroup)
+	eventHub = trim.Space(eventHub)
+	consumerGroup = trim.Space(consumerGroup)
+
 	parsed, err := azeventhubs.ParseConnectionString(connectionString)
 	switch {
 	case trim.HasQuotes(connectionString):
@@ -80,9 +86,14 @@ func NewClientFromConnectionString(
 			"SharedAccessKeyName=... and SharedAccessKey=..., with semicolons between them")
 	}
 
-	to := newTransport(options, parsed.FullyQualifiedNamespace, parsed.Emulator, wantsWebSockets(connectionString))
+	transport := newTransport(options, endpoint{
+		namespace:      parsed.FullyQualifiedNamespace,
+		isEmulator:     parsed.Emulator,
+		overWebSockets: wantsWebSockets(connectionString),
+	})
+
 	client, err := azeventhubs.NewConsumerClientFromConnectionString(
-		connectionString, eventHub, consumerGroup, &to.options)
+		connectionString, eventHub, consumerGroup, &transport.options)
 	if err != nil {
 		return nil, fmt.Errorf("create the Event Hubs client: %w", err)
 	}
@@ -91,7 +102,7 @@ func NewClientFromConnectionString(
 		eventHub = *parsed.EntityPath
 	}
 
-	c := newClient(client, to, eventHub, consumerGroup)
+	c := newClient(client, transport, eventHub, consumerGroup)
 	c.secret = connectionString
 	c.credentials = "the connection string"
 	return c, nil
@@ -121,8 +132,8 @@ func NewClientFromFile(
 func readSecret(name string) (string, error) {
 	text, err := os.ReadFile(name) //nolint:gosec // The program chooses the file.
 	if err != nil {
+		// If a user passes the connection string itself as the name, a PathError would quote the key.
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			// The name may be the connection string itself, by mistake.
 			err = failed.Err
 		}
 
@@ -132,10 +143,12 @@ func readSecret(name string) (string, error) {
 	return trim.Space(string(text)), nil
 }
 
-func newClient(client *azeventhubs.ConsumerClient, to *transport, eventHub, consumerGroup string) *Client {
-	group := tenure.Group{Namespace: to.namespace, Stream: eventHub, Name: consumerGroup}
+func newClient(client *azeventhubs.ConsumerClient, transport *transport, eventHub, consumerGroup string) *Client {
+	group := tenure.Group{Namespace: transport.namespace, Stream: eventHub, Name: consumerGroup}
 	c := &Client{
-		group: record.FoldGroup(group), transport: to, cache: cache{querying: semaphore.NewWeighted(1)},
+		group:        record.FoldGroup(group),
+		transport:    transport,
+		cache:        cache{querying: semaphore.NewWeighted(1)},
 		credentials:  "the Azure identity",
 		AuthFailures: new(authfail.Log),
 	}

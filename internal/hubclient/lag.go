@@ -23,7 +23,8 @@ func (c *Client) Lag(
 		return 0, err
 	}
 
-	generation := ""
+	// Without a sequence number, all events count, so the generation does not matter.
+	var generation string
 	if after.HasSequenceNumber() {
 		hub, err := c.HubProperties(ctx, time.Now().Add(-lagHubAge))
 		if err != nil {
@@ -40,7 +41,8 @@ func (c *Client) Lag(
 // generation is the hub's current generation. All events count if the position has no sequence number, or belongs to an
 // earlier hub of the same name.
 //
-// Query Event Hubs after reading the position, see [IsOfEarlierHub].
+// Query Event Hubs after reading the position. Otherwise an owner may checkpoint a newer event in between, and the
+// position would be past the partition's end, which [IsOfEarlierHub] takes for a recreated hub.
 func LagAfter(
 	partition azeventhubs.PartitionProperties, generation string, after tenure.Position, processed []seqset.Range,
 ) int64 {
@@ -54,6 +56,7 @@ func LagAfter(
 		return max(0, last-before)
 	}
 
+	// Events between the position and the beginning have expired.
 	before = max(before, after.SequenceNumber())
 	return max(0, last-before-seqset.Count(processed, before, last))
 }

@@ -33,6 +33,8 @@ func (c *Client) HubProperties(ctx context.Context, since time.Time) (azeventhub
 		return c.cache.properties, nil
 	}
 
+	// The time is read before the request. If the hub were recreated while the response is in flight, a later time would
+	// present the old hub's properties as newer than the reconnection.
 	queried := time.Now()
 	properties, err := c.GetEventHubProperties(ctx, nil)
 	if err != nil {
@@ -65,7 +67,7 @@ func (c *Client) PartitionProperties(
 		return properties, fmt.Errorf("get the properties of partition %s: %w", id, err)
 	}
 
-	c.cache.partitions.Store(id, cachedPartition{queried, properties})
+	c.cache.partitions.Store(id, cachedPartition{queried: queried, properties: properties})
 	return properties, nil
 }
 

@@ -25,24 +25,27 @@ var ErrRenewed = errors.New("the connection string has been replaced")
 // isUnauthorized reports whether err is an authentication or authorization failure. For queries, the SDK does not
 // export the type of the error.
 func isUnauthorized(err error) bool {
-	var answer interface{ RPCCode() int }
-	hub, known := errors.AsType[*azeventhubs.Error](err)
-	return known && hub.Code == azeventhubs.ErrorCodeUnauthorizedAccess ||
-		errors.As(err, &answer) && answer.RPCCode() == http.StatusUnauthorized
+	if sdkErr, ok := errors.AsType[*azeventhubs.Error](err); ok && sdkErr.Code == azeventhubs.ErrorCodeUnauthorizedAccess {
+		return true
+	}
+
+	var response interface{ RPCCode() int }
+	return errors.As(err, &response) && response.RPCCode() == http.StatusUnauthorized
 }
 
 // query sends a request to the hub with the SDK's client, and retries if the connection string was replaced.
 func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerClient) error) error {
-	what := "querying event hub " + c.group.Namespace + "/" + c.group.Stream
+	operation := "querying event hub " + c.group.Namespace + "/" + c.group.Stream
 	for {
 		used := c.SDK()
 		err := request(used)
 		if err == nil {
-			c.AuthFailures.Accepted(what)
+			c.AuthFailures.Accepted(operation)
 			return nil
 		}
 
-		if err = c.Renew(ctx, used, what, err); !errors.Is(err, ErrRenewed) {
+		err = c.Renew(ctx, used, operation, err)
+		if !errors.Is(err, ErrRenewed) {
 			return err
 		}
 	}
@@ -50,29 +53,34 @@ func (c *Client) query(ctx context.Context, request func(*azeventhubs.ConsumerCl
 
 // Renew handles err from a call that was made with the SDK client used. If Event Hubs rejected the connection string
 // and its file has changed, Renew creates a new client. It returns ErrRenewed if used is no longer the current client.
-// Otherwise it returns err, with a remedy if the credentials were rejected.
-func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, what string, err error) error {
+// Otherwise it returns err, with a remedy if the credentials were rejected. operation names the call in AuthFailures.
+func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, operation string, err error) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
 
-	if c.SDK() == used {
-		if !isUnauthorized(err) {
-			return err
-		}
-
-		if fileErr := c.reloadClient(); fileErr != nil {
-			remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
-
-			// Health checks are public, so they do not quote Event Hubs.
-			c.AuthFailures.Refused(what, remedy)
-			return fmt.Errorf("%w: %w", remedy, err)
-		}
-
-		// Other users of the client continue with the new one.
-		_ = used.Close(context.WithoutCancel(ctx))
+	// When a key is regenerated, the calls of all partitions fail. The first one to get here replaces the client and
+	// closes the old one, which may fail the others with any error. They only need to retry.
+	if c.SDK() != used {
+		c.AuthFailures.Accepted(operation)
+		return ErrRenewed
 	}
 
-	c.AuthFailures.Accepted(what)
+	if !isUnauthorized(err) {
+		return err
+	}
+
+	if fileErr := c.reloadClient(); fileErr != nil {
+		remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
+
+		// Health checks are public, so they get the remedy without the text from Event Hubs.
+		c.AuthFailures.Refused(operation, remedy)
+		return fmt.Errorf("%w: %w", remedy, err)
+	}
+
+	// Closing the old client makes its other users fail, and continue with the new one.
+	_ = used.Close(context.WithoutCancel(ctx))
+
+	c.AuthFailures.Accepted(operation)
 	return ErrRenewed
 }
 
@@ -97,13 +105,16 @@ func (c *Client) reloadClient() error {
 		return errors.New("the file has no valid connection string")
 	}
 
-	hub := ""
+	// The SDK needs the hub's name as an argument only if the connection string lacks it.
+	var hub string
 	if parsed.EntityPath == nil {
 		hub = c.group.Stream
 	}
 
-	if !strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.namespace) ||
-		hub == "" && !strings.EqualFold(*parsed.EntityPath, c.group.Stream) {
+	// With another hub, the readers would continue there at the positions of this one.
+	isSameNamespace := strings.EqualFold(parsed.FullyQualifiedNamespace, c.transport.namespace)
+	isSameHub := parsed.EntityPath == nil || strings.EqualFold(*parsed.EntityPath, c.group.Stream)
+	if !isSameNamespace || !isSameHub {
 		return errors.New("the file now has the connection string of another event hub: restart the process to use it")
 	}
 

@@ -30,20 +30,26 @@ const (
 // transport creates a client's connections.
 type transport struct {
 	namespace string
-	address   string
+	address   string                            // the host and port to dial; "" with WebSockets
 	options   azeventhubs.ConsumerClientOptions // options that make the SDK use these connections
 	dialed    atomic.Pointer[time.Time]         // when the last connection was made
+}
+
+// endpoint says where and how a client connects.
+type endpoint struct {
+	namespace      string
+	isEmulator     bool // the emulator does not use TLS
+	overWebSockets bool
 }
 
 type dial func(context.Context, azeventhubs.WebSocketConnParams) (net.Conn, error)
 
 // newTransport makes the SDK use connections wrapped by package amqpcompat. The SDK accepts custom connections only
 // through its option for WebSockets.
-func newTransport(
-	options *azeventhubs.ConsumerClientOptions, namespace string, emulator, overWebSockets bool,
-) *transport {
-	t := &transport{namespace: namespace}
+func newTransport(options *azeventhubs.ConsumerClientOptions, target endpoint) *transport {
+	t := &transport{namespace: target.namespace}
 	t.dialed.Store(new(time.Time))
+
 	if options != nil {
 		t.options = *options
 	}
@@ -53,9 +59,11 @@ func newTransport(
 	}
 
 	t.options.InstanceID = cmp.Or(t.options.InstanceID, identity.NewOwnerID())
+
+	// With that option set, the SDK no longer dials by itself, so we must do what it would have done.
 	open := t.dialTLS
 	port := portTLS
-	if emulator {
+	if target.isEmulator {
 		open = t.dialPlain
 		port = portPlain
 	}
@@ -63,10 +71,10 @@ func newTransport(
 	switch own := t.options.NewWebSocketConn; {
 	case own != nil:
 		open = own
-	case overWebSockets:
-		open = webSockets(t.options.TLSConfig, emulator)
+	case target.overWebSockets:
+		open = webSockets(t.options.TLSConfig, target.isEmulator)
 	default:
-		t.address = withPort(cmp.Or(t.options.CustomEndpoint, namespace), port)
+		t.address = withPort(cmp.Or(t.options.CustomEndpoint, target.namespace), port)
 	}
 
 	t.options.NewWebSocketConn = func(ctx context.Context, to azeventhubs.WebSocketConnParams) (net.Conn, error) {
@@ -92,6 +100,7 @@ func (t *transport) dialTLS(ctx context.Context, _ azeventhubs.WebSocketConnPara
 		config = t.options.TLSConfig.Clone()
 	}
 
+	// The address may be a custom endpoint, but the certificate is the namespace's.
 	if config.ServerName == "" && !config.InsecureSkipVerify {
 		config.ServerName, _, _ = net.SplitHostPort(withPort(t.namespace, portTLS))
 	}

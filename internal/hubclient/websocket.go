@@ -63,7 +63,7 @@ func dialWebSocket(
 		return nil, fmt.Errorf("open a WebSocket to %s: %w", address, err)
 	}
 
-	return &webSocket{conn, websocket.JoinMessages(conn, "")}, nil
+	return &webSocket{Conn: conn, messages: websocket.JoinMessages(conn, "")}, nil
 }
 
 // webSocket adapts a WebSocket to a net.Conn. Message boundaries are ignored.
@@ -75,7 +75,7 @@ type webSocket struct {
 
 func (s *webSocket) Read(to []byte) (int, error) {
 	n, err := s.messages.Read(to)
-	if closed := (*websocket.CloseError)(nil); errors.As(err, &closed) {
+	if errors.As(err, new(*websocket.CloseError)) {
 		return n, io.EOF
 	}
 
