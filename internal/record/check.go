@@ -17,11 +17,13 @@ const MaxBytes = 256 << 10
 func (k Keys) CheckCheckpoint(p *validate.Problems, c tenure.Checkpoint) {
 	p.Name("PartitionID", c.PartitionID)
 	p.Text("OwnerID", c.OwnerID)
+
 	offset := c.Position.Offset()
 	generation := c.Position.Generation()
 	p.Text("Offset", offset)
 	p.Text("Generation", generation)
 	p.Text("Ledger", c.Ledger)
+
 	if _, _, ok := seqset.Decode(c.Ahead, NullableNumber(c.Position)); !ok {
 		p.Add("Ahead", c.Ahead, "a list as in a stored checkpoint, or none")
 	}

@@ -29,8 +29,9 @@ func isNumber(s string) bool {
 }
 
 func foldASCII(s string) string {
+	// The common case needs no copy.
 	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
-		return s // the common case, which needs no copy
+		return s
 	}
 
 	folded := []byte(s)
@@ -55,7 +56,8 @@ func CleanPosition(at tenure.Position) tenure.Position {
 	}
 
 	switch at.Offset() {
-	case "no offset", "-9223372036854775808", "None", "null", "undefined": // .NET writes the first two, Python None.
+	case "no offset", "-9223372036854775808", "None", "null", "undefined":
+		// The offset is unknown. .NET writes the first two, and Python writes None.
 	case "-1":
 		clean = BeforeFirst()
 	default:

@@ -32,18 +32,21 @@ func Decode[R any](value []byte) (r R, err error) {
 		return r, nil
 	}
 
-	// Three times slower, but returns a detailed error.
+	// The record is invalid. DecodeWith is three times slower, but finds out why.
 	return DecodeWith[R]("", value)
 }
 
 // DecodeWith is like Decode, but fails if the required field is missing.
 func DecodeWith[R any](required string, value []byte) (r R, err error) {
+	// The first pass checks the syntax, and keeps the text of each field for the error.
 	var fields map[string]jsontext.Value
 	err = json.Unmarshal(value, &fields)
 	syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
-	anyText := []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
+	lenient := []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
+
 	switch {
-	case isSyntax && jsontext.Value(value).IsValid(anyText...):
+	case isSyntax && jsontext.Value(value).IsValid(lenient...):
+		// A field is duplicated or has invalid UTF-8. Other decoders accept such a record, but may read it differently.
 		return r, &tenure.RecordError{Field: syntax.JSONPointer.LastToken(), Err: syntax.Err}
 	case isSyntax:
 		return r, &tenure.RecordError{Value: string(value), Err: errors.New("not valid JSON")}
@@ -56,6 +59,7 @@ func DecodeWith[R any](required string, value []byte) (r R, err error) {
 	if err := json.Unmarshal(value, &r, decoding); err != nil {
 		invalid := tenure.RecordError{Err: err}
 		if detail, ok := errors.AsType[*json.SemanticError](err); ok {
+			// The pointer may lead into a nested value, as in "/overdue/3/seconds". The error names the top-level field.
 			invalid.Field, _, _ = strings.Cut(strings.TrimPrefix(string(detail.JSONPointer), "/"), "/")
 			invalid.Value = string(fields[invalid.Field])
 			invalid.Err = detail.Err
@@ -83,6 +87,8 @@ var encoding = json.JoinOptions(jsontext.AllowInvalidUTF8(true), json.WithMarsha
 	}),
 )))
 
+// decoding accepts integers only in canonical form. An int is a count. An int64 may also be a string, see [readText].
+//
 //nolint:gochecknoglobals // As above.
 var decoding = json.WithUnmarshalers(json.JoinUnmarshalers(
 	json.UnmarshalFromFunc(func(from *jsontext.Decoder, n *int) error {
@@ -93,7 +99,9 @@ var decoding = json.WithUnmarshalers(json.JoinUnmarshalers(
 
 		count, ok := ParseInteger(string(value))
 		*n = int(count)
-		if !ok || count < 0 || !IsSafe(count) {
+
+		isCount := ok && count >= 0 && IsSafe(count)
+		if !isCount {
 			return errors.New("not an integer from 0 to 2^53-1")
 		}
 
@@ -170,20 +178,22 @@ func readText(from *jsontext.Decoder) (string, error) {
 
 // appendString appends a string to JSON. Bytes that are not valid UTF-8 become U+FFFD.
 func appendString(buf []byte, text string) []byte {
-	// It has no other errors.
+	// AppendQuote reports only invalid UTF-8, and has then replaced it.
 	buf, _ = jsontext.AppendQuote(buf, text)
 	return buf
 }
 
 // appendTime appends a time to JSON, with all nine digits of the nanoseconds, so that times sort as text.
 func appendTime(buf []byte, t time.Time) []byte {
-	// This layout is three times faster than others.
+	// Package time formats RFC3339 three times faster than a layout with a fixed number of digits. So the fraction is
+	// appended by hand, in place of the "Z".
 	buf = t.UTC().AppendFormat(append(buf, '"'), time.RFC3339)
 	point := len(buf) - len("Z")
-	buf = strconv.AppendInt(buf[:point], int64(time.Second)+int64(t.Nanosecond()), 10)
 
-	// Overwrites the 1 that was added to preserve leading zeros.
+	// Adding a second keeps the leading zeros: 42 ns becomes 1000000042. The decimal point then overwrites the 1.
+	buf = strconv.AppendInt(buf[:point], int64(time.Second)+int64(t.Nanosecond()), 10)
 	buf[point] = '.'
+
 	return append(buf, `Z"`...)
 }
 
@@ -205,6 +215,8 @@ func IsSafe(n int64) bool { return -MaxSafeInteger <= n && n <= MaxSafeInteger }
 // ParseInteger parses a decimal integer in canonical form: without a plus sign, leading zeros or "-0".
 func ParseInteger(s string) (n int64, ok bool) {
 	n, err := strconv.ParseInt(s, 10, 64)
+
+	// The form is canonical if formatting n gives s again. The array keeps that from allocating.
 	var digits [20]byte
 	return n, err == nil && string(strconv.AppendInt(digits[:0], n, 10)) == s
 }

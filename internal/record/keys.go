@@ -34,7 +34,7 @@ const (
 	KindTurnover    Kind = "turnover"
 )
 
-// ControlFinished is the kind of control that marks finished partitions.
+// ControlFinished is the kind of control that records a finished partition.
 const ControlFinished = "finished"
 
 // ControlAttempts is the kind of control that counts the attempts of a part of a job.
@@ -133,7 +133,7 @@ func ControlName(kind string, names ...string) string {
 func SplitControl(name string) (kind string, names []string) {
 	segments := strings.Split(name, "/")
 	for _, segment := range segments[1:] {
-		// Parse has validated it.
+		// Parse has validated the segment.
 		n, _ := url.PathUnescape(segment)
 		names = append(names, n)
 	}
@@ -158,6 +158,7 @@ func (k Keys) GroupOf(key string) (tenure.Group, bool) {
 	return g, err == nil || g.Name != ""
 }
 
+// split is Parse, except that it returns the parts that it has decoded even with an error.
 func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err error) {
 	const parts = 5
 	rest, ok := strings.CutPrefix(key, k.Prefix+"/")
@@ -173,8 +174,10 @@ func (k Keys) split(key string) (g tenure.Group, kind Kind, name string, err err
 		}
 	}
 
-	switch kind = Kind(segments[3]); kind {
+	kind = Kind(segments[3])
+	switch kind {
 	case KindControl:
+		// A control's name has several segments, so it stays escaped until SplitControl.
 		name = segments[4]
 		for segment := range strings.SplitSeq(name, "/") {
 			if _, err = UnescapeSegment(segment); err != nil {
@@ -201,6 +204,8 @@ func UnescapeSegment(segment string) (string, error) {
 	case !utf8.ValidString(name):
 		err = errors.New("not valid UTF-8")
 	case url.PathEscape(name) != segment:
+		// etcd compares keys byte by byte. If "a" could also be written "%61", a partition could have two ownership
+		// records, and so two owners.
 		err = fmt.Errorf("should be encoded as %.128q", url.PathEscape(name))
 	}
 

@@ -33,7 +33,8 @@ func WithNullable(c tenure.Checkpoint, sequenceNumber *int64, offset *string) te
 		at = at.WithOffset(*offset)
 	}
 
-	c.Position, c.EmptyOffset = at.WithGeneration(c.Position.Generation()), offset != nil && *offset == ""
+	c.Position = at.WithGeneration(c.Position.Generation())
+	c.EmptyOffset = offset != nil && *offset == ""
 	return c
 }
 

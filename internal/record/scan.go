@@ -33,38 +33,45 @@ func (s *scanner) value(name string) []byte {
 		return nil
 	}
 
+	// Find the end of the value. Strings with escapes or with other bytes than printable ASCII need the general decoder.
 	value := s.rest[len(name):]
-	i := 0
+	end := 0
 	if value[0] == '"' {
-		for i = 1; i < len(value) && value[i] != '"'; i++ {
-			if c := value[i]; c < ' ' || c > '~' || c == '\\' {
+		for end = 1; end < len(value) && value[end] != '"'; end++ {
+			if !isVerbatim(value[end]) {
 				s.fallback = true
 				return nil
 			}
 		}
 
-		i++
+		end++
 	} else {
-		for i < len(value) && value[i] != ',' && value[i] != '}' {
-			i++
+		for end < len(value) && !endsValue(value[end]) {
+			end++
 		}
 	}
 
-	if i == 0 || i >= len(value) || value[i] != ',' && value[i] != '}' {
+	isTerminated := end < len(value) && endsValue(value[end])
+	if end == 0 || !isTerminated {
 		s.fallback = true
 		return nil
 	}
 
-	s.ended = value[i] == '}'
-	s.rest = value[i+1:]
+	s.ended = value[end] == '}'
+	s.rest = value[end+1:]
 
-	// Trailing data, or an unterminated object.
-	if s.ended == (len(s.rest) > 0) {
+	// A closing brace must be the last byte, and a comma must not.
+	if isLastByte := len(s.rest) == 0; s.ended != isLastByte {
 		s.fallback = true
 	}
 
-	return value[:i]
+	return value[:end]
 }
+
+// isVerbatim reports whether a byte in a JSON string is printable ASCII that stands for itself.
+func isVerbatim(c byte) bool { return ' ' <= c && c <= '~' && c != '\\' }
+
+func endsValue(c byte) bool { return c == ',' || c == '}' }
 
 func (s *scanner) text(name string) string {
 	value := s.value(name)
@@ -88,20 +95,31 @@ func (s *scanner) time(name string) time.Time {
 	}
 
 	// time.Parse also accepts other zones, an hour with one digit, and a comma as the decimal point.
-	if len(value) != len(layout) || value[0] != '"' || value[len(layout)-len(`Z"`)] != 'Z' ||
-		value[len(`"2006-01-02T15`)] != ':' || value[len(`"2006-01-02T15:04:05`)] != '.' {
+	matchesLayout := len(value) == len(layout) &&
+		value[0] == '"' &&
+		value[len(`"2006-01-02T15`)] == ':' &&
+		value[len(`"2006-01-02T15:04:05`)] == '.' &&
+		value[len(layout)-len(`Z"`)] == 'Z'
+	if !matchesLayout {
 		s.fallback = true
 		return time.Time{}
 	}
 
 	t, err := time.Parse(time.RFC3339, string(value[1:len(value)-1]))
-	s.fallback = s.fallback || err != nil
+	if err != nil {
+		s.fallback = true
+	}
+
 	return t
 }
 
+// flag returns a boolean. This package omits false ones, so only true is expected.
 func (s *scanner) flag(name string) bool {
 	value := s.value(name)
-	s.fallback = s.fallback || value != nil && string(value) != "true"
+	if value != nil && string(value) != "true" {
+		s.fallback = true
+	}
+
 	return value != nil
 }
 
@@ -113,7 +131,10 @@ func (s *scanner) integer(name string) *int64 {
 	}
 
 	n, ok := ParseInteger(string(value))
-	s.fallback = s.fallback || !ok || !IsSafe(n)
+	if !ok || !IsSafe(n) {
+		s.fallback = true
+	}
+
 	return &n
 }
 

@@ -9,10 +9,17 @@ import (
 // WhyTaken describes how an operator reset a partition and took it from its owner, or returns "" if there was no reset.
 // before and after are the checkpoints around the loss, and are zero if there was none.
 func WhyTaken(owner string, before, after tenure.Checkpoint) string {
+	wasDeleted := before.PartitionID != "" && after.PartitionID == ""
+
+	// The owner's release may change the checkpoint too, but under the owner's ID. And a checkpoint under another ID that
+	// has not changed was left by an earlier owner.
+	isByOther := after.OwnerID != "" && after.OwnerID != owner
+	hasChanged := !after.LastModifiedTime.Equal(before.LastModifiedTime)
+
 	switch {
-	case after.PartitionID == "" && before.PartitionID != "":
+	case wasDeleted:
 		return "an operator has reset it: its checkpoint was deleted"
-	case after.OwnerID != "" && after.OwnerID != owner && !after.LastModifiedTime.Equal(before.LastModifiedTime):
+	case isByOther && hasChanged:
 		return "an operator has reset it: " + after.OwnerID + " " + SetTo(after)
 	}
 
