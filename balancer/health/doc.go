@@ -17,10 +17,11 @@ The probes send no requests to etcd. They respond with 200 and "ok", or with 503
   - /healthz fails if a restart can help: a member's loop has not responded for 5 s, its Run has returned because it
     cannot continue, or etcd or the stream has rejected the credentials for five minutes. It passes during startup, a
     drain, and an etcd outage. Give the probe a timeout of at least 6 s.
-  - /readyz fails until the first member is added, and while any member is not ready: it has not joined its group, has
-    no lease, is leaving, or none of its handlers has proved healthy yet. So a rollout of a program that always fails
-    stops at the first pod. A job that is done is ready. A job that has failed is not, until [Handler.Remove] is called.
-  - /metrics serves the metrics of all members, with the label "group", and the metrics of [Options].Gatherer.
+  - /readyz fails until the first [Checker] is added, and while any of them is not ready. A member is not ready if it
+    has not joined its group, has no lease, is leaving, or none of its handlers has proved healthy yet. So a rollout of
+    a program that always fails stops at the first pod. A job that is done is ready. A job that has failed is not, until
+    [Handler.Remove] is called.
+  - /metrics serves the metrics of all checkers and of [Options].Gatherer. A member's metrics have the label "group".
 
 The handler does not authenticate clients, so do not serve it on a public port. Its responses can name groups,
 partitions, the etcd user and credential files. They never quote the errors of handlers.

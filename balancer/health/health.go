@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// livenessTimeout is how long /healthz waits for all members together.
+// livenessTimeout is how long /healthz waits for all checkers together.
 const livenessTimeout = 5 * time.Second
 
 // Checker is a member of package balancer, a consumer or a job. A program can also implement it to add custom checks.
@@ -23,16 +23,16 @@ type Checker interface {
 	// Alive returns an error if the process should be restarted. It must return when ctx is canceled.
 	Alive(ctx context.Context) error
 
-	// Ready returns an error if the member cannot do its work now. It must not block.
+	// Ready returns an error if the checker cannot do its work now. It must not block.
 	Ready() error
 
-	// Metrics returns the member's metrics, or nil if it has none.
+	// Metrics returns the checker's metrics, or nil if it has none.
 	Metrics() prometheus.Collector
 }
 
 // Options configures a [Handler].
 type Options struct {
-	// Gatherer provides the program's own metrics. Do not register the members' metrics with it. Defaults to
+	// Gatherer provides the program's own metrics. Do not register the checkers' metrics with it. Defaults to
 	// [prometheus.DefaultGatherer], which includes the metrics of the Go runtime and the process.
 	Gatherer prometheus.Gatherer
 }
@@ -41,21 +41,21 @@ type Options struct {
 // use.
 type Handler struct {
 	routes   *http.ServeMux
-	registry *prometheus.Registry
+	registry *prometheus.Registry // has the metrics of the checkers
 
 	mu      sync.Mutex
-	members []added
-	started bool // a member was added, even if it was removed again
+	entries []entry
+	started bool // a checker was added, even if it was removed again
 }
 
-type added struct {
-	Checker
-
+// entry is a checker that was added to a handler.
+type entry struct {
 	name    string
-	metrics prometheus.Collector
+	checker Checker
+	metrics prometheus.Collector // as registered; nil if there are none
 }
 
-// NewHandler returns a handler without members. It is alive, but not ready. options may be nil.
+// NewHandler returns a handler without checkers. It is alive, but not ready. options may be nil.
 func NewHandler(options *Options) *Handler {
 	own := prometheus.DefaultGatherer
 	if options != nil && options.Gatherer != nil {
@@ -69,13 +69,13 @@ func NewHandler(options *Options) *Handler {
 	return h
 }
 
-// Add includes a member in the probes and the metrics. Add all members before running the first one, so that the
-// process does not become ready too early. A non-empty name prefixes the member's errors in responses.
+// Add includes a checker in the probes and the metrics. Add all checkers before running the first one, so that the
+// process does not become ready too early. A non-empty name prefixes the checker's errors in responses.
 //
-// Errors: [tenure.ErrInvalidArgument] if member is nil, the name is in use, or the metrics collide with those of
-// another member, as for two members of the same group.
-func (h *Handler) Add(name string, member Checker) error {
-	if member == nil {
+// Errors: [tenure.ErrInvalidArgument] if checker is nil, the name is in use, or the metrics collide with those of
+// another checker, as for two members of the same group.
+func (h *Handler) Add(name string, checker Checker) error {
+	if checker == nil {
 		return &tenure.ArgumentError{Field: "member", Value: "nil", Want: "a member, a consumer or a job"}
 	}
 
@@ -86,7 +86,7 @@ func (h *Handler) Add(name string, member Checker) error {
 		return &tenure.ArgumentError{Field: "name", Value: name, Want: "one that is not in use: call Remove first"}
 	}
 
-	metrics := member.Metrics()
+	metrics := checker.Metrics()
 	if metrics != nil {
 		if err := h.registry.Register(metrics); err != nil {
 			return fmt.Errorf("%w: the metrics of %q cannot be registered, want at most one member of each group: %w",
@@ -94,13 +94,14 @@ func (h *Handler) Add(name string, member Checker) error {
 		}
 	}
 
-	h.members = append(h.members, added{member, name, metrics})
+	h.entries = append(h.entries, entry{name: name, checker: checker, metrics: metrics})
 	h.started = true
 	return nil
 }
 
-// Remove excludes a member from the probes and the metrics. Call it if the process continues after the member's Run has
-// returned. It does nothing for an unknown name. The process stays ready when its last member is removed.
+// Remove excludes a checker from the probes and the metrics. Call it if the process continues after the Run of a
+// member, consumer or job has returned. It does nothing for an unknown name. The process stays ready when its last
+// checker is removed.
 func (h *Handler) Remove(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -110,15 +111,15 @@ func (h *Handler) Remove(name string) {
 		return
 	}
 
-	if metrics := h.members[i].metrics; metrics != nil {
+	if metrics := h.entries[i].metrics; metrics != nil {
 		h.registry.Unregister(metrics)
 	}
 
-	h.members = slices.Delete(h.members, i, i+1)
+	h.entries = slices.Delete(h.entries, i, i+1)
 }
 
 func (h *Handler) index(name string) int {
-	return slices.IndexFunc(h.members, func(m added) bool { return m.name == name })
+	return slices.IndexFunc(h.entries, func(e entry) bool { return e.name == name })
 }
 
 // ServeHTTP implements [http.Handler].
@@ -126,24 +127,26 @@ func (h *Handler) ServeHTTP(response http.ResponseWriter, request *http.Request)
 	h.routes.ServeHTTP(response, request)
 }
 
-func (h *Handler) current() (members []added, started bool) {
+// snapshot returns a copy of the entries, so that a slow checker blocks neither Add nor the other probe.
+func (h *Handler) snapshot() (entries []entry, started bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	return slices.Clone(h.members), h.started
+	return slices.Clone(h.entries), h.started
 }
 
 func (h *Handler) healthz(response http.ResponseWriter, request *http.Request) {
 	ctx, cancel := context.WithTimeout(request.Context(), livenessTimeout)
 	defer cancel()
 
-	members, _ := h.current()
+	entries, _ := h.snapshot()
 	var reasons []error
-	for _, m := range members {
-		if err := m.Alive(ctx); err != nil {
-			reasons = append(reasons, m.named(err))
+	for _, e := range entries {
+		if err := e.checker.Alive(ctx); err != nil {
+			reasons = append(reasons, e.named(err))
+
+			// If this checker hangs until the timeout, the remaining ones would fail too, and be blamed for it.
 			if ctx.Err() != nil {
-				// The others would fail only because this one has used up the time.
 				break
 			}
 		}
@@ -153,27 +156,27 @@ func (h *Handler) healthz(response http.ResponseWriter, request *http.Request) {
 }
 
 func (h *Handler) readyz(response http.ResponseWriter, _ *http.Request) {
-	members, started := h.current()
+	entries, started := h.snapshot()
 	var reasons []error
 	if !started {
 		reasons = append(reasons, errors.New("the process is starting: no member has been added yet"))
 	}
 
-	for _, m := range members {
-		if err := m.Ready(); err != nil {
-			reasons = append(reasons, m.named(err))
+	for _, e := range entries {
+		if err := e.checker.Ready(); err != nil {
+			reasons = append(reasons, e.named(err))
 		}
 	}
 
 	respond(response, reasons)
 }
 
-func (m added) named(err error) error {
-	if m.name == "" {
+func (e entry) named(err error) error {
+	if e.name == "" {
 		return err
 	}
 
-	return fmt.Errorf("%s: %w", m.name, err)
+	return fmt.Errorf("%s: %w", e.name, err)
 }
 
 func respond(response http.ResponseWriter, reasons []error) {

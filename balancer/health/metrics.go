@@ -14,24 +14,27 @@ import (
 // metricsMaxAge is how long collected metrics are reused for other requests.
 const metricsMaxAge = 200 * time.Millisecond
 
-// newMetrics returns a handler for the metrics of the members and the program. It encodes them for one client at a
+// newMetrics returns a handler for the metrics of the checkers and the program. It encodes them for one client at a
 // time, into a buffer. A slow client thus holds only the encoded text, which needs much less memory than the gathered
 // metrics.
-func newMetrics(members *prometheus.Registry, own prometheus.Gatherer) http.Handler {
-	var encoding sync.Mutex
-	var gathered time.Time
-	var families []*dto.MetricFamily
-	var failure error
+func newMetrics(checkers *prometheus.Registry, own prometheus.Gatherer) http.Handler {
+	var (
+		encoding sync.Mutex // also guards the result of the latest Gather, below
+		gathered time.Time
+		families []*dto.MetricFamily
+		failure  error
+	)
+
 	latest := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		if time.Since(gathered) >= metricsMaxAge {
-			families, failure = prometheus.Gatherers{members, own}.Gather()
+			families, failure = prometheus.Gatherers{checkers, own}.Gather()
 			gathered = time.Now()
 		}
 
 		return families, failure //nolint:wrapcheck // promhttp writes it into the response.
 	})
 
-	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: members})
+	handler := promhttp.HandlerFor(latest, promhttp.HandlerOpts{Registry: checkers})
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		encoded := &bufferedResponse{ResponseWriter: response}
 		func() {
@@ -46,6 +49,7 @@ func newMetrics(members *prometheus.Registry, own prometheus.Gatherer) http.Hand
 	})
 }
 
+// bufferedResponse keeps the body in memory. The status and the headers go to the real response.
 type bufferedResponse struct {
 	http.ResponseWriter
 
