@@ -34,15 +34,15 @@ func (c *streamCheck[T, ID]) getBounds(ctx context.Context, stream consumer.Boun
 
 // checkBounds compares the bounds with end, the last position that a reader has returned.
 func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, stream consumer.Bounded, end tenure.Position) error {
-	again, err := c.getBounds(ctx, stream)
+	current, err := c.getBounds(ctx, stream)
 	if err != nil {
 		return err
 	}
 
 	latest := c.bounds.Latest
 	switch {
-	case again != c.bounds:
-		return fmt.Errorf("the bounds were %+v and are now %+v: want the same while no event is added", c.bounds, again)
+	case current != c.bounds:
+		return fmt.Errorf("the bounds were %+v and are now %+v: want the same while no event is added", c.bounds, current)
 	case counted.Is(end):
 		return errors.New("the stream has Bounds, but its events have no sequence numbers to compare them with")
 	case end.SequenceNumber() > latest.SequenceNumber():
@@ -102,7 +102,7 @@ func (c *streamCheck[T, ID]) checkUnknownOffset(ctx context.Context) error {
 	}
 
 	at := c.inGeneration(tenure.AtOffset("nonsense"))
-	got, err := c.probe(ctx, at, refusalTimeout, hasEvents)
+	got, err := c.probe(ctx, at, rejectionTimeout, hasEvents)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (c *streamCheck[T, ID]) checkUnknownOffset(ctx context.Context) error {
 // it lasts until an operator resets the checkpoint.
 func (c *streamCheck[T, ID]) checkOtherGeneration(ctx context.Context, first tenure.Position) error {
 	got, err := c.probe(ctx, first.WithGeneration("earlier"), readTimeout, hasEvents)
-	if err != nil || got.refusal != nil {
+	if err != nil || got.rejection != nil {
 		return err
 	}
 
@@ -143,13 +143,13 @@ func (c *streamCheck[T, ID]) checkPastTheEnd(ctx context.Context, beyond tenure.
 		return err
 	}
 
-	if _, isTruncated := errors.AsType[*consumer.TruncatedError](got.refusal); isTruncated || goesBack(got) {
+	if _, isTruncated := errors.AsType[*consumer.TruncatedError](got.rejection); isTruncated || goesBack(got) {
 		return nil
 	}
 
 	return errors.Join(errors.New("a position past the end does not pause the partition, so events are missed after a "+
 		"restore: implement consumer.Bounded, return a consumer.TruncatedError, or set StreamOptions.NeverTruncated if "+
-		"that cannot happen"), got.refusal)
+		"that cannot happen"), got.rejection)
 }
 
 // checkVisibility lets one write overtake another, and checks that a reader at the end misses neither.
@@ -159,7 +159,9 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 		return fmt.Errorf("begin a write: %w", err)
 	}
 
-	// A correct source may block the second write until the first is committed.
+	// If the first write takes position 1, and the second takes position 2 and commits first, a reader may return 2 and
+	// move past 1 for good. The second write needs a goroutine, because a correct source may block it until the first is
+	// committed.
 	var fast ID
 	var fastErr error
 	written := make(chan struct{})
@@ -167,20 +169,23 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 		defer close(written)
 
 		var commit func() error
-		if fast, commit, fastErr = c.options.Begin(ctx); fastErr == nil {
+		fast, commit, fastErr = c.options.Begin(ctx)
+		if fastErr == nil {
 			fastErr = commit()
 		}
 	}()
 
+	// Read while the first write is uncommitted.
 	early, err := c.probe(ctx, end, c.options.CommitDelay, hasEvents)
 	commitErr := commit()
 	<-written
-	if err := errors.Join(err, early.refusal, commitErr, fastErr); err != nil {
+	if err := errors.Join(err, early.rejection, commitErr, fastErr); err != nil {
 		return fmt.Errorf("read during two concurrent writes: %w", err)
 	}
 
+	// Read again after both commits, to learn the order of their positions.
 	final, err := c.probe(ctx, end, readTimeout, func(got *probed[T]) bool { return len(got.events) >= 2 })
-	if err := errors.Join(err, final.refusal); err != nil {
+	if err := errors.Join(err, final.rejection); err != nil {
 		return fmt.Errorf("read after two concurrent writes: %w", err)
 	}
 
@@ -193,6 +198,7 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 		return fmt.Errorf("got events %v after two concurrent writes, want %v and %v", ids, slow, fast)
 	}
 
+	// The early reader may have seen nothing. But if it saw an event, that must be the one with the first position.
 	if len(early.events) > 0 && c.identify(early.events[0].Value) != ids[0] {
 		return fmt.Errorf("event %v was visible before event %v, which has an earlier position, so a reader loses that "+
 			"one: want events to become visible in the order of their positions", ids[1], ids[0])
@@ -203,9 +209,9 @@ func (c *streamCheck[T, ID]) checkVisibility(ctx context.Context, end tenure.Pos
 
 // probed is what a reader has returned.
 type probed[T any] struct {
-	start   tenure.Position // the End of an empty first page
-	events  []consumer.Event[T]
-	refusal error // from Open or Read
+	start     tenure.Position // the End of an empty first page
+	events    []consumer.Event[T]
+	rejection error // from Open or Read
 }
 
 func hasEvents[T any](got *probed[T]) bool { return len(got.events) > 0 }
@@ -221,17 +227,22 @@ func (c *streamCheck[T, ID]) probe(
 	got := &probed[T]{}
 	reader, err := c.open(limited, after)
 	if err != nil {
+		// An Open that blocks until the timeout has not rejected the position.
 		if limited.Err() == nil {
-			got.refusal = err
+			got.rejection = err
 		}
 
 		return got, ctx.Err()
 	}
 
-	for i := 0; i < maxEmptyPages && got.refusal == nil && !isEnough(got); i++ {
+	for i := range maxEmptyPages {
+		if got.rejection != nil || isEnough(got) {
+			break
+		}
+
 		page, err := readPage(limited, reader, 1000)
 		if errors.Is(err, errIgnoresCancel) {
-			// Close must not be called during Read.
+			// Read is still running, and Close must not be called concurrently.
 			return got, err
 		}
 
@@ -244,12 +255,12 @@ func (c *streamCheck[T, ID]) probe(
 		}
 
 		got.events = append(got.events, page.Events...)
-		got.refusal = err
+		got.rejection = err
 	}
 
 	cancel()
 
-	// It may repeat the refusal. Other checks cover it.
+	// Close may repeat the rejection, which is no violation here. streamCheck.read checks that Close succeeds.
 	_ = reader.Close()
 	return got, ctx.Err()
 }
