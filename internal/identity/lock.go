@@ -43,9 +43,10 @@ func (l *Lock) File() *os.File {
 // Release deletes the file, after which the process's state is unknown.
 func (l *Lock) Release() {
 	if file := l.File(); file != nil {
+		// If the file were closed first, a successor could lock it in between, and take this live process for dead.
 		ForgetLock(l.name)
 
-		// Nothing was written.
+		// Nothing was written, so Close cannot lose data.
 		_ = file.Close()
 	}
 }

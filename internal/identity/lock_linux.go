@@ -40,9 +40,9 @@ const (
 )
 
 func acquire() (*Lock, error) {
+	// If the folder were shared between a virtual machine and its host, locks would not be visible across the boundary,
+	// and a live process's file could look unlocked. A tmpfs is never shared like that.
 	var system unix.Statfs_t
-
-	// On a folder that a virtual machine shares with its host, locks are not visible across the boundary.
 	if unix.Statfs(folder, &system) != nil || system.Type != unix.TMPFS_MAGIC {
 		return nil, fmt.Errorf("liveness: %s is not in memory: %w", folder, errors.ErrUnsupported)
 	}
@@ -62,7 +62,7 @@ func acquire() (*Lock, error) {
 		return nil, errors.Join(fmt.Errorf("liveness: %w", err), os.Remove(path(nonce)), file.Close())
 	}
 
-	return &Lock{file, name}, nil
+	return &Lock{file: file, name: name}, nil
 }
 
 // lockAndName locks a new file before renaming it, so that a lock's name never refers to an unlocked file while its
@@ -112,10 +112,16 @@ func find(name string) os.FileInfo {
 		return nil
 	}
 
-	nonce, _, _ := strings.Cut(name, "-")
 	boot, err := os.ReadFile(bootID)
+	if err != nil {
+		return nil
+	}
+
+	// If /dev/shm is copied, or another file is put under a lock's name, that file is unlocked although the process is
+	// alive. We would declare the process dead, and revoke its lease. So the name must match this very file.
+	nonce, _, _ := strings.Cut(name, "-")
 	stat, _ := info.Sys().(*syscall.Stat_t)
-	if err != nil || int(stat.Uid) != os.Geteuid() || nameOf(nonce, boot, info) != name {
+	if int(stat.Uid) != os.Geteuid() || nameOf(nonce, boot, info) != name {
 		return nil
 	}
 
@@ -129,13 +135,15 @@ func open(name string) *os.File {
 		return nil
 	}
 
+	// The file may be replaced after find has looked at it. The flags keep us from following a link or blocking on a
+	// pipe, and SameFile detects any replacement.
 	file, err := os.OpenFile(path(name), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil
 	}
 
 	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, found) {
-		// Nothing was written.
+		// Nothing was written, so Close cannot lose data.
 		_ = file.Close()
 		return nil
 	}
@@ -153,16 +161,21 @@ func IsDead(name string) bool {
 
 	defer file.Close() //nolint:errcheck // Nothing was written.
 
-	// The lock is shared, because others may be checking concurrently. If the file is gone by then, a live process has
-	// released it.
-	return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil && find(name) != nil
+	// If two processes checked at the same time with exclusive locks, one would take the other for the live holder.
+	if unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) != nil {
+		return false
+	}
+
+	// If a live process calls Release after we have opened the file, we get the lock too. But Release deletes the file
+	// before it unlocks it, so only a file that still exists proves a death.
+	return find(name) != nil
 }
 
 // ForgetLock deletes the file of a lock that no longer needs to be checked. It leaves any other file with that name
 // alone.
 func ForgetLock(name string) {
 	if find(name) != nil {
-		// Another process may have deleted it.
+		// Another process may have deleted the file in the meantime.
 		_ = os.Remove(path(name))
 	}
 }
@@ -176,9 +189,10 @@ func deleteStale(n int) {
 		return
 	}
 
-	// On error, it returns the names read so far.
+	// After an error, the names read so far are enough.
 	names, _ := files.Readdirnames(-1)
 	_ = files.Close()
+
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 	if len(names) == 0 {
 		return
@@ -191,18 +205,25 @@ func deleteStale(n int) {
 }
 
 func deleteIfStale(name string) {
-	switch found := find(name); {
-	case found == nil, time.Since(found.ModTime()) < staleAge, !IsDead(name):
-	case found.Mode().Perm() == foundDead:
+	found := find(name)
+	isOld := found != nil && time.Since(found.ModTime()) >= staleAge
+	if !isOld || !IsDead(name) {
+		return
+	}
+
+	if found.Mode().Perm() == foundDead {
 		ForgetLock(name)
-	default:
-		markDead(name)
+	} else {
+		recordDeath(name)
 	}
 }
 
-// markDead modifies the file through a descriptor, because its name may refer to another file by now. If that fails,
-// the next process retries.
-func markDead(name string) {
+// recordDeath resets the file's mtime, and then changes its permissions. In the other order, another process could
+// find a file that is both old and known to be dead, and delete it too early.
+//
+// It modifies the file through a descriptor, because its name may refer to another file by now. If that fails, the next
+// process retries.
+func recordDeath(name string) {
 	file := open(name)
 	if file == nil {
 		return
