@@ -33,15 +33,23 @@ type environment struct {
 
 // connection returns the settings of the connection, without the prefix.
 func (e *environment) connection() connect.Settings {
+	// Without an overall timeout, each attempt has its own, and they are repeated until etcd responds.
 	timeout := e.duration("dial-timeout")
 	s := connect.Settings{
-		Endpoints: connect.SplitList(cmp.Or(e.text("endpoints"), defaultEndpoint)),
-		CACert:    e.file("cacert"), Cert: e.file("cert"), Key: e.file("key"), PasswordFile: e.file("password-file"),
+		Endpoints:          connect.SplitList(cmp.Or(e.text("endpoints"), defaultEndpoint)),
+		CACert:             e.file("cacert"),
+		Cert:               e.file("cert"),
+		Key:                e.file("key"),
+		PasswordFile:       e.file("password-file"),
 		InsecureSkipVerify: e.bool("insecure-skip-tls-verify"),
-		DialTimeout:        cmp.Or(timeout, attemptTimeout), Wait: timeout == 0, FromVariables: true,
+		DialTimeout:        cmp.Or(timeout, attemptTimeout),
+		Wait:               timeout == 0,
+		FromVariables:      true,
 	}
 
 	e.problems.At("TENURE_ENDPOINTS").Check(len(s.Endpoints) > 0, "", e.lookup.Get("TENURE_ENDPOINTS"), "HOST:PORT")
+
+	// These bypass e.text, because a password may begin or end with a quotation mark, even as part of name:password.
 	_, s.User = e.lookup.Find("user")
 	s.FindPassword(e.lookup)
 	return s
@@ -52,15 +60,21 @@ func (e *environment) deployment() defaults.Deployment {
 	prefix := e.text("prefix")
 	keys, err := record.NewKeys(prefix)
 	e.problems.Check(err == nil, "", prefix, "a prefix such as "+record.DefaultPrefix)
+
 	ttl := e.duration("ttl")
 	e.problems.Check(ttl%time.Second == 0, "", ttl, "whole seconds, such as 15s")
+
+	// This removes the brackets around an IPv4 address, see [Settings].Address.
 	address := e.text("address")
 	if host, port, err := net.SplitHostPort(address); err == nil && net.ParseIP(host) != nil {
 		address = net.JoinHostPort(host, port)
 	}
 
 	return defaults.Deployment{
-		Prefix: keys.Prefix, OwnerID: e.text("owner-id"), Address: address, LeaseTTL: ttl,
+		Prefix:       keys.Prefix,
+		OwnerID:      e.text("owner-id"),
+		Address:      address,
+		LeaseTTL:     ttl,
 		DrainTimeout: e.duration("drain-timeout"),
 	}
 }
@@ -70,7 +84,7 @@ func (e *environment) text(flag string) string {
 	name, value := e.lookup.Find(flag)
 	e.problems.At(name)
 
-	// A shell strips them, but a manifest or an env file may not.
+	// A shell strips quotation marks, but a manifest or an env file may not.
 	if trim.HasQuotes(value) {
 		e.problems.Add("", hidden, "a value without quotation marks around it")
 		return ""
@@ -82,7 +96,7 @@ func (e *environment) text(flag string) string {
 func (e *environment) file(flag string) string {
 	path := e.text(flag)
 	if path != "" {
-		// Its error would quote the value.
+		// The error of Stat is not reported, because it would quote the value, which may be a private key.
 		_, err := os.Stat(path)
 		e.problems.Check(err == nil, "", hidden, "the path of an existing file")
 	}
@@ -93,7 +107,7 @@ func (e *environment) file(flag string) string {
 func (e *environment) duration(flag string) time.Duration {
 	text := e.text(flag)
 
-	// It returns 0 with an error.
+	// If the text is invalid, d is 0, which the check rejects.
 	d, _ := time.ParseDuration(text)
 	e.problems.Check(text == "" || d > 0, "", text, "a duration above 0, such as 15s")
 	return max(d, 0)

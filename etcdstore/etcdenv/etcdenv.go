@@ -59,11 +59,13 @@ func Connect(ctx context.Context, options *Options) (*clientv3.Client, error) {
 
 	settings.Prefix = deployment.Prefix
 	settings.Values = defaults.ForClient(context.Background(), deployment)
+
 	connection, err := connect.Open(ctx, settings, loglimit.New(filled.Logger))
 	if err == nil {
 		return connection.Client, nil
 	}
 
+	// If ctx is canceled during an attempt, Open returns the client's own error, which names no endpoint.
 	if _, explained := errors.AsType[*connect.Error](err); !explained {
 		err = fmt.Errorf("%w at %s", tenure.ErrUnreachable, strings.Join(settings.Endpoints, ", "))
 	}

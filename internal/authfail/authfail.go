@@ -1,8 +1,8 @@
-// Package authfail marks a process unhealthy after five minutes of authentication or authorization failures. Such a
-// failure, called a refusal here, is a server's rejection of a certificate, password, key or permission, which an
-// operator must fix. An unreachable server does not count.
+// Package authfail reports a process as unhealthy after five minutes of authentication or authorization failures. Such
+// an auth failure is a server's rejection of a certificate, password, key or permission, which an operator must fix. An
+// unreachable server does not count.
 //
-// Each client reports its outcomes to a [Log], with an actionable error for a refusal. Health checks call [Log.Err].
+// Each client reports its outcomes to a [Log], with an actionable error for a failure. Health checks call [Log.Err].
 package authfail
 
 import (
@@ -16,60 +16,63 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Limit is how long consecutive refusals must span before a process is unhealthy. It leaves time for a password
+// Limit is how long consecutive failures must span before a process is unhealthy. It leaves time for a password
 // rotation that reaches the server and the client a few minutes apart.
 const Limit = 5 * time.Minute
 
-// Log records refusals. The zero value is ready for use. Its methods are safe for concurrent use.
+// Log records auth failures. The zero value is ready for use. Its methods are safe for concurrent use.
 type Log struct {
-	mu       sync.Mutex
-	refusals map[string]refusals
+	mu      sync.Mutex
+	streaks map[string]streak // by operation
 }
 
-// refusals are consecutive refusals of one operation.
-type refusals struct {
+// streak is a series of auth failures of one operation, without a success in between.
+type streak struct {
 	first, latest time.Time
 	latestErr     error
 }
 
-// Refused records that a server refused an operation, such as "reading Event Hubs". Call it for each refusal: Log
+// Refused records that a server rejected an operation, such as "reading Event Hubs". Call it for each rejection: Log
 // measures the time up to the latest one.
-func (l *Log) Refused(what string, err error) {
+func (l *Log) Refused(operation string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	if l.streaks == nil {
+		l.streaks = make(map[string]streak)
+	}
 
 	now := time.Now()
-	r, ok := l.refusals[what]
+	s, ok := l.streaks[operation]
 	if !ok {
-		r.first = now
+		s.first = now
 	}
 
-	r.latest = now
-	r.latestErr = err
-	if l.refusals == nil {
-		l.refusals = make(map[string]refusals)
-	}
-
-	l.refusals[what] = r
+	s.latest = now
+	s.latestErr = err
+	l.streaks[operation] = s
 }
 
-// Accepted records that a server accepted the operation, which clears its refusals.
-func (l *Log) Accepted(what string) {
+// Accepted records that a server accepted the operation, which clears its failures.
+func (l *Log) Accepted(operation string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	delete(l.refusals, what)
+	delete(l.streaks, operation)
 }
 
-// Err returns an error that lists all operations refused for at least [Limit], or nil if there are none.
+// Err returns an error that lists all operations rejected for at least [Limit], or nil if there are none.
 func (l *Log) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	var errs []error
-	for _, what := range slices.Sorted(maps.Keys(l.refusals)) {
-		if r := l.refusals[what]; r.latest.Sub(r.first) >= Limit {
-			errs = append(errs, fmt.Errorf("%s has been refused since %s: %w", what, r.first.Format(time.RFC3339), r.latestErr))
+	for _, operation := range slices.Sorted(maps.Keys(l.streaks)) {
+		// If a server rejects us once and is then unreachable for an hour, no success clears the failure. Measured up to
+		// now, that outage would make the process unhealthy. So only the time up to the latest rejection counts.
+		if s := l.streaks[operation]; s.latest.Sub(s.first) >= Limit {
+			since := s.first.Format(time.RFC3339)
+			errs = append(errs, fmt.Errorf("%s has been refused since %s: %w", operation, since, s.latestErr))
 		}
 	}
 

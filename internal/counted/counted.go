@@ -103,6 +103,9 @@ func Restart(checkpoint tenure.Position, cursor string) tenure.Position {
 
 // Cover extends the digest of a position to the events up to a later offset. If that offset is not a place, or is
 // already covered, it returns the position unchanged.
+//
+// A checkpoint can list handled events after its position, by their numbers. If the source deletes one of those events,
+// the later numbers shift, and the next owner would omit the wrong events. The extended digest lets it notice.
 func Cover(at tenure.Position, later string) tenure.Position {
 	to, isPlace := Parse(later)
 	if !isPlace {

@@ -6,7 +6,7 @@ import (
 )
 
 // Lease TTLs follow from etcd's timing. etcd does not report its election timeout, but the shortest TTL that it grants
-// is at least 1.4 times as long (docs/decisions/0067-the-default-ttl-outlasts-an-election.md).
+// is at least 1.4 times as long.
 
 // MinLeaseTTL is the default TTL on an etcd with an election timeout of up to 1.3 s.
 const MinLeaseTTL = 10 * time.Second
@@ -28,6 +28,10 @@ func TTLForElection(shortest time.Duration) time.Duration { return shortest * (t
 // TTLForRestart returns the TTL with which handlers keep running while a single-node etcd restarts and other clients
 // keep their gRPC streams open. etcd waits 5 s plus two election timeouts for those, and then needs about 2 s to start.
 func TTLForRestart(shortest time.Duration) time.Duration {
-	const wait, start = 5, 2 // seconds
-	return TTLForElection(shortest) + time.Duration(math.Ceil((wait+start)*ttlPerOutage))*time.Second
+	const (
+		waitSeconds  = 5
+		startSeconds = 2
+	)
+
+	return TTLForElection(shortest) + time.Duration(math.Ceil((waitSeconds+startSeconds)*ttlPerOutage))*time.Second
 }

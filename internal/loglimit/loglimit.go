@@ -34,11 +34,12 @@ func New(log *zap.Logger) *zap.Logger {
 	}
 
 	return log.WithOptions(zap.WrapCore(func(to zapcore.Core) zapcore.Core {
+		// A member passes its logger on to its store, for example. Both must share one set of limits.
 		if _, limited := to.(*core); limited {
 			return to
 		}
 
-		c := &core{Core: to, limits: &limits{messages: make(map[message]*state)}}
+		c := &core{Core: to, limits: &limits{messages: make(map[message]*bucket)}}
 		c.calls = timelimit.NewCalls(writeTimeout, func(dropped int) {
 			_ = c.Write(zapcore.Entry{
 				Level: zapcore.WarnLevel, Time: time.Now(), Message: "log was blocked, lines are missing",
@@ -67,6 +68,7 @@ func Off(log *zap.Logger) *zap.Logger {
 	}))
 }
 
+// core wraps the program's core with the rate limits and the write timeout.
 type core struct {
 	zapcore.Core
 
@@ -78,7 +80,7 @@ type core struct {
 //
 //nolint:ireturn // The interface demands it.
 func (c *core) With(fields []zapcore.Field) zapcore.Core {
-	return &core{c.Core.With(fields), c.limits, c.calls}
+	return &core{Core: c.Core.With(fields), limits: c.limits, calls: c.calls}
 }
 
 // Check implements [zapcore.Core].
@@ -91,7 +93,7 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 		return to.AddCore(entry, c)
 	}
 
-	write, omitted := c.limits.next(message{entry.LoggerName, entry.Message}, entry.Time)
+	write, omitted := c.limits.next(message{logger: entry.LoggerName, text: entry.Message}, entry.Time)
 	switch {
 	case !write:
 		return to
@@ -105,7 +107,8 @@ func (c *core) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.Che
 // Write implements [zapcore.Core]. It returns before the line is written if that takes too long.
 func (c *core) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 	c.calls.Do(func() {
-		// A tee's cores can have different levels.
+		// If the core is a tee, its Write would send the line to all its cores, whatever their levels. Check selects
+		// those that want it.
 		if line := c.Core.Check(entry, nil); line != nil {
 			line.Write(fields...)
 		}
@@ -118,13 +121,13 @@ func notLogged(lines int) zapcore.Field { return zap.Int("not_logged", lines) }
 
 type limits struct {
 	mu       sync.Mutex
-	messages map[message]*state // Messages are constants, so there are few.
+	messages map[message]*bucket // Messages are constants, so there are few.
 }
 
 type message struct{ logger, text string }
 
-// state is a message's token bucket.
-type state struct {
+// bucket is a message's token bucket.
+type bucket struct {
 	full    time.Time // when the message can be written burst times again
 	omitted int
 }
@@ -134,22 +137,24 @@ func (l *limits) next(m message, now time.Time) (write bool, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	s := l.messages[m]
-	if s == nil {
-		s = new(state)
-		l.messages[m] = s
+	b := l.messages[m]
+	if b == nil {
+		b = new(bucket)
+		l.messages[m] = b
 	}
 
-	if s.full.Before(now) {
-		s.full = now
+	if b.full.Before(now) {
+		b.full = now
 	}
 
-	if s.full.Sub(now) > (burst-1)*interval {
-		s.omitted++
+	// Each line moves full by one interval, so full is one interval ahead for each token that is missing.
+	if b.full.Sub(now) > (burst-1)*interval {
+		b.omitted++
 		return false, 0
 	}
 
-	s.full = s.full.Add(interval)
-	omitted, s.omitted = s.omitted, 0
+	b.full = b.full.Add(interval)
+	omitted = b.omitted
+	b.omitted = 0
 	return true, omitted
 }

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// mark replaces a secret.
-const mark = "***"
+// mask replaces a secret.
+const mask = "***"
 
 // forms matches secrets that are recognizable by their context: in connection strings, URLs and PEM files. The secret
 // is the last capture group that matched. It never includes a quotation mark or a backslash, so JSON stays valid.
@@ -27,7 +27,7 @@ func Text(text string) string {
 	var b strings.Builder
 	done := 0
 	for _, secret := range find(text) {
-		b.WriteString(text[done:secret[0]] + mark)
+		b.WriteString(text[done:secret[0]] + mask)
 		done = secret[1]
 	}
 
@@ -53,8 +53,8 @@ func Short(text string, most int) string {
 
 // find returns the start and end offsets of the secrets in text.
 func find(text string) (all [][2]int) {
+	// The search is slow, and each form contains "=", "@" or dashes.
 	if !strings.ContainsAny(text, "=@") && !strings.Contains(text, "-----") {
-		// Each form has one of these, and the search is slow.
 		return nil
 	}
 
@@ -135,7 +135,8 @@ func (e *Environment) Reread() {
 			text = v.value
 		}
 
-		if text != v.searched { // "tenure run" calls Reread for each worker, and the search dominates its cost.
+		// "tenure run" calls Reread for each worker, and the search dominates its cost.
+		if text != v.searched {
 			e.search(v, text)
 		}
 	}
@@ -145,21 +146,25 @@ func (e *Environment) Reread() {
 func (e *Environment) search(v *variable, text string) {
 	v.searched = text
 
-	// Some connection strings begin with the user, without a scheme.
-	text = "://" + text
-	found := find(text)
+	// Some connection strings begin with the user, without a scheme, as in "ann:secret@tcp(db)/orders".
+	asURL := "://" + text
+	found := find(asURL)
 	for _, secret := range found {
-		e.add(text[secret[0]:secret[1]])
+		e.add(asURL[secret[0]:secret[1]])
 	}
 
-	if text = text[len("://"):]; len(found) == 0 && (v.isSecret || v.isKey && len(text) >= minKeySize) {
+	// If no part is recognizable as a secret, the variable's name decides whether the whole text is one.
+	isWholeSecret := v.isSecret || (v.isKey && len(text) >= minKeySize)
+	if len(found) == 0 && isWholeSecret {
 		e.add(text)
 	}
 }
 
 // readFile returns the content of a small regular file.
 func readFile(path string) (text string, ok bool) {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFileSize {
+	info, err := os.Stat(path)
+	isSmallFile := err == nil && info.Mode().IsRegular() && info.Size() <= maxFileSize
+	if !isSmallFile {
 		return "", false
 	}
 
@@ -185,8 +190,10 @@ func (e *Environment) add(secret string) {
 		for i := range len(letters) - size + 1 {
 			piece := letters[i : i+size]
 
-			// Skip runs, such as dashes.
-			if strings.Count(piece, piece[:1]) < size && !strings.Contains(piece, `"`) {
+			// A piece that repeats one character, such as a dash, also occurs in harmless text. Hiding a quotation mark
+			// would make JSON invalid.
+			isRepetition := strings.Count(piece, piece[:1]) == size
+			if !isRepetition && !strings.Contains(piece, `"`) {
 				e.pieces[piece] = true
 			}
 		}
@@ -214,6 +221,7 @@ func (e *Environment) Hide(text string) string {
 	defer e.mu.Unlock()
 
 	letters, at := compact(text)
+
 	var b strings.Builder
 	done := 0 // how much of text has been copied to b
 	for i := 0; i < len(letters); i++ {
@@ -222,12 +230,13 @@ func (e *Environment) Hide(text string) string {
 			continue
 		}
 
-		// Pieces overlap.
+		// The pieces of a secret overlap. Extend the match while another one starts in it or directly after it, so that
+		// one mask replaces the whole secret.
 		for next := i + 1; next <= end; next++ {
 			end = max(end, next+e.match(letters[next:]))
 		}
 
-		b.WriteString(text[done:at[i]] + mark)
+		b.WriteString(text[done:at[i]] + mask)
 		done = at[end-1] + 1
 		i = end - 1
 	}

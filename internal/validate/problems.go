@@ -16,7 +16,8 @@ type Problems struct {
 	path      string // the current argument
 	isElement bool   // the problems refer to the argument's element with this index
 	index     int
-	all       []error
+
+	all []error
 }
 
 // Group returns new Problems, starting with any in the group's names.
