@@ -285,6 +285,23 @@ func TestInvalidSizes(t *testing.T) {
 	require.Equal(t, sent, message.GetData())
 }
 
+// An event's annotations declare more entries than they have.
+func TestNormalize_IncompleteAnnotations(t *testing.T) {
+	t.Parallel()
+	const lastByteOfCount = 11
+	sent := event(t, "", data("x"))
+	sent[lastByteOfCount] += 2
+
+	replacement, changed := normalize(sent)
+	require.True(t, changed)
+
+	var message amqp.Message
+	require.NoError(t, message.UnmarshalBinary(replacement))
+	require.Equal(t, int64(7), message.Annotations[sequenceNumber])
+	require.Contains(t, message.Annotations[Annotation], "more elements")
+	require.Equal(t, sent, message.GetData())
+}
+
 // The SDK's decoder accepts all messages that isPlain accepts, and all converted ones.
 func FuzzMessage(f *testing.F) {
 	for _, message := range ordinary(f) {

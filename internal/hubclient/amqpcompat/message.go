@@ -170,6 +170,11 @@ func undecoded(message []byte, reason error) (replacement []byte, ok bool) {
 		}
 
 		for key, value := range entries(annotations) {
+			// The message was rejected, so its annotations may end where a key should be.
+			if key == nil {
+				break
+			}
+
 			switch name := string(textIn(key)); name {
 			case sequenceNumber, offset, enqueuedTime:
 				// The service sets these, not the producer, so they can be decoded even if the rest cannot.

@@ -202,7 +202,7 @@ func yieldElements(body []byte, count int, yield func([]byte) bool) {
 }
 
 // entries iterates over the keys and values of a map. If the map does not have the sizes that it declares, the last
-// value is nil.
+// value is nil, and the last key may be too.
 func entries(value []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		var key []byte
