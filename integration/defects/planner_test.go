@@ -7,7 +7,8 @@ func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{
 		{"Unowned partitions wait for the planner's turn", []build.Edit{
-			edit(planner, "input.go", `Tally: p.tally(in, owners)}`, `Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
+			edit(planner, "planner.go", `Tally: p.tally(in, owners)}`,
+				`Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
 		}, Finder{simulated, "TestUnownedPartitionsDoNotWaitForATurn"}},
 		{"The first pod of a rollout is a standby", []build.Edit{
 			edit(planner, "rollout.go", `len(in.consumers) > 0 || !p.isReplacing()`, `len(in.consumers) > 0`),
@@ -19,7 +20,7 @@ func planning() []Defect {
 			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
 		}, Finder{"balancer", "TestAPoisonPartitionMovesNoOtherOne"}},
 		{"The first member that recovers from an outage gets all partitions", []build.Edit{
-			edit(planner, "failures.go", `(in.job || keeps || !c.recovering)`, `true`),
+			edit(planner, "failures.go", `standing.recovering && !in.job && !keeps`, `false`),
 		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
 		{"A member states its health only when a partition is due to move", []build.Edit{
 			edit("balancer", "statements.go", `move || failures >= failure.SuspectAfter`, `move`),

@@ -32,7 +32,7 @@ type scene struct {
 func (s scene) plan() string {
 	group := &groups.Snapshot{Members: make(map[string]groups.MemberRecord), Controls: s.controls}
 	p := &planner{
-		Config:      Config{Finite: s.job},
+		config:      Config{Finite: s.job},
 		view:        &groups.Reader{Snapshot: group},
 		assignments: make(map[string]groups.Assignment),
 		unhealthyAt: make(map[string]time.Time),

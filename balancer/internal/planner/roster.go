@@ -1,0 +1,100 @@
+package planner
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// roster is the members that a plan takes into account, by owner id.
+type roster struct {
+	present map[string]groups.MemberRecord
+	absent  map[string]bool // members without a record that keep their assignments
+}
+
+// countMembers returns the members to plan with, and when that may change without another event.
+func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
+	steadyAt := p.steadyAt()
+	isSteady := !now.Before(steadyAt)
+	due = now.Add(planEvery)
+	members = roster{
+		present: make(map[string]groups.MemberRecord, len(p.view.Members)),
+		absent:  make(map[string]bool),
+	}
+
+	// If members start one after the other and each got its share immediately, a partition could move with every start.
+	// So new members count only once the group is steady.
+	for id, m := range p.view.Members {
+		if _, wasPlanned := p.assignments[id]; wasPlanned || isSteady {
+			members.present[id] = m
+		} else {
+			due = steadyAt
+		}
+	}
+
+	// The partitions of members that have left are reassigned immediately, unless a grace reserves them.
+	var left []string
+	for id := range p.assignments {
+		if _, hasRecord := p.view.Members[id]; hasRecord {
+			continue
+		}
+
+		if p.view.Graces[id] {
+			members.absent[id] = true
+		} else {
+			left = append(left, id)
+		}
+	}
+
+	// After a long etcd outage, all members have lost their leases, and they come back one after the other. The first
+	// would be assigned the partitions of all the others, which are about to reclaim them. So if more members have left
+	// than remain, we wait for them until the group is steady.
+	if len(left) > len(members.present) && !isSteady {
+		due = steadyAt
+		for _, id := range left {
+			members.absent[id] = true
+		}
+	}
+
+	return members, due
+}
+
+// While members keep joining or leaving, the group counts as steady after at most maxDelays rebalance delays plus
+// delayPerMember for each member.
+const (
+	maxDelays      = 10
+	delayPerMember = 25 * time.Millisecond
+	joinReads      = 5 // the delay is at least this many read latencies
+)
+
+// steadyAt returns when the group is steady, that is, when no member has joined or left for the rebalance delay.
+func (p *planner) steadyAt() time.Time {
+	// Joining takes several requests. On a slow etcd, members that start together can join further apart than the
+	// configured delay.
+	delay := min(max(p.config.RebalanceDelay, joinReads*p.readLatency), maxDelays*p.config.RebalanceDelay)
+	quietAt := p.changedAt.Add(delay)
+
+	// If one member kept crashing and rejoining, the group would never be quiet, and no new member would get partitions.
+	deadline := p.unsteadySince.Add(maxDelays*delay + time.Duration(len(p.view.Members))*delayPerMember)
+	if quietAt.Before(deadline) {
+		return quietAt
+	}
+
+	return deadline
+}
+
+// recordJoinsAndLeaves records the times that steadyAt needs.
+func (p *planner) recordJoinsAndLeaves(changes []groups.Change, now time.Time) {
+	for _, c := range changes {
+		isJoinOrLeave := c.Member != "" && (c.Created || c.Deleted)
+		if !isJoinOrLeave {
+			continue
+		}
+
+		if now.After(p.steadyAt()) {
+			p.unsteadySince = now
+		}
+
+		p.changedAt = now
+	}
+}
