@@ -178,8 +178,7 @@ func All() []Defect {
 		{"A delayed copy of an assignment is applied", []build.Edit{
 			edit("internal/groups", "planner.go", `append(p.store.Txn.Limits.Nest(ops[:n]), p.put())`,
 				`p.store.Txn.Limits.Nest(ops[:n])`),
-			edit("internal/groups", "planner.go", `		p.fence, ops, owners = answer.Revision, ops[n:], owners[n:]`,
-				`		ops, owners = ops[n:], owners[n:]`),
+			edit("internal/groups", "planner.go", `		p.fence = response.Revision`, ``),
 		}, Finder{"internal/groups", "TestALateAssignmentIsRefused"}},
 		{"A planner that hangs keeps its lease", []build.Edit{
 			edit("internal/groups", "planner.go", `time.AfterFunc(maxPlannerPause, p.stop)`,

@@ -10,7 +10,8 @@ func directories() []Defect {
 			edit(groups, "owners_verify.go", `o.store.Resync(errSilent)`, `_ = errSilent`),
 		}, Finder{"balancer", "TestADirectoryNoticesASilentWatch"}},
 		{"A directory keeps owners that a new listing lacks", []build.Edit{
-			edit(groups, "owners.go", `o.owners, o.listed = make(map[string]Owner, len(kvs)), nil`,
+			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))
+		o.listed = nil`,
 				`if o.owners == nil {
 	o.owners = make(map[string]Owner)
 }`),

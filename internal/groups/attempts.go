@@ -54,11 +54,20 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	key := s.Keys.Control(part.Group, record.ControlAttempts, part.PartitionID)
 	checkpoint := s.Keys.Key(part.Group, record.KindCheckpoint, part.PartitionID)
 	begun := Attempts{
-		Count: known.Count + 1, Crashes: known.Crashes, OwnerID: part.OwnerID, Error: known.Error, Running: s.NewID(),
+		Count:   known.Count + 1,
+		Crashes: known.Crashes,
+		OwnerID: part.OwnerID,
+		Error:   known.Error,
+		Running: s.NewID(),
 	}
 
 	result, err := s.commitOne(ctx, txn.Cond{
-		If:   []clientv3.Cmp{s.Fence(part), txn.Unchanged(key, known.revision)},
+		If: []clientv3.Cmp{
+			// If the part has moved, we would overwrite the next owner's count and make a call beside its own.
+			s.Fence(part),
+			// If an earlier owner has left attempts that we have not seen, we would start the count again.
+			txn.Unchanged(key, known.revision),
+		},
 		Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(begun)))},
 		Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key), clientv3.OpGet(checkpoint)} },
 	})
@@ -67,6 +76,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 		return begun, err
 	}
 
+	// If the record is unchanged, it was the fence that failed.
 	stored := result.Record(0)
 	if stored.GetModRevision() == known.revision {
 		return known, fmt.Errorf("%w: partition %.128q", tenure.ErrOwnershipLost, part.PartitionID)
@@ -83,6 +93,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 
 	switch found.Running {
 	case "":
+		// The latest call has ended in an orderly way.
 		return found, nil
 	case begun.Running:
 		// An earlier copy of the request succeeded, and its response was lost.
@@ -91,7 +102,8 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 
 	// The process died during a call. Steps do not rewrite the record, so a later checkpoint means that the attempts in
 	// it are over, and that only the call after that checkpoint counts.
-	if result.Record(1).GetModRevision() > stored.ModRevision {
+	lastStep := result.Record(1)
+	if lastStep.GetModRevision() > stored.ModRevision {
 		found = Attempts{Count: 1, OwnerID: found.OwnerID, revision: found.revision}
 	}
 
@@ -115,6 +127,8 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 		end = clientv3.OpPut(key, string(record.Encode(ended)))
 	}
 
+	// If the next owner has begun an attempt, or this is a delayed copy, we would erase a running call. The nonce in
+	// begun identifies our own. The revision would not do: it is unknown if BeginAttempt got no response.
 	result, err := s.commitOne(ctx, txn.Cond{
 		If:   []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", string(record.Encode(begun)))},
 		Then: []clientv3.Op{end},
@@ -155,8 +169,9 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 	attempts.RetryAt = time.Time{}
 	attempts.Parked = false
 
-	// The owner is asleep, and reads the record again with its next claim. Taking the part away interrupts no call,
-	// because each call first changes the record.
+	// The owner is asleep and does not watch the record, but reads it with its next claim. So we take the part away. If
+	// the delay ends between our read and the transaction, that would interrupt a call. But each call first changes the
+	// record, so the compare fails.
 	ops := []clientv3.Op{
 		clientv3.OpPut(key, string(record.Encode(attempts))),
 		clientv3.OpDelete(s.Keys.Key(since.Group, record.KindOwnership, part)),
@@ -167,7 +182,7 @@ func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (end
 		Then: append(ops, s.alertOwners([]tenure.Ownership{since.Ownerships[part]})...),
 	})
 
-	// If the record has changed, an attempt has begun.
+	// If the compare has failed, an attempt has begun, so the delay has ended either way.
 	return err == nil, err
 }
 

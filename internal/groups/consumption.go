@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -83,15 +84,21 @@ func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string,
 
 	value := string(record.Encode(Consumption{Lags: lags}))
 	isStored := string(found.GetValue()) == value && clientv3.LeaseID(found.GetLease()) == term.ID()
-	if isStored || (found.GetModRevision() == 0 && len(lags) == 0) {
+	hasNothingToSay := found.GetModRevision() == 0 && len(lags) == 0
+	if isStored || hasNothingToSay {
 		return nil
 	}
 
-	// The second compare keeps a delayed request from replacing newer figures.
-	_, err = s.Txn.Commit(ctx, []clientv3.Cmp{
-		onLease(s.Keys.Key(group, record.KindMember, ownerID), term.ID()),
-		clientv3.Compare(clientv3.ModRevision(key), "=", found.GetModRevision()),
-	}, []clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(term.ID()))}, nil)
+	_, err = s.Txn.Commit(ctx,
+		[]clientv3.Cmp{
+			// If another process has joined with our owner id, we would replace its figures.
+			onLease(s.Keys.Key(group, record.KindMember, ownerID), term.ID()),
+			// If this request is delayed until after our next one, it would replace newer figures.
+			txn.Unchanged(key, found.GetModRevision()),
+		},
+		[]clientv3.Op{clientv3.OpPut(key, value, clientv3.WithLease(term.ID()))},
+		nil,
+	)
 
 	return err
 }

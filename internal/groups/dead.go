@@ -18,9 +18,8 @@ import (
 
 // deadMember is the predecessor of a joining member: it has the same owner id, and its process is known to be dead.
 type deadMember struct {
-	MemberRecord
-
-	lease clientv3.LeaseID
+	record MemberRecord
+	lease  clientv3.LeaseID
 }
 
 // revokeTimeout is how long a member tries to revoke the leases of a dead process.
@@ -32,9 +31,12 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
 
-	s.Log.Info("process is dead, releasing its partitions", zap.String("owner", dead.OwnerID),
-		zap.Time("started_at", dead.StartedAt))
-	replaced, _ := strconv.ParseInt(dead.Replaced, 16, 64) // etcd has no lease 0.
+	s.Log.Info("process is dead, releasing its partitions", zap.String("owner", dead.record.OwnerID),
+		zap.Time("started_at", dead.record.StartedAt))
+
+	// The dead process may have died before it had revoked the lease of its own predecessor. If it had none, this is
+	// lease 0, which etcd reports as gone.
+	replaced, _ := strconv.ParseInt(dead.record.Replaced, 16, 64)
 	for _, id := range []clientv3.LeaseID{dead.lease, clientv3.LeaseID(replaced)} {
 		_, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 			return s.Client.Revoke(ctx, id)
@@ -47,8 +49,8 @@ func (s *Store) revokeDead(ctx context.Context, group tenure.Group, dead deadMem
 		}
 	}
 
-	s.revokeDeadPlanner(ctx, group, dead.OwnerID)
-	identity.ForgetLock(dead.Lock)
+	s.revokeDeadPlanner(ctx, group, dead.record.OwnerID)
+	identity.ForgetLock(dead.record.Lock)
 }
 
 // revokeDeadPlanner revokes the planner's lease if the planner is a dead process with this owner id, so that a member
@@ -59,6 +61,7 @@ func (s *Store) revokeDeadPlanner(ctx context.Context, group tenure.Group, owner
 		return
 	}
 
+	// The owner id alone proves nothing: a live process may have used it and still be the planner. So check its lock.
 	planner, err := record.Decode[PlannerRecord](found.GetValue())
 	if err != nil || planner.OwnerID != ownerID || !identity.IsDead(planner.Lock) {
 		return

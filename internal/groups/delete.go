@@ -45,6 +45,8 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 	}
 
 	deletions := s.deletionsOfRecords(found.Kvs)
+
+	// The tally is outside the group's prefix.
 	switch tally, err := s.Txn.Record(ctx, s.Keys.Tally(since.Group)); {
 	case errors.Is(err, tenure.ErrPermissionDenied):
 		// The group's planners could probably not write one either.
@@ -54,22 +56,25 @@ func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
 		deletions = append(deletions, clientv3.OpDelete(string(tally.Key)))
 	}
 
-	// The compare fails if a key was put into one of the ranges after the read.
-	answer, err := s.Txn.Commit(ctx,
-		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(prefix), "<", since.Revision+1).WithPrefix()},
+	// If a member joins after the snapshot, or another program puts a key into one of the ranges after our read, we
+	// would delete what we have never seen. So would a delayed copy, once the group is in use again.
+	response, err := s.Txn.Commit(ctx,
+		[]clientv3.Cmp{nonePutSince(prefix, since.Revision)},
 		s.Txn.Limits.Nest(deletions),
-		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())})
+		[]clientv3.Op{clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())},
+	)
 
-	if err != nil || answer.Succeeded {
+	if err != nil || response.Succeeded {
 		return err
 	}
 
-	count := answer.Responses[0].GetResponseRange().GetCount()
-	return txn.UnknownIf(answer.Repeated, fmt.Errorf("%w: it has %d records, some of them newer than revision %d",
+	// If the request was repeated, an earlier copy may have deleted the group before the newer records were put.
+	count := response.Responses[0].GetResponseRange().GetCount()
+	return txn.UnknownIf(response.Repeated, fmt.Errorf("%w: it has %d records, some of them newer than revision %d",
 		ErrGroupInUse, count, since.Revision))
 }
 
-// deletionsOfRecords returns one range deletion for each run of consecutive records in sorted keys, because a
+// deletionsOfRecords returns one range deletion for each series of consecutive records in sorted keys, because a
 // transaction allows too few operations to delete records one by one.
 func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3.Op) {
 	for len(kvs) > 0 {
@@ -83,6 +88,7 @@ func (s *Store) deletionsOfRecords(kvs []*mvccpb.KeyValue) (deletions []clientv3
 				clientv3.OpDelete(string(kvs[0].Key), clientv3.WithRange(string(kvs[n-1].Key)+"\x00")))
 		}
 
+		// Skip the foreign key that has ended the series.
 		kvs = kvs[min(n+1, len(kvs)):]
 	}
 
@@ -120,6 +126,9 @@ func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Owner
 	for len(ownerships) > 0 {
 		n, _, err := s.Txn.CommitSome(ctx, len(ownerships), func(n int) txn.Cond {
 			ops := s.alertOwners(ownerships[:n])
+
+			// If a partition has moved since the caller listed it, we would take it from an owner that the caller has not
+			// seen. Each deletion has its own fence, so that the others are still applied.
 			for _, o := range ownerships[:n] {
 				deletion := clientv3.OpDelete(s.Keys.Key(o.Group, record.KindOwnership, o.PartitionID))
 				ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{s.Fence(o)}, []clientv3.Op{deletion}, nil))

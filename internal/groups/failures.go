@@ -90,6 +90,8 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 	}
 
 	conds := make([]txn.Cond, 0, len(failures)+len(cleared))
+
+	// If a partition has moved by the time that the request arrives, we would overwrite the next owner's record.
 	for _, f := range failures {
 		key := s.Keys.Key(group, record.KindCondition, f.PartitionID)
 		conds = append(conds, txn.Cond{
@@ -98,6 +100,7 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		})
 	}
 
+	// If the next owner has already published its own failure, we would delete that.
 	for _, id := range cleared {
 		key := s.Keys.Key(group, record.KindCondition, id)
 		conds = append(conds, txn.Cond{
@@ -128,16 +131,16 @@ func (s *Store) inheritSince(ctx context.Context, group tenure.Group, failures [
 	}
 
 	for i, f := range read {
-		if kv := known[i].Record(0); kv.GetLease() != 0 {
-			if before, err := decodeFailure(kv.Value); err == nil {
-				f.Since = before.Since
-			}
+		// The record is missing, or has lost its lease.
+		kv := known[i].Record(0)
+		if kv.GetLease() == 0 {
+			continue
+		}
+
+		if previous, err := decodeFailure(kv.Value); err == nil {
+			f.Since = previous.Since
 		}
 	}
 
 	return nil
-}
-
-func onLease(key string, id clientv3.LeaseID) clientv3.Cmp {
-	return clientv3.Compare(clientv3.LeaseValue(key), "=", id)
 }

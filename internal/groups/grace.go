@@ -45,12 +45,16 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	}
 
 	r := &graceRecord{
-		store: s, key: s.Keys.Key(group, record.KindGrace, member.OwnerID), command: member.Command,
-		seconds: int64((term.TTL() + grace) / time.Second), // The grace starts when the member's lease expires.
+		store:   s,
+		key:     s.Keys.Key(group, record.KindGrace, member.OwnerID),
+		command: member.Command,
+		// After a crash, both leases stop being renewed, but the grace starts only when the member's lease expires.
+		seconds: int64((term.TTL() + grace) / time.Second),
 	}
 
+	// If etcd is unavailable between the grant and the put, the new lease may expire before it is used.
 	err = r.put(entered)
-	for errors.Is(err, tenure.ErrLeaseGone) { // etcd was unavailable for longer than the new lease's TTL.
+	for errors.Is(err, tenure.ErrLeaseGone) {
 		err = r.put(entered)
 	}
 
@@ -59,27 +63,7 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 	}
 
 	interval := term.TTL() / graceRenewalsPerTTL
-	s.Go(func() {
-		ctx, stop := context.WithCancel(ctx)
-		defer stop()
-		defer context.AfterFunc(s.Context(), stop)()
-
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(interval):
-			}
-
-			if r.renew(ctx) {
-				continue
-			}
-
-			if err := r.put(ctx); err != nil && ctx.Err() == nil {
-				s.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
-			}
-		}
-	})
+	s.Go(func() { r.keep(ctx, interval) })
 
 	return nil
 }
@@ -100,6 +84,29 @@ type graceValue struct {
 	Command string `json:"command,omitzero"` // see [MemberRecord]
 }
 
+// keep renews the lease, and replaces it if it has expired, until ctx is canceled or the store is closed.
+func (r *graceRecord) keep(ctx context.Context, interval time.Duration) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(r.store.Context(), stop)()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(interval):
+		}
+
+		if r.renew(ctx) {
+			continue
+		}
+
+		if err := r.put(ctx); err != nil && ctx.Err() == nil {
+			r.store.Log.Warn("grace lost (will retry)", zap.String("key", r.key), zap.Error(err))
+		}
+	}
+}
+
 // put puts the record on a new lease.
 func (r *graceRecord) put(ctx context.Context) error {
 	s := r.store
@@ -108,11 +115,18 @@ func (r *graceRecord) put(ctx context.Context) error {
 		return err
 	}
 
-	put := clientv3.OpPut(r.key, string(record.Encode(graceValue{r.seconds, r.command})), clientv3.WithLease(granted))
+	value := record.Encode(graceValue{Seconds: r.seconds, Command: r.command})
+	put := clientv3.OpPut(r.key, string(value), clientv3.WithLease(granted))
+
 	last := &mvccpb.KeyValue{ModRevision: r.revision, Lease: int64(r.lease)}
 	r.revision, err = s.Change(ctx, r.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
-		// The first put may replace the record of an earlier process.
-		if on := clientv3.LeaseID(found.GetLease()); r.lease != 0 && on != 0 && on != r.lease && on != granted {
+		// The first put may replace the record of an earlier process. But if we were cut off from etcd and a successor has
+		// put its own record, we would move that to our lease, and the successor's grace would end with our process.
+		isFirstPut := r.lease == 0
+		storedLease := clientv3.LeaseID(found.GetLease())
+		isOurs := storedLease == r.lease || storedLease == granted
+		isOtherProcess := storedLease != 0 && !isOurs
+		if isOtherProcess && !isFirstPut {
 			return nil, errGraceReplaced
 		}
 
@@ -136,11 +150,11 @@ func (r *graceRecord) renew(ctx context.Context) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	answers, err := r.store.Client.KeepAlive(ctx, r.lease)
+	responses, err := r.store.Client.KeepAlive(ctx, r.lease)
 	if err != nil {
 		return false
 	}
 
-	_, renewed := <-answers
+	_, renewed := <-responses
 	return renewed
 }

@@ -41,8 +41,11 @@ type Mirror struct {
 
 func newMirror(keys record.Keys, group tenure.Group) *Mirror {
 	return &Mirror{
-		keys: keys, group: group, stopped: make(chan struct{}),
-		all: make(map[tenure.Group]*records), changed: make(chan struct{}),
+		keys:    keys,
+		group:   group,
+		stopped: make(chan struct{}),
+		all:     make(map[tenure.Group]*records),
+		changed: make(chan struct{}),
 	}
 }
 
@@ -59,7 +62,9 @@ func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOpt
 
 	m := newMirror(s.Keys, group)
 	m.all[group] = newRecords(s.Keys, group)
-	from := s.Keys.Key(group, record.KindControl, "") // kinds are sorted, see record.Kind
+
+	// Kinds are sorted, see record.Kind. Those that change constantly come before the controls.
+	from := s.Keys.Key(group, record.KindControl, "")
 	if options != nil && options.Checkpoints {
 		from = s.Keys.Group(group)
 	}
@@ -110,7 +115,8 @@ func (m *Mirror) Snapshot() *Snapshot {
 
 	s := m.all[m.group].snapshot()
 
-	// Both are replaced together.
+	// A change replaces both the cached snapshot and the channel, so a snapshot that has a channel has the current one.
+	// Callers may be reading it, so it must not be written again.
 	if s.changed == nil {
 		s.changed = m.changed
 	}
@@ -150,8 +156,9 @@ func (m *Mirror) apply(events []*clientv3.Event, revision int64) {
 		}
 	}
 
+	// The mirror has reached the revision even if none of the keys belongs to the group.
 	if r := m.all[m.group]; r != nil {
-		r.advance(revision) // even if none of the keys is a record
+		r.advance(revision)
 	}
 
 	m.publish()
@@ -199,7 +206,7 @@ func (m *Mirror) stop(err error) {
 
 	m.err = err
 
-	// It is not replaced, so that callers no longer wait.
+	// The channel stays closed. With a new one, callers would wait for a change that never comes.
 	close(m.changed)
 }
 
@@ -214,13 +221,13 @@ func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
 	}
 	defer leave()
 
-	resp, err := s.Txn.Get(ctx, s.Keys.Prefix+"/", clientv3.WithPrefix())
+	response, err := s.Txn.Get(ctx, s.Keys.Prefix+"/", clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
 
 	m := newMirror(s.Keys, tenure.Group{})
-	m.reset(resp.Kvs, resp.Header.Revision)
+	m.reset(response.Kvs, response.Header.Revision)
 	all := make([]*Snapshot, 0, len(m.all))
 	for _, r := range m.all {
 		if s := r.snapshot(); !s.Foreign {
@@ -262,23 +269,9 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 	reported := make(map[tenure.Group]*Snapshot)
 	for {
 		began := time.Now()
-		var news []*Snapshot
-		m.mu.Lock()
-		next := m.changed
-		for group, r := range m.all {
-			if r.snapshot() != reported[group] {
-				reported[group] = r.snapshot()
-				news = append(news, r.snapshot())
-			}
+		snapshots, next := m.changedSince(reported)
+		changed(snapshots)
 
-			if len(r.all) == 0 {
-				delete(m.all, group)
-				delete(reported, group)
-			}
-		}
-
-		m.mu.Unlock()
-		changed(news)
 		select {
 		case <-time.After(max(reportInterval, reportPause*time.Since(began))):
 		case <-ctx.Done():
@@ -295,4 +288,25 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 			return err
 		}
 	}
+}
+
+// changedSince returns the snapshots that differ from the reported ones, and updates those. It forgets a deleted group
+// once it has returned it. next is closed with the next change.
+func (m *Mirror) changedSince(reported map[tenure.Group]*Snapshot) (snapshots []*Snapshot, next <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for group, r := range m.all {
+		if current := r.snapshot(); current != reported[group] {
+			reported[group] = current
+			snapshots = append(snapshots, current)
+		}
+
+		if len(r.all) == 0 {
+			delete(m.all, group)
+			delete(reported, group)
+		}
+	}
+
+	return snapshots, m.changed
 }

@@ -43,11 +43,14 @@ type Owners struct {
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, error) {
 	o := &Owners{
-		store: s, ownershipPrefix: s.Keys.Key(group, record.KindOwnership, ""),
-		listKey: s.Keys.Control(group, controlPartitions), plannerKey: s.Keys.Key(group, record.KindPlanner, plannerName),
-		changed: make(chan struct{}),
+		store:           s,
+		ownershipPrefix: s.Keys.Key(group, record.KindOwnership, ""),
+		listKey:         s.Keys.Control(group, controlPartitions),
+		plannerKey:      s.Keys.Key(group, record.KindPlanner, plannerName),
+		changed:         make(chan struct{}),
 	}
 
+	// The first change is the listing, or the error that has prevented it.
 	first := o.changed
 	if !s.Go(o.follow) {
 		return nil, tenure.ErrClosed
@@ -69,8 +72,10 @@ func (s *Store) WatchOwners(ctx context.Context, group tenure.Group) (*Owners, e
 
 func (o *Owners) follow() {
 	ctx := o.store.Context()
+
+	// Kinds are sorted, so this range covers the ownerships, but not the checkpoints.
 	err := o.store.Follow(ctx, session.Feed{
-		From: o.listKey, To: o.plannerKey + "\x00", // Kinds are sorted: the range covers ownerships, not checkpoints.
+		From: o.listKey, To: o.plannerKey + "\x00",
 		Reset: o.reset, Apply: o.apply,
 	})
 
@@ -79,7 +84,13 @@ func (o *Owners) follow() {
 	}
 
 	var wasListed bool
-	o.change(func() { wasListed, o.owners, o.err = o.owners != nil, nil, err })
+	o.change(func() {
+		wasListed = o.owners != nil
+		o.owners = nil
+		o.err = err
+	})
+
+	// Before the first listing, WatchOwners returns the error instead.
 	if wasListed && ctx.Err() == nil {
 		o.store.Log.Error("directory stopped", zap.Error(err))
 	}
@@ -144,9 +155,9 @@ func (o *Owners) put(key string, kv *mvccpb.KeyValue) {
 		return
 	}
 
-	// Corrupt is unowned.
+	// A corrupt ownership counts as unowned.
 	if found, _ := record.ReadOwnership(tenure.Group{}, partition, kv); found.OwnerID != "" {
-		o.owners[partition] = Owner{found.OwnerID, found.Address, kv.ModRevision}
+		o.owners[partition] = Owner{ID: found.OwnerID, Address: found.Address, Revision: kv.ModRevision}
 	}
 }
 

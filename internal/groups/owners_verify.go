@@ -72,7 +72,9 @@ func (o *Owners) SuspectList() { o.suspects.add(o.listKey) }
 func (o *Owners) verify() {
 	ctx := o.store.Context()
 	var outdated map[string]int64
-	for readAt := time.Now(); retry.Sleep(ctx, verifyInterval) == nil; {
+	readAt := time.Now()
+	for retry.Sleep(ctx, verifyInterval) == nil {
+		// The previous read found these keys outdated, and the watch has had a whole interval to deliver them.
 		if o.hasAny(outdated) {
 			o.store.Resync(errSilent)
 			outdated = nil
@@ -91,15 +93,17 @@ func (o *Owners) verify() {
 func (o *Owners) findOutdated(ctx context.Context, keys []string) map[string]int64 {
 	local := make(map[string]int64, len(keys))
 	reads := make([]txn.Cond, len(keys))
-	o.mu.RLock()
 
-	// Before the read, because the watch may overtake it.
+	// Note the local revisions before the read. If we did so afterwards, the watch might have delivered a change that is
+	// newer than the response. The copy would differ from the response, stay as it is, and look stalled.
+	o.mu.RLock()
 	for i, key := range keys {
 		local[key] = o.revisions[key]
 		reads[i].Then = []clientv3.Op{clientv3.OpGet(key, clientv3.WithKeysOnly())}
 	}
 
 	o.mu.RUnlock()
+
 	results := o.store.Txn.CommitAll(ctx, reads)
 	for i, key := range keys {
 		if results[i].Err != nil || results[i].Record(0).GetModRevision() == local[key] {

@@ -35,15 +35,16 @@ type revisionSample struct {
 
 func (r *pastTracker) add(revision int64, now time.Time) {
 	if n := len(r.seen); n == 0 || now.Sub(r.seen[n-1].at) >= QuietAfter/6 {
-		r.seen = append(r.seen, revisionSample{now, revision})
+		r.seen = append(r.seen, revisionSample{at: now, revision: revision})
 	}
 
+	// Of the samples that are old enough, keep only the latest.
 	for len(r.seen) > 1 && now.Sub(r.seen[1].at) >= QuietAfter {
 		r.seen = r.seen[1:]
 	}
 
 	if now.Sub(r.seen[0].at) >= QuietAfter {
-		r.Past = Past{r.seen[0].revision, QuietAfter}
+		r.Past = Past{Revision: r.seen[0].revision, Age: QuietAfter}
 	}
 }
 
@@ -51,20 +52,23 @@ func (r *pastTracker) add(revision int64, now time.Time) {
 // compares only timestamps written by that checkpoint's owner. The Past stays unknown if the owner has not been writing
 // for at least age, or if etcd has compacted its history.
 func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot) {
+	// Find the latest checkpoint that a current owner has written.
 	var latest tenure.Checkpoint
-	revision := int64(0)
+	var revision int64
 	for _, snapshot := range all {
 		snapshot.Past.Age = age
 		for id, written := range snapshot.Written {
 			c := snapshot.Checkpoints[id]
 			owner := snapshot.Ownerships[id].OwnerID
-			if written > revision && owner != "" && c.OwnerID == owner {
+			isByOwner := owner != "" && c.OwnerID == owner
+			if isByOwner && written > revision {
 				latest = c
 				revision = written
 			}
 		}
 	}
 
+	// Go back through its history in growing steps, until a version is old enough.
 	key := s.Keys.Key(latest.Group, record.KindCheckpoint, latest.PartitionID)
 	for step := int64(1); step < revision; step *= 2 {
 		found, err := s.Txn.Get(ctx, key, clientv3.WithRev(revision-step))
@@ -92,6 +96,7 @@ func (s *Store) Recall(ctx context.Context, age time.Duration, all ...*Snapshot)
 func (m *Mirror) Recall(ctx context.Context, s *Store) {
 	now := *m.Snapshot()
 	s.Recall(ctx, QuietAfter, &now)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -48,6 +48,7 @@ type Presence struct {
 	group tenure.Group
 	key   string
 
+	// These do not change after Join, so reading them needs no lock.
 	ownerID, process string // as in member
 	joined           int64  // the revision at which the record was first put
 
@@ -78,12 +79,20 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecor
 	defer leave()
 
 	p := &Presence{
-		store: s, group: group, key: s.Keys.Key(group, record.KindMember, member.OwnerID),
-		changing: semaphore.NewWeighted(1), member: member, ownerID: member.OwnerID, process: member.Process,
+		store:    s,
+		group:    group,
+		key:      s.Keys.Key(group, record.KindMember, member.OwnerID),
+		ownerID:  member.OwnerID,
+		process:  member.Process,
+		changing: semaphore.NewWeighted(1),
+		member:   member,
 	}
 
+	// A record with our owner id may be left over from a process that has crashed on another machine. Only time tells:
+	// either its lease expires and the next try succeeds, or the lease is renewed and its process is alive.
 	var first leaseSample
-	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
+	pause := retry.NewBackoff(minPollPause, maxPollPause)
+	for {
 		err := p.onTerm(ctx, p.tryJoin)
 		if err == nil {
 			return p, nil
@@ -103,6 +112,7 @@ func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecor
 	}
 }
 
+// tryJoin puts the record, and has the store move it to each later lease.
 func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 	p.store.Attach(p)
 	err := p.put(ctx, term)
@@ -117,71 +127,82 @@ func (p *Presence) tryJoin(ctx context.Context, term *lease.Term) error {
 // onTerm calls request with the current term, and again with the next one if the lease has expired. A reclaim waits for
 // the request, and thus sees its result.
 func (p *Presence) onTerm(ctx context.Context, request func(context.Context, *lease.Term) error) error {
-	var term *lease.Term
-	once := func() error {
-		var release func()
-		var err error
-		if term, release, err = p.store.HoldTerm(ctx); err != nil {
-			return err
-		}
-		defer release()
-
-		if p.changing.Acquire(ctx, 1) != nil {
-			return context.Cause(ctx)
-		}
-
-		defer p.changing.Release(1)
-
-		return request(ctx, term)
-	}
-
 	for {
-		if err := once(); term == nil || !errors.Is(err, tenure.ErrLeaseGone) {
+		term, err := p.onCurrentTerm(ctx, request)
+		if term == nil || !errors.Is(err, tenure.ErrLeaseGone) {
 			return err
 		}
 
+		// The keeper may not know yet, and would give us the same term again.
 		term.ReportGone()
 	}
 }
 
-// put puts the record on a term's lease, if the key is missing or belongs to this member or to a dead process. It then
-// revokes the dead process's lease. With this order, the planner never sees the owner id without a member, so the
-// partitions stay assigned to it. put returns an [OwnerInUseError] if the record belongs to a live process. The caller
-// must hold changing.
+// onCurrentTerm calls request once, while it holds the term and changing. The term is nil if it could not get one.
+func (p *Presence) onCurrentTerm(
+	ctx context.Context, request func(context.Context, *lease.Term) error,
+) (*lease.Term, error) {
+	term, release, err := p.store.HoldTerm(ctx)
+	if err != nil {
+		return term, err
+	}
+	defer release()
+
+	if p.changing.Acquire(ctx, 1) != nil {
+		return term, context.Cause(ctx)
+	}
+
+	defer p.changing.Release(1)
+
+	return term, request(ctx, term)
+}
+
+// put puts the record on a term's lease, if the key is missing or belongs to this member or to a dead process. It
+// returns an [OwnerInUseError] if the record belongs to a process that may be alive. The caller must hold changing.
 func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 	value := string(record.Encode(p.member))
 	var dead deadMember
+
+	// Change puts the record only if its ModRevision is the one that we have decided on. So of two processes with the
+	// same owner id, only one replaces a given record, and a delayed copy cannot undo a later update. The first decision
+	// assumes that the record is as we left it, which saves a read.
 	last := &mvccpb.KeyValue{ModRevision: p.revision}
 	revision, err := p.store.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		stored, err := decodeMember(found.GetValue())
-		id := clientv3.LeaseID(found.GetLease())
+		storedLease := clientv3.LeaseID(found.GetLease())
+
+		// Another instance on our own lease is not another process. It is left over from an interrupted Join or Leave.
+		isOtherProcess := stored.Instance != p.member.Instance && storedLease != term.ID()
+
 		switch {
-		case err != nil || id == 0:
-			// Missing, corrupt, or without a lease as in a mirrored or restored etcd.
+		case err != nil || storedLease == 0:
+			// The record is missing, corrupt, or without a lease as in a mirrored or restored etcd.
 			p.store.logReplacing(found)
-		// Another instance on the same lease is left over from an interrupted Join or Leave of this process.
-		case stored.Instance != p.member.Instance && id != term.ID():
+		case isOtherProcess:
+			// The kernel releases a member's lock when its last process dies. That is the only proof of death that we accept.
 			if !identity.IsDead(stored.Lock) {
-				return nil, &OwnerInUseError{stored, id}
+				return nil, &OwnerInUseError{Member: stored, lease: storedLease}
 			}
 
-			dead = deadMember{stored, id}
-			p.member.Replaced = strconv.FormatInt(int64(id), 16)
+			// If we die between this put and the revocation, our successor must revoke that lease too.
+			dead = deadMember{record: stored, lease: storedLease}
+			p.member.Replaced = strconv.FormatInt(int64(storedLease), 16)
 			value = string(record.Encode(p.member))
-		case string(found.Value) == value && id == term.ID():
+		case string(found.Value) == value && storedLease == term.ID():
 			// An earlier copy of the request has succeeded.
 			p.revision = found.ModRevision
 			return nil, nil
 		}
 
-		put := clientv3.OpPut(p.key, value, clientv3.WithLease(term.ID()))
-		return []clientv3.Op{put}, nil
+		return []clientv3.Op{clientv3.OpPut(p.key, value, clientv3.WithLease(term.ID()))}, nil
 	})
 
 	if revision != 0 {
 		p.revision = revision
 	}
 
+	// If we revoked the dead process's lease first, its record would disappear, and the planner would assign its
+	// partitions to other members. In this order the owner id always has a member, and nothing moves.
 	if err == nil && dead.lease != 0 {
 		p.store.revokeDead(ctx, p.group, dead)
 	}
@@ -201,6 +222,7 @@ func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error
 	}
 	defer leave()
 
+	// If the lease expires during the request, onTerm repeats it. The change must not be applied twice.
 	var changed sync.Once
 	return p.onTerm(ctx, func(ctx context.Context, term *lease.Term) error {
 		if p.left {
@@ -235,6 +257,9 @@ func (p *Presence) Leave(ctx context.Context) error {
 
 	p.left = true
 	p.store.Detach(p)
+
+	// If our lease has expired and another process has joined with the same owner id, an unconditional deletion would
+	// remove its record. So would a delayed copy. Change deletes only the revision that we have recognized as ours.
 	last := &mvccpb.KeyValue{ModRevision: p.revision, Value: record.Encode(p.member)}
 	_, err = p.store.Change(ctx, p.key, last, func(found *mvccpb.KeyValue) ([]clientv3.Op, error) {
 		stored, err := decodeMember(found.GetValue())
@@ -279,7 +304,7 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 	}
 
 	if errors.Is(cause, lease.ErrClusterChanged) {
-		// It is meaningless in another cluster.
+		// In another cluster, another process's record could have the same revision, and we would overwrite it.
 		p.revision = 0
 	}
 
@@ -288,7 +313,7 @@ func (p *Presence) Reclaim(ctx context.Context, term *lease.Term, cause error) e
 		p.store.Log.Error("another process has joined with the same owner id while this one had no lease",
 			zap.Stringer("group", p.group), zap.String("owner", p.member.OwnerID), zap.Error(err))
 
-		// Claims decide which process owns which partition.
+		// Continue without a record. That is safe, because claims decide which process owns which partition.
 		return nil
 	}
 
@@ -312,16 +337,25 @@ type leaseSample struct {
 // clockTolerance is the fraction by which the local clock may run faster than etcd's.
 const clockTolerance = 0.1
 
-// renewed reports whether a lease has more time left than it would have without a renewal. An expired lease exists
-// until etcd revokes it: a TTL of 0 can mean that it expired up to a second ago.
+// renewed reports whether a lease has more time left than it would have without a renewal. ttl is etcd's response to a
+// request that was sent at asked. A false positive would fail a join, so all bounds err toward false.
 func (s *leaseSample) renewed(ttl int64, asked time.Time) bool {
-	passed := asked.Sub(s.at).Seconds() * (1 - clockTolerance)
+	// The lease has expired.
+	if ttl < 0 {
+		return false
+	}
+
+	// An expired lease exists until etcd revokes it, so a TTL of 0 can mean that it expired up to a second ago.
 	atLeast := ttl
 	if ttl == 0 {
 		atLeast = -1
 	}
 
-	return ttl >= 0 && float64(atLeast) >= float64(s.ttl+1)-passed
+	// etcd rounds down, so the lease had less than s.ttl+1 seconds left at the first sample.
+	passed := asked.Sub(s.at).Seconds() * (1 - clockTolerance)
+	withoutRenewal := float64(s.ttl+1) - passed
+
+	return float64(atLeast) >= withoutRenewal
 }
 
 // checkExpiry returns other as the error if its process is renewing its lease.
@@ -342,7 +376,7 @@ func (s *Store) checkExpiry(ctx context.Context, other *OwnerInUseError, first *
 // isRenewed reports whether a lease was renewed since the first sample, which it takes if necessary.
 func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *leaseSample) (bool, error) {
 	asked := time.Now()
-	answer, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
+	response, err := txn.Retry(ctx, s.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return s.Client.TimeToLive(ctx, id)
 	})
 
@@ -350,11 +384,12 @@ func (s *Store) isRenewed(ctx context.Context, id clientv3.LeaseID, first *lease
 		return false, err
 	}
 
-	// A new etcd leader resets all leases to their full TTL.
-	if raftTerm := answer.GetRaftTerm(); first.lease != id || first.raftTerm != raftTerm {
-		*first = leaseSample{lease: id, raftTerm: raftTerm, ttl: answer.TTL, at: time.Now()}
+	// A new etcd leader resets all leases to their full TTL, which would look like a renewal by a dead process. So start
+	// again with each Raft term.
+	if raftTerm := response.GetRaftTerm(); first.lease != id || first.raftTerm != raftTerm {
+		*first = leaseSample{lease: id, raftTerm: raftTerm, ttl: response.TTL, at: time.Now()}
 		return false, nil
 	}
 
-	return first.renewed(answer.TTL, asked), nil
+	return first.renewed(response.TTL, asked), nil
 }

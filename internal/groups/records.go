@@ -24,7 +24,10 @@ type records struct {
 
 func newRecords(keys record.Keys, group tenure.Group) *records {
 	return &records{
-		keys: keys, group: group, all: make(map[string]*mvccpb.KeyValue), gone: make(map[string]MemberRecord),
+		keys:  keys,
+		group: group,
+		all:   make(map[string]*mvccpb.KeyValue),
+		gone:  make(map[string]MemberRecord),
 	}
 }
 
@@ -54,12 +57,15 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 func (r *records) snapshot() *Snapshot {
 	if r.view == nil {
 		r.view = newSnapshot(r.group, r.revision)
-		r.view.Past, r.view.Gone, r.view.Foreign = r.past.Past, maps.Clone(r.gone), r.areForeign()
+		r.view.Past = r.past.Past
+		r.view.Gone = maps.Clone(r.gone)
+		r.view.Foreign = r.areForeign()
 		for _, kv := range r.all {
 			r.view.set(r.keys, kv)
 		}
 	}
 
+	// Only the revision has advanced. Callers may hold the cached snapshot, so change a copy, which shares its maps.
 	if r.view.Revision != r.revision {
 		later := *r.view
 		later.Revision = r.revision

@@ -124,7 +124,9 @@ func (s *Store) validateRewrites(since *Snapshot, checkpoints []tenure.Checkpoin
 
 		// Only members stop when they lose a partition. An SDK Processor would claim it again.
 		o := since.Ownerships[c.PartitionID]
-		if _, member := since.Members[o.OwnerID]; o.OwnerID != "" && (!options.TakeAway || !member) {
+		_, isMember := since.Members[o.OwnerID]
+		mayTakeAway := options.TakeAway && isMember
+		if o.OwnerID != "" && !mayTakeAway {
 			owned.Ownerships = append(owned.Ownerships, o)
 		}
 	}
@@ -147,13 +149,15 @@ func (s *Store) rewriteSome(
 	all := make([]rewrite, len(checkpoints))
 	for i, c := range checkpoints {
 		all[i] = rewrite{
-			Checkpoint: c, owner: since.Ownerships[c.PartitionID], id: s.NewID(),
-			ownership:  s.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
-			checkpoint: s.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
+			target:        c,
+			owner:         since.Ownerships[c.PartitionID],
+			writeID:       s.NewID(),
+			ownershipKey:  s.Keys.Key(c.Group, record.KindOwnership, c.PartitionID),
+			checkpointKey: s.Keys.Key(c.Group, record.KindCheckpoint, c.PartitionID),
 		}
 	}
 
-	n, answer, err := s.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
+	n, response, err := s.Txn.CommitSome(ctx, len(all), func(n int) txn.Cond {
 		var read []clientv3.Op
 		var taken []tenure.Ownership
 		cond := txn.Cond{Then: slices.Clone(ops), Else: func() []clientv3.Op { return read }}
@@ -161,28 +165,29 @@ func (s *Store) rewriteSome(
 			taken = append(taken, r.owner)
 			cond.If = append(cond.If, s.unchangedSince(since, r)...)
 			cond.Then = append(cond.Then, s.rewriteOps(since, r)...)
-			read = append(read, clientv3.OpGet(r.ownership), clientv3.OpGet(r.checkpoint))
+			read = append(read, clientv3.OpGet(r.ownershipKey), clientv3.OpGet(r.checkpointKey))
 		}
 
 		cond.Then = append(cond.Then, s.alertOwners(taken)...)
 		return cond
 	})
 
-	if err != nil || answer.Succeeded {
+	if err != nil || response.Succeeded {
 		return n, err
 	}
 
 	// An earlier copy of the request may have been applied, and its response lost. Transactions are atomic, so finding
 	// one of its records proves that. If it only deletes records, all of them must be missing.
-	deleted := answer.Repeated
+	deleted := response.Repeated
 	for i, r := range all[:n] {
-		ownership := answer.Record(2 * i)
-		checkpoint := answer.Record(2*i + 1)
-		if record.WriteID(checkpoint) == r.id {
+		ownership := response.Record(2 * i)
+		checkpoint := response.Record(2*i + 1)
+		if record.WriteID(checkpoint) == r.writeID {
 			return n, nil
 		}
 
-		deleted = deleted && r.deletes() && ownership == nil && checkpoint == nil
+		isGone := ownership == nil && checkpoint == nil
+		deleted = deleted && r.deletes() && isGone
 	}
 
 	if deleted {
@@ -190,19 +195,19 @@ func (s *Store) rewriteSome(
 	}
 
 	// After a retry, the outcome is unknown: an earlier copy may have been applied, and then overwritten by others.
-	return 0, txn.UnknownIf(answer.Repeated, conflictIn(answer, since, all[:n]))
+	return 0, txn.UnknownIf(response.Repeated, conflictIn(response, since, all[:n]))
 }
 
 // rewrite is one checkpoint to rewrite.
 type rewrite struct {
-	tenure.Checkpoint
+	target  tenure.Checkpoint
+	owner   tenure.Ownership // in the snapshot, without an OwnerID if there was none
+	writeID string           // identifies the record that this rewrite puts
 
-	owner                 tenure.Ownership // in the snapshot, without an OwnerID if there was none
-	id                    string           // the record's WriteID
-	ownership, checkpoint string           // keys
+	ownershipKey, checkpointKey string
 }
 
-func (r rewrite) deletes() bool { return !record.HasPosition(r.Checkpoint) }
+func (r rewrite) deletes() bool { return !record.HasPosition(r.target) }
 
 // unchangedSince returns the compares that reject a rewrite if the partition has changed since the snapshot.
 func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
@@ -215,38 +220,41 @@ func (s *Store) unchangedSince(since *Snapshot, r rewrite) []clientv3.Cmp {
 	// A record may have been deleted since, which changes nothing for an unowned partition. So do not compare for
 	// equality.
 	return []clientv3.Cmp{
-		clientv3.Compare(clientv3.ModRevision(r.ownership), "<", since.Revision+1),
-		clientv3.Compare(clientv3.ModRevision(r.checkpoint), "<", since.Revision+1),
+		// If the partition has been claimed, its owner would continue from the old position.
+		notPutSince(r.ownershipKey, since.Revision),
+		// If an owner has come and gone, or another operator was faster, we would overwrite a checkpoint that the caller
+		// has not seen.
+		notPutSince(r.checkpointKey, since.Revision),
 	}
 }
 
 // rewriteOps returns the operations that take the partition from its owner and replace its checkpoint.
 func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
-	ops := []clientv3.Op{clientv3.OpDelete(r.ownership)}
+	ops := []clientv3.Op{clientv3.OpDelete(r.ownershipKey)}
 	if r.deletes() {
-		ops = append(ops, clientv3.OpDelete(r.checkpoint))
+		ops = append(ops, clientv3.OpDelete(r.checkpointKey))
 	} else {
-		r.LastModifiedTime = time.Now()
+		r.target.LastModifiedTime = time.Now()
 
-		// The planner still balances by it.
-		r.Arrivals = since.Checkpoints[r.PartitionID].Arrivals
-		ops = append(ops, clientv3.OpPut(r.checkpoint, string(record.EncodeCheckpoint(r.Checkpoint, r.id))))
+		// Keep the arrival rate, by which the planner balances.
+		r.target.Arrivals = since.Checkpoints[r.target.PartitionID].Arrivals
+		ops = append(ops, clientv3.OpPut(r.checkpointKey, string(record.EncodeCheckpoint(r.target, r.writeID))))
 	}
 
-	// A part of a job starts from the new checkpoint with fresh attempts. A running part may have got its record since
-	// the snapshot.
-	if _, attempted := since.Controls.Attempted[r.PartitionID]; attempted || since.IsJob() {
-		ops = append(ops, clientv3.OpDelete(s.Keys.Control(r.Group, record.ControlAttempts, r.PartitionID)))
+	// A part of a job starts from the new checkpoint with fresh attempts. If a call has begun since the snapshot, there
+	// is a record that the snapshot lacks, so in a running job we always delete it.
+	if _, attempted := since.Controls.Attempted[r.target.PartitionID]; attempted || since.IsJob() {
+		ops = append(ops, clientv3.OpDelete(s.Keys.Control(r.target.Group, record.ControlAttempts, r.target.PartitionID)))
 	}
 
 	// The planner does not read checkpoints. A control tells it which partitions are finished.
-	finished := s.Keys.Control(r.Group, string(Finished), r.PartitionID)
-	control, was := since.Controls.Finished[r.PartitionID]
+	finished := s.Keys.Control(r.target.Group, string(Finished), r.target.PartitionID)
+	control, wasFinished := since.Controls.Finished[r.target.PartitionID]
 	switch {
-	case r.Finished && (!was || control.Failed):
+	case r.target.Finished && (!wasFinished || control.Failed):
 		// A part that had failed counts as done from now on.
 		ops = append(ops, clientv3.OpPut(finished, "{}"))
-	case !r.Finished && was:
+	case !r.target.Finished && wasFinished:
 		ops = append(ops, clientv3.OpDelete(finished))
 	}
 
@@ -254,10 +262,10 @@ func (s *Store) rewriteOps(since *Snapshot, r rewrite) []clientv3.Op {
 }
 
 // conflictIn returns an error that describes the change since the snapshot.
-func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
+func conflictIn(response txn.Result, since *Snapshot, rewrites []rewrite) error {
 	for i, r := range rewrites {
-		ownership := answer.Record(2 * i)
-		checkpoint := answer.Record(2*i + 1)
+		ownership := response.Record(2 * i)
+		checkpoint := response.Record(2*i + 1)
 		var change string
 		var revision int64
 		switch owned := r.owner.OwnerID != ""; {
@@ -266,7 +274,7 @@ func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
 			revision = ownership.ModRevision
 		case owned && ownership == nil:
 			change = "no longer has its owner"
-			revision = answer.Revision
+			revision = response.Revision
 		case !owned && checkpoint.GetModRevision() > since.Revision:
 			change = "has another checkpoint"
 			revision = checkpoint.ModRevision
@@ -274,8 +282,8 @@ func conflictIn(answer txn.Result, since *Snapshot, rewrites []rewrite) error {
 			continue
 		}
 
-		return fmt.Errorf("%w: partition %.128q %s at revision %d", tenure.ErrCheckpointConflict, r.PartitionID, change,
-			revision)
+		return fmt.Errorf("%w: partition %.128q %s at revision %d", tenure.ErrCheckpointConflict,
+			r.target.PartitionID, change, revision)
 	}
 
 	// The conflicting records have since been deleted.

@@ -61,9 +61,10 @@ func (s *Store) SetControl(
 	}
 
 	control.SetAt = time.Now()
+
+	// An exclusion has its member in the key, not in the value.
 	excluded := control.OwnerID
 	if kind == Exclude {
-		// It is in the key.
 		control.OwnerID = ""
 	}
 
@@ -121,9 +122,9 @@ func validateReason(p *validate.Problems, control Control) {
 	p.Text("Reason", control.Reason)
 	p.Text("SetBy", control.SetBy)
 	p.Text("Error", control.Error)
-	size := len(control.Reason) + len(control.SetBy) + len(control.Error)
 
-	// The names need space, too.
+	// Half of a record's size is left for the names.
+	size := len(control.Reason) + len(control.SetBy) + len(control.Error)
 	if size > record.MaxBytes/2 {
 		p.Add("Reason", strconv.Itoa(size)+" bytes with SetBy and Error", strconv.Itoa(record.MaxBytes/2)+" bytes at most")
 	}
@@ -144,9 +145,11 @@ func validateControl(group tenure.Group, kind ControlKind, names []string) *vali
 	return p
 }
 
-// changeControls applies an operation for each name, in as few transactions as the server's limits allow. Each
-// transaction replaces the record of the latest change, and requires that this record is unchanged since it was read.
-// So a delayed copy of a request cannot undo a later change.
+// changeControls applies an operation for each name, in as few transactions as the server's limits allow.
+//
+// Suppose an operator pauses a partition, a copy of the request is delayed, and the operator resumes the partition. The
+// copy would pause it again. Comparing the control itself would not help, because it is missing both times. So a group
+// has a separate record of its latest change. Each transaction requires that this record is unchanged, and replaces it.
 func (s *Store) changeControls(
 	ctx context.Context, group tenure.Group, names []string, op func(name string) clientv3.Op,
 ) error {
@@ -165,12 +168,14 @@ func (s *Store) changeControlsSince(
 ) error {
 	// A transaction must not put a key twice.
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	for pause := txn.NewBackoff(); len(names) > 0; {
+
+	pause := txn.NewBackoff()
+	for len(names) > 0 {
 		id := s.NewID()
-		n, answer, err := s.Txn.CommitSome(ctx, len(names), func(n int) txn.Cond {
+		n, response, err := s.Txn.CommitSome(ctx, len(names), func(n int) txn.Cond {
 			cond := txn.Cond{
 				If:   []clientv3.Cmp{txn.Unchanged(key, revision)},
-				Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(change{id})))},
+				Then: []clientv3.Op{clientv3.OpPut(key, string(record.Encode(change{ID: id})))},
 				Else: func() []clientv3.Op { return []clientv3.Op{clientv3.OpGet(key)} },
 			}
 
@@ -185,13 +190,13 @@ func (s *Store) changeControlsSince(
 			return err
 		}
 
-		if answer.Succeeded {
-			revision = answer.Revision
+		if response.Succeeded {
+			revision = response.Revision
 			names = names[n:]
 			continue
 		}
 
-		found := answer.Record(0)
+		found := response.Record(0)
 		revision = found.GetModRevision()
 		if latest, _ := record.Decode[change](found.GetValue()); latest.ID == id {
 			// An earlier copy of the request has succeeded.
@@ -199,7 +204,7 @@ func (s *Store) changeControlsSince(
 			continue
 		}
 
-		// Another client has changed controls.
+		// Another client has changed controls. Ours come after those, so try again with the new revision.
 		if pause.Wait(ctx) != nil {
 			return context.Cause(ctx)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure/internal/record"
@@ -32,7 +31,8 @@ func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) erro
 	defer leave()
 
 	samples := make(map[clientv3.LeaseID]*leaseSample)
-	for pause := retry.NewBackoff(minPollPause, maxPollPause); ; {
+	pause := retry.NewBackoff(minPollPause, maxPollPause)
+	for {
 		siblings, err := p.siblings(ctx, defaultPrefix)
 		if err != nil || len(siblings) == 0 {
 			return err
@@ -72,11 +72,17 @@ func (p *Presence) siblings(ctx context.Context, defaultPrefix string) (map[clie
 		return nil, err
 	}
 
-	isEarlier := func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < p.joined && string(kv.Key) != p.key }
 	siblings := make(map[clientv3.LeaseID]string)
 	for _, kv := range found.Kvs {
 		m, err := decodeMember(kv.Value)
-		if err == nil && m.Process == p.process && !m.Leaving && kv.Lease != 0 && isEarlier(kv) {
+		if err != nil || m.Process != p.process {
+			continue
+		}
+
+		// If two members join concurrently and each counted the other, both would fail.
+		isEarlier := kv.CreateRevision < p.joined && string(kv.Key) != p.key
+		isActive := !m.Leaving && kv.Lease != 0
+		if isEarlier && isActive {
 			siblings[clientv3.LeaseID(kv.Lease)] = m.OwnerID
 		}
 	}

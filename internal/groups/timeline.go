@@ -24,7 +24,7 @@ func (t *Timeline) observe(revision int64) {
 
 	now := time.Now()
 	if n := len(t.seen); n == 0 || revision > t.seen[n-1].revision {
-		t.seen = append(t.seen, revisionSample{now, revision})
+		t.seen = append(t.seen, revisionSample{at: now, revision: revision})
 	}
 
 	for len(t.seen) > 1 && now.Sub(t.seen[1].at) >= timelineLength {
@@ -45,8 +45,9 @@ func (t *Timeline) Age(revision int64) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	i, _ := slices.BinarySearchFunc(t.seen, revision, func(m revisionSample, r int64) int {
-		return cmp.Compare(m.revision, r)
+	// The revision existed by the time of the first sample that is at least as high.
+	i, _ := slices.BinarySearchFunc(t.seen, revision, func(sample revisionSample, target int64) int {
+		return cmp.Compare(sample.revision, target)
 	})
 
 	if i == len(t.seen) {

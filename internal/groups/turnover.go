@@ -35,6 +35,8 @@ func (p *Planner) Turnover(ctx context.Context) (Turnover, error) {
 		return Turnover{}, err
 	}
 
+	// A record can only name revisions from before it was written. Any others are from another etcd, and would make all
+	// members look established.
 	if t, err := decodeTurnover(found.GetValue()); err == nil && max(t.Established, t.Replaced) < found.ModRevision {
 		return t, nil
 	}
