@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// markRestricted marks the open partitions that members are excluded or barred from.
-func (a *assignment) markRestricted() {
+// findRestricted changes open partitions to restricted if members are excluded or barred from them.
+func (a *assignment) findRestricted() {
 	a.barred = a.byOpenPartition(a.Barred)
 	a.excluded = a.byOpenPartition(slices.Concat(a.Excluded, a.Barred))
 
@@ -28,8 +28,13 @@ func (a *assignment) byOpenPartition(pairs [][2]int32) map[int][]int32 {
 		p := int(pair[0])
 		m := pair[1]
 
-		isValid := p >= 0 && p < len(a.to) && m >= 0 && int(m) < len(a.seats)
-		if isValid && a.to[p] == open && !slices.Contains(members[p], m) {
+		isPartition := p >= 0 && p < len(a.to)
+		isMember := m >= 0 && int(m) < len(a.seats)
+		if !isPartition || !isMember {
+			continue
+		}
+
+		if a.to[p] == open && !slices.Contains(members[p], m) {
 			members[p] = append(members[p], m)
 		}
 	}
@@ -57,8 +62,9 @@ func (a *assignment) isExcluded(p int, m int32) bool {
 // the fewest choices come first. Each stays on its owner or goes to the member with the lowest load. If all members are
 // excluded from a partition, it becomes open, unless some are barred from it.
 func (a *assignment) bindRestricted() {
+	// Those that were pinned are already bound.
 	left := slices.DeleteFunc(slices.Collect(maps.Keys(a.excluded)), func(p int) bool {
-		return a.to[p] != restricted // pinned
+		return a.to[p] != restricted
 	})
 
 	slices.SortFunc(left, func(p, q int) int {
@@ -69,9 +75,11 @@ func (a *assignment) bindRestricted() {
 		to := a.from[p]
 		stays := to != None && a.seats[to].bound < a.seats[to].capacity
 
-		// Only this partition can use a cordoned member's seat.
+		// A partition leaves an owner that is excluded from it. But if that owner is cordoned, no other partition can use
+		// the seat that it frees. If the other members lack room for all that remain, one would end up unowned.
 		if stays && slices.Contains(a.excluded[p], to) {
-			stays = !a.seats[to].takes() && a.room() < a.open+len(left)-i
+			remaining := a.open + len(left) - i
+			stays = !a.seats[to].takes() && a.room() < remaining
 		}
 
 		if !stays {

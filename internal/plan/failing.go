@@ -10,20 +10,23 @@ func assignWithFailing(in Input) []int32 {
 	for p, to := range a.to {
 		switch {
 		case to != open && to != restricted:
+			// It is paused, or its owner is fixed.
 		case !in.fails(p):
 			a.bind(p, healthy[p])
 		case to == open:
-			// It must not be distributed.
+			// An open partition could move for balance. Restrict it, without excluding any member.
 			a.count(p, -1)
-			a.to[p], a.excluded[p] = restricted, nil
+			a.to[p] = restricted
+			a.excluded[p] = nil
 		}
 	}
 
+	// Only failing partitions are left. Each stays on its owner, unless it is pinned elsewhere or the owner is excluded.
 	a.bindPins()
 	a.retain(func(p int) bool { return a.to[p] == restricted && !slices.Contains(a.excluded[p], a.from[p]) })
 	a.bindRestricted()
 
-	// All members with capacity are excluded from these.
+	// Some are open again, because all members with capacity are excluded from them. Moving those would not help.
 	a.retain(func(p int) bool { return a.to[p] == open })
 	a.share()
 	a.fill()
@@ -44,12 +47,14 @@ func (a *assignment) retain(stays func(p int) bool) {
 // A partition that starts to fail leaves a gap on its owner, and healthy partitions must not move to close it. So they
 // stay where they are if the failing ones could fill all gaps. Otherwise they are balanced without the failing ones.
 func assignHealthy(in Input) []int32 {
+	// Plan as if the failing partitions were unowned and could go to any member, so that they fill the gaps.
 	without := in
 	without.Owner = make([]int32, len(in.Partitions))
 	without.Paused = make([]bool, len(in.Partitions))
 	copy(without.Paused, in.Paused)
 	for p := range in.Partitions {
-		if without.Owner[p] = in.indexOf(in.Owner, p); in.fails(p) {
+		without.Owner[p] = in.indexOf(in.Owner, p)
+		if in.fails(p) {
 			without.Owner[p] = None
 		}
 	}
@@ -63,6 +68,9 @@ func assignHealthy(in Input) []int32 {
 	})
 
 	filled := assignAll(without)
+
+	// If a healthy partition moves even so, or a new member needs its share, plan again with the failing ones paused.
+	// Otherwise the new member's share could consist of failing partitions, which do not actually move to it.
 	changes := slices.ContainsFunc(in.Members, func(m Candidate) bool { return m.New && m.takes() })
 	for p, to := range filled {
 		if in.fails(p) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Members are compared by their load relative to their share. A member above overloaded gives up partitions until it is
+// Members are compared by their load relative to their share. A member above overloaded loses partitions until it is
 // down to shedTarget. A member below underloaded, which has just joined or was cordoned, gets partitions until it
 // reaches fillTarget. In between nothing moves, because loads fluctuate.
 const (
@@ -36,26 +36,37 @@ type leveler struct {
 // busiest partition first. It then moves as few partitions as possible.
 func (a *assignment) level() {
 	l := leveler{
-		assignment: a, loads: make([]int64, len(a.to)), sums: make([]int64, len(a.seats)), own: make([][]int32, len(a.seats)),
+		assignment: a,
+		loads:      make([]int64, len(a.to)),
+		sums:       make([]int64, len(a.seats)),
+		own:        make([][]int32, len(a.seats)),
 	}
 
 	byLoad := make([]int32, len(a.to))
 	for p := range a.to {
-		byLoad[p], l.loads[p] = int32(p), averageLoad
+		byLoad[p] = int32(p)
+		l.loads[p] = averageLoad
 		if p < len(a.Load) && a.Load[p] > 0 {
 			l.loads[p] = min(a.Load[p], maxLoad)
 		}
 	}
 
 	slices.SortFunc(byLoad, l.busier)
-	var free []int32
+
+	// Partitions stay on their owners, within their capacity.
+	var unowned []int32
 	for _, p := range byLoad {
-		switch to, h := a.to[p], a.from[p]; {
-		case to == open && h != None && a.seats[h].bound < a.seats[h].capacity:
-			l.give(p, h)
+		to := a.to[p]
+		owner := a.from[p]
+		ownerHasRoom := owner != None && a.seats[owner].bound < a.seats[owner].capacity
+
+		switch {
+		case to == open && ownerHasRoom:
+			l.give(p, owner)
 		case to == open:
-			free = append(free, p)
+			unowned = append(unowned, p)
 		case to != None:
+			// It is bound, so it adds to the load but cannot move.
 			l.sums[to] += l.loads[p]
 		}
 	}
@@ -67,7 +78,9 @@ func (a *assignment) level() {
 	}
 
 	slices.SortFunc(l.order, l.compare)
-	for _, p := range free {
+
+	// Each of the others goes to the member with the lowest load that has room.
+	for _, p := range unowned {
 		a.to[p] = None
 		if i := slices.IndexFunc(l.order, l.hasRoom); i >= 0 {
 			m := l.order[i]
@@ -131,8 +144,7 @@ func (l *leveler) reorder(m int32) {
 
 // findShare computes the share, and the highest weight.
 func (l *leveler) findShare() {
-	weight := 0.0
-	sum := 0.0
+	var weight, sum float64
 	for _, m := range l.order {
 		if s := &l.seats[m]; s.takes() || s.bound > 0 {
 			weight += float64(s.weight)
@@ -161,8 +173,7 @@ func (l *leveler) relieve() (moved bool) {
 			continue
 		}
 
-		for l.load(m, 0) > shedTarget*l.fair(m) && l.apply(l.best(m, false)) ||
-			l.isOverloaded(m) && l.apply(l.best(m, true)) {
+		for l.shed(m) {
 			moved = true
 		}
 	}
@@ -170,26 +181,51 @@ func (l *leveler) relieve() (moved bool) {
 	return moved
 }
 
+// shed makes one change that relieves a member, and reports whether there was one. An exchange moves several
+// partitions, so it is used only while the member is overloaded, not to get down to shedTarget.
+func (l *leveler) shed(m int32) bool {
+	if l.load(m, 0) > shedTarget*l.fair(m) && l.apply(l.best(m, false)) {
+		return true
+	}
+
+	return l.isOverloaded(m) && l.apply(l.best(m, true))
+}
+
 func (l *leveler) isOverloaded(m int32) bool { return l.load(m, 0) > overloaded*l.fair(m) }
 
 // fill moves partitions to members that have almost none.
 func (l *leveler) fill() (moved bool) {
 	for _, n := range slices.Clone(l.order) {
-		for isLow := l.load(n, 0) < underloaded*l.share; isLow && l.load(n, 0) < fillTarget*l.share; moved = moved || isLow {
-			busiest := slices.Clone(l.order)
-			slices.Reverse(busiest)
-			isLow = slices.ContainsFunc(busiest, func(m int32) bool { return l.apply(l.change(m, n, false)) })
+		if l.load(n, 0) >= underloaded*l.share {
+			continue
+		}
+
+		for l.load(n, 0) < fillTarget*l.share && l.takeFromBusiest(n) {
+			moved = true
 		}
 	}
 
 	return moved
 }
 
+// takeFromBusiest moves one partition to n from the busiest member for which that is worth it, and reports whether
+// there was one.
+func (l *leveler) takeFromBusiest(n int32) bool {
+	for _, m := range slices.Backward(l.order) {
+		if c := l.change(m, n, false); c != nil {
+			return l.apply(c)
+		}
+	}
+
+	return false
+}
+
 // change is a move of a partition to another member, with the partitions that move back in exchange.
 type change struct {
-	from, to, gives int32
-	takes           []int32
-	peak            float64 // the higher load of the two members after the change
+	from, to int32   // members
+	gives    int32   // the partition that moves
+	takes    []int32 // the partitions that move back
+	peak     float64 // the higher load of the two members after the change
 }
 
 func (l *leveler) apply(c *change) bool {
@@ -207,7 +243,9 @@ func (l *leveler) apply(c *change) bool {
 
 // best returns the change that relieves a member most. It considers only the least loaded members as partners.
 func (l *leveler) best(m int32, exchange bool) (best *change) {
-	partners := 16
+	const maxPartners = 16
+
+	partners := maxPartners
 	for _, n := range l.order {
 		if c := l.change(m, n, exchange); c != nil && (best == nil || c.peak < best.peak) {
 			best = c
@@ -234,31 +272,36 @@ const (
 )
 
 // change returns the best partition to move from m to n, or, with exchange, to exchange for less busy ones. It returns
-// nil if none is worth it. Only members with few partitions need exchanges.
+// nil if none is worth it.
 func (l *leveler) change(m, n int32, exchange bool) (best *change) {
-	const few = 100
-	own, others := l.own[m], l.own[n]
-	if m == n || !l.seats[n].takes() || !exchange && !l.hasRoom(n) ||
-		exchange && (len(own) > few || len(others) > few || !l.seats[m].takes()) {
+	if !l.canChange(m, n, exchange) {
 		return nil
 	}
 
 	before := l.load(m, 0)
 	weight := float64(l.seats[m].weight)
-	even := (before - l.load(n, 0)) / (1/weight + 1/float64(l.seats[n].weight)) // the load to move to balance the two
-	for _, p := range own {
+
+	// Moving this much load would balance the two.
+	even := (before - l.load(n, 0)) / (1/weight + 1/float64(l.seats[n].weight))
+
+	others := l.own[n]
+	for _, p := range l.own[m] {
+		// load is what moves from m to n in total. An exchange takes partitions back while enough load still moves.
 		c := change{from: m, to: n, gives: p}
 		load := l.loads[p]
-		for _, q := range others {
-			if exchange && float64(load-l.loads[q]) >= even && l.seats[m].bound+len(c.takes) <= l.seats[m].capacity {
-				c.takes = append(c.takes, q)
-				load -= l.loads[q]
+		if exchange {
+			for _, q := range others {
+				hasRoom := l.seats[m].bound+len(c.takes) <= l.seats[m].capacity
+				if hasRoom && float64(load-l.loads[q]) >= even {
+					c.takes = append(c.takes, q)
+					load -= l.loads[q]
+				}
 			}
 		}
 
 		c.peak = max(l.load(m, -load), l.load(n, load))
 		relief := before - c.peak
-		worth := 2*relief*weight >= float64(load) || l.share > 0 && relief >= minMoveRelief*l.share
+		worth := 2*relief*weight >= float64(load) || (l.share > 0 && relief >= minMoveRelief*l.share)
 		if exchange {
 			worth = len(c.takes) > 0 && relief > minExchangeRelief*l.share
 		}
@@ -267,11 +310,28 @@ func (l *leveler) change(m, n int32, exchange bool) (best *change) {
 			best = &c
 		}
 
-		// The others are less busy, so they relieve m less.
+		// The remaining partitions are less busy, so they would relieve m less.
 		if !exchange && float64(load) <= even {
 			break
 		}
 	}
 
 	return best
+}
+
+// canChange reports whether a partition may move from m to n, or, with exchange, be exchanged between them.
+func (l *leveler) canChange(m, n int32, exchange bool) bool {
+	if m == n || !l.seats[n].takes() {
+		return false
+	}
+
+	if !exchange {
+		return l.hasRoom(n)
+	}
+
+	// Only members with few partitions need exchanges, and the search for one is quadratic.
+	const few = 100
+	haveFew := len(l.own[m]) <= few && len(l.own[n]) <= few
+
+	return haveFew && l.seats[m].takes()
 }

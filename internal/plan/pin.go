@@ -7,20 +7,30 @@ func (a *assignment) bindPins() {
 		return
 	}
 
-	for _, there := range []bool{true, false} {
-		for p, to := range a.to {
-			if to != open && to != restricted {
-				continue
-			}
+	a.bindPinsIf(true)
+	a.bindPinsIf(false)
+}
 
-			m := a.indexOf(a.Pin, p)
-			if m == None || there != (a.from[p] == m) || to == restricted && a.isExcluded(p, m) {
-				continue
-			}
+// bindPinsIf binds the partitions that are already on the member that they are pinned to, or those that are not.
+func (a *assignment) bindPinsIf(alreadyThere bool) {
+	for p, to := range a.to {
+		if to != open && to != restricted {
+			continue
+		}
 
-			if s := &a.seats[m]; s.bound < s.capacity && (there || a.Members[m].Accepts()) {
-				a.bind(p, m)
-			}
+		m := a.indexOf(a.Pin, p)
+		if m == None || (a.from[p] == m) != alreadyThere {
+			continue
+		}
+
+		if to == restricted && a.isExcluded(p, m) {
+			continue
+		}
+
+		// A cordoned member keeps what is pinned to it, but gets nothing more.
+		mayOwn := alreadyThere || a.Members[m].Accepts()
+		if mayOwn && a.seats[m].bound < a.seats[m].capacity {
+			a.bind(p, m)
 		}
 	}
 }

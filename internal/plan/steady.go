@@ -29,11 +29,13 @@ func Loads(arrivals []int64, members int) []int64 {
 	}
 
 	slices.Sort(known)
+	median := known[len(known)/2]
+
 	counted := slices.Clone(arrivals)
-	sum := 0.0
+	var sum float64
 	for p, n := range counted {
 		if n < 0 {
-			counted[p] = known[len(known)/2]
+			counted[p] = median
 		}
 
 		sum += float64(counted[p])
@@ -66,7 +68,7 @@ func (s *Steady) Consider(in Input, latest []int64, now time.Time) []int64 {
 		return nil
 	}
 
-	// Partitions may have been added.
+	// Start to wait. If partitions were added or removed, the early loads no longer match them, so start again.
 	if s.since.IsZero() || len(s.early) != len(latest) {
 		s.since = now
 	}
@@ -79,7 +81,8 @@ func (s *Steady) Consider(in Input, latest []int64, now time.Time) []int64 {
 		return nil
 	}
 
-	// Ignore bursts that have just started or are already over.
+	// The readings may have called for moves because of different bursts, each of them short. Taking the lower of the
+	// early and the latest load ignores those that have just started or are already over.
 	lasting := slices.Clone(latest)
 	for p, load := range s.early {
 		lasting[p] = min(lasting[p], load)
