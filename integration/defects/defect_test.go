@@ -172,7 +172,7 @@ func All() []Defect {
 `, ``),
 		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
-			edit("internal/groups", "planner.go", `				If:   []clientv3.Cmp{txn.Unchanged(p.key, p.fence)},
+			edit("internal/groups", "planner.go", `			If:   []clientv3.Cmp{txn.Unchanged(p.key, p.fence)},
 `, ``),
 		}, Finder{"internal/groups", "TestOnlyThePlannerAssigns"}},
 		{"A delayed copy of an assignment is applied", []build.Edit{
