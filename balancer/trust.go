@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -25,15 +26,7 @@ type trust struct {
 	termCtx context.Context
 }
 
-// The stop timeout is TTL/stopTimeoutPart, but at least the time that a process needs to react.
-const (
-	stopTimeoutPart    = 10
-	minimumStopTimeout = 200 * time.Millisecond
-)
-
-func stopTimeout(ttl time.Duration) time.Duration {
-	return max(ttl/stopTimeoutPart, minimumStopTimeout)
-}
+func stopTimeout(ttl time.Duration) time.Duration { return defaults.StopTimeout(ttl) }
 
 // isExpired reports whether the period is over. It checks the clock, because timers fire late after a suspend.
 func (t *trust) isExpired() bool { return t.remaining() <= t.stopTimeout }
