@@ -15,40 +15,54 @@ import (
 // itself. Errors from package os quote paths, so errors and logs replace the value with the setting's name.
 type misplaced struct{ name, value string }
 
+// pathFlags returns the flags, of all commands, that must name an existing file or directory. --dev-dir is not among
+// them, because --dev creates that directory.
+func pathFlags() []string {
+	return []string{
+		"cacert", "cert", "key", "password-file", // etcd
+		"connection-string-file", "connection-string-dir", // Event Hubs
+		"tls-cert", "tls-key", "client-ca", "token-file", "account-key-file", // our own servers
+	}
+}
+
 // fileVariables returns the environment variables that must name a file and have no corresponding flag.
 func fileVariables() []string {
 	return []string{"EVENTHUB_CONNECTION_STRING_FILE", "AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_FEDERATED_TOKEN_FILE"}
 }
 
-// findMisplaced records the path settings whose file does not exist. It recognizes path flags by their usage text.
+// findMisplaced records the path settings whose file does not exist.
 func (a *app) findMisplaced(flags *pflag.FlagSet) {
-	// Shorter values could occur in other words.
-	const least = 6
-	add := func(name, value string) {
-		if _, err := os.Stat(value); err == nil {
-			return
-		}
-
-		// Logs and screens break lines.
-		for _, line := range append(strings.Split(value, "\n"), value) {
-			if line = strings.TrimSpace(line); len(line) >= least {
-				a.misplaced = append(a.misplaced, misplaced{name, line})
-			}
-		}
-	}
-
 	flags.VisitAll(func(flag *pflag.Flag) {
-		kind, _ := pflag.UnquoteUsage(flag)
-		if (kind == "file" || kind == "directory") && flag.Name != "dev-dir" { // --dev creates that directory.
-			add(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
+		if slices.Contains(pathFlags(), flag.Name) {
+			a.checkPath(cmp.Or(a.variables[flag.Name], "--"+flag.Name), flag.Value.String())
 		}
 	})
 
 	for _, name := range fileVariables() {
-		add(name, a.lookup.get(name))
+		a.checkPath(name, a.lookup.get(name))
 	}
 
+	// If one value contains another and we replaced the shorter one first, the rest of the longer one would be shown.
 	slices.SortStableFunc(a.misplaced, func(x, y misplaced) int { return len(y.value) - len(x.value) })
+}
+
+// checkPath records a setting as misplaced, unless its value is the path of something that exists.
+func (a *app) checkPath(name, value string) {
+	if _, err := os.Stat(value); err == nil {
+		return
+	}
+
+	// A shorter text could be part of an ordinary word, which hide would garble.
+	const minLength = 6
+
+	// If the value has several lines, like a PEM key, a log may escape or indent them, and the whole value would no
+	// longer match. So each line is also hidden on its own.
+	for _, text := range append(strings.Split(value, "\n"), value) {
+		text = strings.TrimSpace(text)
+		if len(text) >= minLength {
+			a.misplaced = append(a.misplaced, misplaced{name: name, value: text})
+		}
+	}
 }
 
 // hide removes secrets from the text of an error or a log line.
