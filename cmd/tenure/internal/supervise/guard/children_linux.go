@@ -61,7 +61,7 @@ func continueOnMessages(conn *net.UnixConn) {
 func sleepUntil(at time.Duration) {
 	until := unix.NsecToTimespec(at.Nanoseconds())
 
-	// Signals may interrupt it.
+	// If a signal ends the sleep early, the caller only polls once more.
 	_ = unix.ClockNanosleep(clock, unix.TIMER_ABSTIME, &until, nil)
 }
 
@@ -82,7 +82,9 @@ func occupiedGroups(isWorker func(pid, group int) bool) (occupied func(group int
 			continue
 		}
 
-		if reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil); reaped != pid && group != pid {
+		// Wait4 has no effect unless the process is our child and has exited.
+		reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil)
+		if reaped != pid && group != pid {
 			groups[group] = true
 		}
 	}
@@ -110,19 +112,23 @@ func killStarting() {
 			continue
 		}
 
+		// The file reads "PID (NAME) STATE PARENT ...". For a process with another name, rest is empty.
 		_, rest, _ := bytes.Cut(stat, []byte("("+starterName+") "))
 		var state string
 		var parent int
 		if _, err := fmt.Sscan(string(rest), &state, &parent); err == nil && parent == os.Getpid() {
-			// It exists until this process reaps it.
+			// It is our child and we have not reaped it, so the PID is still its own.
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
 }
 
-// killWithGuard makes the kernel kill a process group when this process dies or calls release. The signal fires when
-// one end of a pipe is closed while the other is still open. Pdeathsig alone is not enough, because it is cleared when
-// a process changes its user.
+// killWithGuard makes the kernel kill a process group when this process dies or calls release.
+//
+// If the guard is killed while the supervisor is stopped, only the kernel is left to kill the workers. Pdeathsig is not
+// enough for that: it does not reach a worker's children, and a worker loses it when it changes its user. So the guard
+// holds both ends of a pipe, each set to send SIGKILL to the group when the other end is closed. It does not matter
+// which of them the kernel closes first.
 func killWithGuard(group int) (release func(), err error) {
 	var ends [2]int
 	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
@@ -136,7 +142,6 @@ func killWithGuard(group int) (release func(), err error) {
 		_, _ = unix.FcntlInt(uintptr(end), unix.F_SETFL, unix.O_ASYNC)
 	}
 
-	// Nothing was written.
 	return func() { _ = errors.Join(unix.Close(ends[0]), unix.Close(ends[1])) }, nil
 }
 
@@ -155,8 +160,12 @@ func isBusy(pid int) bool {
 	id := strconv.Itoa(pid)
 	first := "/proc/" + id + "/task/" + id
 	runnable, threads := stateOf(first)
-	if runnable || threads == "1" && len(readStart(first+"/children")) == 0 {
-		return runnable
+	if runnable {
+		return true
+	}
+
+	if threads == "1" && readStart(first+"/children") == "" {
+		return false
 	}
 
 	for thread := range Threads(pid) {
@@ -170,7 +179,13 @@ func isBusy(pid int) bool {
 
 // stateOf reports whether a thread, given by its /proc directory, is runnable, and returns its process's thread count.
 func stateOf(thread string) (runnable bool, threads string) {
-	const state, numThreads = 0, 17 // among the fields after the name, see proc_pid_stat(5)
+	// Indexes among the fields after the name, see proc_pid_stat(5).
+	const (
+		state      = 0
+		numThreads = 17
+	)
+
+	// The name may itself contain spaces and parentheses.
 	stat := readStart(thread + "/stat")
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= numThreads {
@@ -199,11 +214,16 @@ func readStart(path string) string {
 // the kernel does not list children in /proc.
 func Threads(pid int) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for pids := []string{strconv.Itoa(pid)}; len(pids) > 0; pids = pids[1:] {
-			threads, _ := filepath.Glob("/proc/" + pids[0] + "/task/*") // empty if the process has exited
+		queue := []string{strconv.Itoa(pid)}
+		for len(queue) > 0 {
+			next := queue[0]
+			queue = queue[1:]
+
+			// There are none if the process has exited.
+			threads, _ := filepath.Glob("/proc/" + next + "/task/*")
 			for _, thread := range threads {
 				children, _ := os.ReadFile(thread + "/children") //nolint:gosec // In /proc.
-				pids = append(pids, strings.Fields(string(children))...)
+				queue = append(queue, strings.Fields(string(children))...)
 				if !yield(thread) {
 					return
 				}

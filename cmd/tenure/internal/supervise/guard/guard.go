@@ -22,16 +22,17 @@ const deadlineInterval = 200 * time.Millisecond
 // Guard starts workers through the guard process, which kills each one at its deadline. [Guard.Start] launches that
 // process on first use, and again if it has died.
 type Guard struct {
+	// How to start the guard process. See [New].
 	path string
 	args []string
 	env  []string
 	lock *os.File
 
-	running sync.WaitGroup
+	running sync.WaitGroup // the goroutines that Close waits for
 
 	mu      sync.Mutex
-	link    *link // to the guard process; nil while there is none
-	workers map[int]*Process
+	link    *link            // to the guard process; nil while there is none
+	workers map[int]*Process // by ID, until the guard process reports their end or dies
 	lastID  int
 }
 
@@ -61,12 +62,18 @@ func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func(
 
 	g.lastID++
 	p := &Process{
-		link: g.link, id: g.lastID, remaining: remaining,
-		started: make(chan struct{}), done: make(chan struct{}),
+		link:      g.link,
+		id:        g.lastID,
+		remaining: remaining,
+		started:   make(chan struct{}),
+		done:      make(chan struct{}),
 	}
 
+	// g.mu is held until the order is sent. Otherwise sendDeadlines could tell the guard about this worker first, and
+	// the order would then set an older deadline.
 	g.workers[p.id] = p
 	g.link.order(message{Type: orderStart, Worker: p.id, Deadline: deadlineIn(remaining), Env: env, files: files[:]})
+
 	return p, nil
 }
 
@@ -75,7 +82,7 @@ func (g *Guard) Start(env []string, files [workerFiles]*os.File, remaining func(
 func (g *Guard) Close() {
 	g.mu.Lock()
 	if g.link != nil {
-		// The guard may have closed the socket.
+		// To the guard this looks as if we had died, but it can still report. If it fails, the guard is already gone.
 		_ = g.link.conn.CloseWrite()
 	}
 
@@ -93,13 +100,21 @@ func (g *Guard) startProcess() error {
 
 	inherited := []*os.File{theirs}
 	if g.lock != nil {
-		// Workers do not inherit it, because they get another descriptor 4.
+		// If this process is killed, its workers run until the guard has stopped them. Were the lock released before
+		// that, a successor would start a second worker for their partitions. Workers do not inherit the lock, because
+		// they get another descriptor 4.
 		inherited = append(inherited, g.lock)
 	}
 
 	process := &exec.Cmd{
-		Path: g.path, Args: g.args, Env: g.env, Stderr: os.Stderr, ExtraFiles: inherited,
-		SysProcAttr: &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C in a terminal does not reach the guard.
+		Path:       g.path,
+		Args:       g.args,
+		Env:        g.env,
+		Stderr:     os.Stderr,
+		ExtraFiles: inherited,
+
+		// In a process group of its own, the guard does not get a terminal's Ctrl-C or Ctrl-Z.
+		SysProcAttr: &syscall.SysProcAttr{Setpgid: true},
 	}
 
 	if err := process.Start(); err != nil {
@@ -112,7 +127,10 @@ func (g *Guard) startProcess() error {
 	return nil
 }
 
+// socketPair returns the two ends of a link.
 func socketPair() (ours *net.UnixConn, theirs *os.File, err error) {
+	// If another goroutine forked before both ends are close-on-exec, its child would keep them open, and neither side
+	// would notice when the other dies. macOS cannot set the flag atomically.
 	syscall.ForkLock.RLock()
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err == nil {
@@ -152,46 +170,54 @@ func deadlineIn(remaining func() time.Duration) time.Duration {
 
 // receiveReports handles reports until the guard process exits, and then kills any remaining workers.
 func (g *Guard) receiveReports(process *exec.Cmd, l *link) {
-	stop := background.Start(context.Background(), func(ctx context.Context) { g.sendDeadlines(ctx, l) })
-	receive(l.conn, func(m message) {
-		g.mu.Lock()
-		p := g.workers[m.Worker]
-		if m.Type == reportEnded {
-			delete(g.workers, m.Worker)
-		}
+	stopDeadlines := background.Start(context.Background(), func(ctx context.Context) { g.sendDeadlines(ctx, l) })
+	receive(l.conn, g.handleReport)
+	stopDeadlines()
 
-		g.mu.Unlock()
-		if p != nil { // nil if the guard had given up on the worker
-			p.apply(m)
-		}
-	})
-
-	stop()
-
-	// It has exited, or has closed its side of the link by mistake.
+	// The guard has died, or has closed its side of the link and takes no more orders. Make sure that it is gone.
+	// ProcessState tells how it ended.
 	_ = process.Process.Kill()
-
-	// ProcessState has the result.
 	_ = process.Wait()
-
-	// There is no peer.
 	_ = l.conn.Close()
+
+	// The next Start launches a new guard process.
 	g.mu.Lock()
-	left := g.workers
-	g.link, g.workers = nil, make(map[int]*Process)
+	unguarded := g.workers
+	g.workers = make(map[int]*Process)
+	g.link = nil
 	g.mu.Unlock()
-	for _, p := range left {
-		g.running.Go(func() { // in parallel, because a process that waits for a disk delays reapGroup
+
+	// Each worker gets a goroutine, because one that is blocked on a disk would delay the others in reapGroup.
+	ended := message{Type: reportEnded, Text: fmt.Sprintf("tenure-guard ended: %s", process.ProcessState)}
+	for _, p := range unguarded {
+		g.running.Go(func() {
 			if pid := p.Pid(); pid != 0 {
-				// On Linux the kernel has already done so, unless it lacked permission.
+				// On Linux the kernel has already killed the process group, unless it lacked permission.
 				_ = unix.Kill(-pid, unix.SIGKILL)
 
 				// If the supervisor is PID 1 of a container, it inherits the workers.
 				reapGroup(pid)
 			}
 
-			p.apply(message{Type: reportEnded, Text: fmt.Sprintf("tenure-guard ended: %s", process.ProcessState)})
+			p.apply(ended)
 		})
+	}
+}
+
+// handleReport passes a report on to the worker that it is about.
+func (g *Guard) handleReport(m message) {
+	g.mu.Lock()
+	p := g.workers[m.Worker]
+	if m.Type == reportEnded {
+		delete(g.workers, m.Worker)
+	}
+
+	g.mu.Unlock()
+
+	// A report can come after the worker's end: if the guard has abandoned a worker that exits later after all, or if
+	// the end of a short-lived worker has overtaken its start.
+	if p != nil {
+		p.apply(m)
 	}
 }
 
@@ -205,6 +231,7 @@ func (g *Guard) sendDeadlines(ctx context.Context, l *link) {
 		}
 
 		g.mu.Unlock()
+
 		if len(deadlines) > 0 {
 			l.order(message{Type: orderDeadlines, Deadlines: deadlines})
 		}

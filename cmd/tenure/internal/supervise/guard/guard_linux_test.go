@@ -111,7 +111,7 @@ func (p *program) awaitDaemon() {
 	}, testTimeout, time.Millisecond)
 }
 
-// The guard gives up on a killed worker that does not exit, and the other workers keep running.
+// The guard abandons a killed worker that does not exit, and the other workers keep running.
 func TestZombieWhoseParentIsOutsideTheGroup(t *testing.T) {
 	t.Parallel()
 	g := shell(t)

@@ -72,18 +72,21 @@ func (l *link) send(m message) {
 		})...)
 	}
 
-	_ = l.encoder.Encode(m) // receive notices when the other side has closed the socket.
+	// This fails if the other side has closed the socket, which receive notices too.
+	_ = l.encoder.Encode(m)
 }
 
 // order sends a message to the guard, and resumes the guard if it is stopped. It kills a guard that does not read the
 // message within reapTimeout.
 func (l *link) order(m message) {
+	// If the guard hangs, the socket fills up and send blocks. Such a guard enforces no deadlines either, and killing it
+	// kills its workers.
 	stuck := time.AfterFunc(reapTimeout, func() { _ = l.peer.Kill() })
 	defer stuck.Stop()
 
 	l.send(m)
 
-	// It may have exited.
+	// This fails if the guard has exited, which receive notices too.
 	_ = l.peer.Signal(unix.SIGCONT)
 }
 
@@ -91,6 +94,8 @@ func (l *link) order(m message) {
 func (l *link) Write(text []byte) (int, error) {
 	n, _, err := l.conn.WriteMsgUnix(text, l.rights, nil)
 	l.rights = nil
+
+	// Unlike Write, WriteMsgUnix can return after a part of the text.
 	if err == nil && n < len(text) {
 		_, err = l.conn.Write(text[n:])
 	}
@@ -112,7 +117,8 @@ func (r *reader) Read(p []byte) (int, error) {
 		return max(n, 0), err
 	}
 
-	controls, _ := unix.ParseSocketControlMessage(r.oob[:oobn]) // receive notices if there are too few files.
+	// If parsing fails, receive notices that there are too few files.
+	controls, _ := unix.ParseSocketControlMessage(r.oob[:oobn])
 	for i := range controls {
 		fds, _ := unix.ParseUnixRights(&controls[i])
 		for _, fd := range fds {
@@ -127,6 +133,7 @@ func (r *reader) Read(p []byte) (int, error) {
 func receive(conn *net.UnixConn, handle func(message)) {
 	r := &reader{conn: conn}
 	decoder := gob.NewDecoder(r)
+
 	for {
 		var m message
 		if err := decoder.Decode(&m); err != nil {
@@ -134,12 +141,14 @@ func receive(conn *net.UnixConn, handle func(message)) {
 		}
 
 		if m.Type == orderStart {
+			// If this process has too many open files, the kernel drops the descriptors that do not fit. If we went on,
+			// a worker would get the files of another one.
 			if len(r.files) < workerFiles {
-				// This process has too many open files. A worker must not get the files of another one.
 				return
 			}
 
-			m.files, r.files = r.files[:workerFiles:workerFiles], r.files[workerFiles:]
+			m.files = r.files[:workerFiles:workerFiles]
+			r.files = r.files[workerFiles:]
 		}
 
 		handle(m)

@@ -16,14 +16,15 @@ const reapTimeout = 10 * time.Second
 // Process is a worker: a process that leads a process group.
 type Process struct {
 	link      *link
-	id        int
-	remaining func() time.Duration
+	id        int                  // names the worker in messages
+	remaining func() time.Duration // see [Guard.Start]
 
 	started chan struct{} // closed after pid is set
-	done    chan struct{} // closed after failure is set
 	pid     int
+
+	done    chan struct{} // closed after status and failure are set
+	status  int           // the wait status
 	failure error
-	status  int
 }
 
 // Drain cancels the worker's start if it is still queued. A running worker gets no signal, but is killed immediately if
@@ -44,11 +45,13 @@ func (p *Process) Kill() {
 	}
 
 	p.link.order(message{Type: orderKill, Worker: p.id})
+
+	// A working guard reports the end within killTimeout, even if the processes do not exit. If it is stuck, our caller
+	// would wait forever.
 	time.AfterFunc(reapTimeout, func() {
 		select {
 		case <-p.done:
 		default:
-			// It may have just exited.
 			_ = p.link.peer.Kill()
 		}
 	})
@@ -58,7 +61,7 @@ func (p *Process) Kill() {
 func (p *Process) Started() <-chan struct{} { return p.started }
 
 // Done returns a channel that is closed when all processes of the worker's process group have exited, or the guard has
-// given up on them.
+// abandoned them.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Err returns the worker's exit reason, or why it never started. It is nil for exit status 0. Call it after
@@ -95,6 +98,7 @@ func (p *Process) apply(m message) {
 	case reportEnded:
 		p.status = m.Number
 		status := syscall.WaitStatus(m.Number) //nolint:gosec // It was a status.
+
 		switch {
 		case m.Text != "":
 			p.failure = errors.New(m.Text)

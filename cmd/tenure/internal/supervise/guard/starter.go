@@ -22,7 +22,8 @@ const (
 	gcInterval = 10 * time.Second
 
 	// minStartPause and maxStartPause bound the polling interval while a worker starts up.
-	minStartPause, maxStartPause = 200 * time.Microsecond, 20 * time.Millisecond
+	minStartPause = 200 * time.Microsecond
+	maxStartPause = 20 * time.Millisecond
 
 	// startTimeLimit is the time after which a worker counts as started up even if it has never blocked.
 	startTimeLimit = 3 * time.Second
@@ -44,6 +45,7 @@ type starter struct {
 	busy    bool // a worker is being started; used by guard.run only
 }
 
+// startResult is the outcome of [starter.start].
 type startResult struct {
 	worker  *worker
 	pid     int
@@ -56,11 +58,17 @@ func newStarter(program []string) *starter {
 	s := &starter{program: program, starts: make(chan *worker), done: make(chan startResult)}
 	baseLimit := runtime.GOMAXPROCS(0)
 
-	// The blocked thread occupies one of the scheduler's Ps.
+	// While the thread is blocked, it keeps one of the scheduler's Ps. If that were the only one, no goroutine could
+	// enforce the deadlines.
 	runtime.GOMAXPROCS(4)
+
+	// An inherited GOMEMLIMIT would start the collector even though it is disabled.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1 << 62)
-	go s.run(baseLimit) // for as long as the guard lives
+
+	// The goroutine lasts as long as the guard process.
+	go s.run(baseLimit)
+
 	return s
 }
 
@@ -71,8 +79,12 @@ func newStarter(program []string) *starter {
 func (s *starter) run(baseLimit int) {
 	runtime.LockOSThread()
 	setThreadName()
+
+	gc := time.NewTicker(gcInterval)
+	limit := baseLimit
 	var starting []startup // oldest first
-	for gc, limit := time.NewTicker(gcInterval), baseLimit; ; {
+
+	for {
 		for len(starting) >= limit {
 			i := awaitStartup(starting)
 			if Now()-starting[i].began < quickStartup {
@@ -88,17 +100,17 @@ func (s *starter) run(baseLimit int) {
 		case <-gc.C:
 			debug.FreeOSMemory()
 		case w := <-s.starts:
-			r := startResult{worker: w}
-			if r.pid, r.release, r.err = s.start(w); r.err == nil {
-				starting = append(starting, startup{r.pid, Now()})
+			pid, release, err := s.start(w)
+			if err == nil {
+				starting = append(starting, startup{pid: pid, began: Now()})
 			}
 
-			s.done <- r
+			s.done <- startResult{worker: w, pid: pid, release: release, err: err}
 		}
 	}
 }
 
-// startup is the phase from a worker's start until it first blocks.
+// startup is the time from a worker's start until it first blocks.
 type startup struct {
 	pid   int
 	began time.Duration
@@ -108,13 +120,15 @@ func (s startup) isOver() bool { return Now()-s.began >= startTimeLimit || !isBu
 
 // awaitStartup waits until one of the workers has started up, and returns its index.
 func awaitStartup(starting []startup) int {
-	for pause := minStartPause; ; pause = min(pause+pause/4, maxStartPause) {
+	pause := minStartPause
+	for {
 		if i := slices.IndexFunc(starting, startup.isOver); i >= 0 {
 			return i
 		}
 
-		// Go's timers would take a millisecond.
+		// Go's timers would take at least a millisecond.
 		sleepUntil(Now() + pause)
+		pause = min(pause+pause/4, maxStartPause)
 	}
 }
 
@@ -130,29 +144,22 @@ func (s *starter) start(w *worker) (pid int, release func(), err error) {
 	defer devNull.Close() //nolint:errcheck // Nothing was written.
 
 	pid, err = syscall.ForkExec(s.program[0], s.program[1:], &syscall.ProcAttr{ //nolint:gosec // The user's program.
-		Env: slices.Concat(os.Environ(), w.env), Sys: Attributes(),
+		Env:   slices.Concat(os.Environ(), w.env),
+		Sys:   Attributes(),
 		Files: append([]uintptr{devNull.Fd()}, lists.Map(w.files, (*os.File).Fd)...),
 	})
-
 	if err != nil {
 		return 0, nil, fmt.Errorf("start %s: %w", s.program[0], err)
 	}
 
-	if release, err = killWithGuard(pid); err != nil {
-		// It exists until this process reaps it.
+	release, err = killWithGuard(pid)
+	if err != nil {
+		// The worker's processes could outlive the guard, so it must not run. We have not reaped it, so the PID is
+		// still its own.
 		_ = unix.Kill(-pid, unix.SIGKILL)
 		_, _ = unix.Wait4(pid, nil, 0, nil)
 		return 0, nil, err
 	}
 
 	return pid, release, nil
-}
-
-func (w *worker) closeFiles() {
-	for _, file := range w.files {
-		// Nothing was written.
-		_ = file.Close()
-	}
-
-	w.files = nil
 }
