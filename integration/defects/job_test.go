@@ -32,7 +32,7 @@ func jobs() []Defect {
 			edit(supervise, "worker.go", `w.process.Drain()`, `w.process.Terminate()`),
 		}, Finder{supervise, "TestDrainWaitsForTheWorkerOfAJob"}},
 		{"A worker that stops midway with status 0 has done its part", []build.Edit{
-			edit(supervise, "worker.go", `w.waitedFor && ended == nil`, `w.finishes && ended == nil`),
+			edit(supervise, "worker.go", `w.uninterruptible && exitErr == nil`, `w.finishes && exitErr == nil`),
 		}, Finder{supervise, "TestInterruptibleWorkersReportCompletion"}},
 	}
 }

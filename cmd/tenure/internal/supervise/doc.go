@@ -42,8 +42,8 @@ group may still hold the descriptor open.
 # Checkpoints
 
 One checkpoint is written at a time. Lines that arrive during the write are queued, and the next write stores only the
-newest of them. Each line gets its own answer. Unread answers are kept as runs of equal outcomes. When there are more
-than 1,024 runs, the oldest are dropped.
+newest of them. Each line gets its own answer. Unread answers are kept in batches of equal outcomes. When there are
+more than 1,024 batches, the oldest are dropped.
 
 The supervisor closes descriptor 4 when the worker can expect no more answers: the worker has closed descriptor 3, or it
 should exit but all its threads are blocked on descriptor 4 (see onlyReads). Otherwise a program that reads its answers

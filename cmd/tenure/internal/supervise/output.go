@@ -39,7 +39,8 @@ const (
 	lastWidth = 150
 
 	// A worker's error includes its last three lines. The actual error message may be further up, above a stack trace.
-	lastShown, lastSearched = 3, 30
+	lastShown    = 3
+	lastSearched = 30
 )
 
 // errorLine matches an error message, such as "ValueError: no such order", "panic: no such order" or "Exception in
@@ -47,7 +48,10 @@ const (
 var errorLine = regexp.MustCompile(`^(?:\S.*)?(?i:error|exception|panic|fatal)`)
 
 func (l *lastLines) add(line []byte) {
-	text := strings.TrimRight(ansi.Strip(string(line[:min(len(line), 10*lastWidth)])), " \t\r\n")
+	// Keep more than is shown, because explain has to recognize a secret that reaches beyond lastWidth.
+	line = line[:min(len(line), 10*lastWidth)]
+
+	text := strings.TrimRight(ansi.Strip(string(line)), " \t\r\n")
 	if text == "" {
 		return
 	}
@@ -55,12 +59,16 @@ func (l *lastLines) add(line []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.lines = append(l.lines[max(0, len(l.lines)+1-lastSearched):], text)
+	l.lines = append(l.lines, text)
+	if len(l.lines) > lastSearched {
+		l.lines = l.lines[1:]
+	}
 }
 
 // explain returns the worker's exit reason followed by its error message and, if it wrote more than one line, its last
 // lines. Secrets are redacted. The worker must have exited.
 func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
+	// The last lines may still be in the pipe. EOF never comes if a daemon of the worker keeps standard error open.
 	select {
 	case <-l.read:
 	case <-time.After(closeTimeout):
@@ -75,6 +83,8 @@ func (l *lastLines) explain(ended string, secrets *redact.Environment) string {
 
 	// Redact before truncating, because a secret can span lines.
 	lines := strings.Split(secrets.Hide(strings.Join(l.lines, "\n")), "\n")
+
+	// The cause is the last line that looks like an error message, or else the last line.
 	cause := lines[len(lines)-1]
 	for _, line := range lines {
 		if errorLine.MatchString(line) {
@@ -116,9 +126,14 @@ const (
 // Output prints the standard output and standard error of workers line by line, so that lines from different workers do
 // not interleave.
 type Output struct {
-	stdout, stderr *sink
-	formatFor      func(partition string) func(line []byte) []byte // The line may end with a newline.
-	workers        atomic.Int64                                    // the number opened so far
+	stdout *sink
+	stderr *sink
+
+	// formatFor returns the function that formats a partition's lines. A line may end with a newline.
+	formatFor func(partition string) func(line []byte) []byte
+
+	// workers counts the calls of open, which gives each worker a number for the sinks.
+	workers atomic.Int64
 
 	copying sync.WaitGroup
 	closing context.Context //nolint:containedctx // Close cancels it to stop the copying.
@@ -148,8 +163,11 @@ func NewPrefixedOutput(
 func NewJSONOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 	closing, cancel := context.WithCancel(context.Background())
 	return &Output{
-		stdout: &sink{w: stdout, failed: failed}, stderr: &sink{w: stderr, failed: failed}, formatFor: jsonFor,
-		closing: closing, cancel: cancel,
+		stdout:    &sink{w: stdout, failed: failed},
+		stderr:    &sink{w: stderr, failed: failed},
+		formatFor: jsonFor,
+		closing:   closing,
+		cancel:    cancel,
 	}
 }
 
@@ -160,16 +178,19 @@ func NewRawOutput(stdout, stderr io.Writer, failed func(error)) *Output {
 	return o
 }
 
-// open returns a worker's descriptors 1 and 2. The caller must call started once the guard has its copies or has failed
-// to start. tail receives the last lines of standard error.
-func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.File, started func(), err error) {
+// open returns a worker's descriptors 1 and 2. The caller must call closeBoth once the guard has its copies or has
+// failed to start. tail receives the last lines of standard error.
+func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.File, closeBoth func(), err error) {
 	format := o.formatFor(partition)
 	worker := o.workers.Add(1)
+
+	// Standard output may be the worker's product, so it is never dropped: a slow reader slows the worker down.
 	stdout, err = o.newPipe(func(line []byte) { o.stdout.write(worker, format(line)) }, func() {})
 	if err != nil {
 		return nil, nil, nil, err
 	}
 
+	// Standard error is a log. If its reader hangs, the pipe would fill up and block the worker, so lines are dropped.
 	printing := timelimit.NewCalls(stderrTimeout, func(dropped int) {
 		o.stderr.write(worker, format(fmt.Appendf(nil,
 			"tenure: %d lines are missing, because nobody read standard error\n", dropped)))
@@ -180,7 +201,6 @@ func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.Fil
 		text := format(line)
 		printing.Do(func() { o.stderr.write(worker, text) })
 	}, func() { close(tail.read) })
-
 	if err != nil {
 		return nil, nil, nil, errors.Join(err, stdout.Close())
 	}
@@ -194,7 +214,12 @@ func (o *Output) open(partition string, tail *lastLines) (stdout, stderr *os.Fil
 
 // prefix returns a partition's ID, padded to the longest ID and followed by a bar.
 func prefix(partition string, all []string, color bool) string {
-	const firstColor, colors = 31, 6 // red, green, yellow, blue, magenta, cyan
+	// ANSI's red, green, yellow, blue, magenta and cyan.
+	const (
+		firstColor = 31
+		colors     = 6
+	)
+
 	width := 0
 	for _, other := range all {
 		width = max(width, utf8.RuneCountInString(other))
@@ -229,10 +254,15 @@ func (o *Output) newPipe(write func(line []byte), ended func()) (*os.File, error
 
 // copyLines calls write for each line, and for each part of a line that is longer than maxLineSize.
 func copyLines(from io.Reader, write func(line []byte)) {
-	for lines, line := bufio.NewReader(from), []byte(nil); ; {
-		part, err := lines.ReadSlice('\n')
+	reader := bufio.NewReader(from)
+	var line []byte
+
+	for {
+		part, err := reader.ReadSlice('\n')
 		line = append(line, part...)
-		if errors.Is(err, bufio.ErrBufferFull) && len(line)+lines.Size() <= maxLineSize {
+
+		lineContinues := errors.Is(err, bufio.ErrBufferFull)
+		if lineContinues && len(line)+reader.Size() <= maxLineSize {
 			continue
 		}
 
@@ -240,12 +270,13 @@ func copyLines(from io.Reader, write func(line []byte)) {
 			write(line)
 		}
 
-		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+		if err != nil && !lineContinues {
 			return
 		}
 
-		// There may be thousands of workers.
-		if line = line[:0]; cap(line) > 2*lines.Size() {
+		// Reuse the buffer, unless a long line has grown it. Thousands of workers could each keep a megabyte.
+		line = line[:0]
+		if cap(line) > 2*reader.Size() {
 			line = nil
 		}
 	}
@@ -254,25 +285,30 @@ func copyLines(from io.Reader, write func(line []byte)) {
 // jsonFor returns a function that formats a worker's line as a JSON object with a partition field.
 func jsonFor(partition string) func(line []byte) []byte {
 	name, _ := json.Marshal(partition) //nolint:errchkjson // Every string can be encoded.
-	return func(line []byte) []byte { return jsonLine(slices.Concat([]byte(`{"partition":`), name), line) }
+	opening := slices.Concat([]byte(`{"partition":`), name)
+
+	return func(line []byte) []byte { return jsonLine(opening, line) }
 }
 
-func jsonLine(first, line []byte) []byte {
+// jsonLine formats a line as a JSON object. opening is the start of such an object, up to the partition's name.
+func jsonLine(opening, line []byte) []byte {
 	line = bytes.TrimSpace(line)
+
 	var object map[string]json.RawMessage
-	if len(line) > 0 && line[0] == '{' && json.Unmarshal(line, &object) == nil {
-		switch _, exists := object["partition"]; {
-		case exists:
-			return append(bytes.Clone(line), '\n')
-		case len(object) == 0:
-			return append(first, '}', '\n')
-		}
+	isObject := bytes.HasPrefix(line, []byte("{")) && json.Unmarshal(line, &object) == nil
+	_, hasPartition := object["partition"]
 
-		return append(append(append(first, ','), line[1:]...), '\n')
+	switch {
+	case !isObject:
+		text, _ := json.Marshal(string(line)) //nolint:errchkjson // Every string can be encoded.
+		return slices.Concat(opening, []byte(`,"msg":`), text, []byte("}\n"))
+	case hasPartition:
+		return slices.Concat(line, []byte("\n"))
+	case len(object) == 0:
+		return slices.Concat(opening, []byte("}\n"))
+	default:
+		return slices.Concat(opening, []byte(","), line[1:], []byte("\n"))
 	}
-
-	text, _ := json.Marshal(string(line)) //nolint:errchkjson // Every string can be encoded.
-	return append(append(append(first, `,"msg":`...), text...), '}', '\n')
 }
 
 // Close waits up to a second until everything that workers have written is printed. Later output is lost.
@@ -294,11 +330,11 @@ func (o *Output) Close() {
 
 // sink is a writer that all workers share.
 type sink struct {
-	mu     sync.Mutex
-	w      io.Writer
-	failed func(error)
-	broken bool  // a write has failed
-	open   int64 // the worker whose last line is unterminated, or 0
+	mu      sync.Mutex
+	w       io.Writer
+	failed  func(error)
+	broken  bool  // a write has failed
+	midLine int64 // the worker whose last line is unterminated, or 0
 }
 
 // write writes a worker's line unless an earlier write has failed. It first terminates another worker's incomplete
@@ -311,13 +347,13 @@ func (s *sink) write(worker int64, line []byte) {
 		return
 	}
 
-	if s.open != 0 && s.open != worker {
+	if s.midLine != 0 && s.midLine != worker {
 		line = slices.Concat([]byte("\n"), line)
 	}
 
-	s.open = worker
+	s.midLine = worker
 	if bytes.HasSuffix(line, []byte("\n")) {
-		s.open = 0
+		s.midLine = 0
 	}
 
 	if _, err := s.w.Write(line); err != nil {

@@ -21,6 +21,7 @@ type workerPipe struct {
 	path   string   // opens the worker's end; empty if there is no /proc
 }
 
+// newWorkerPipe returns a pipe that the worker reads from, or else writes to.
 func newWorkerPipe(workerReads bool) (workerPipe, error) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -41,7 +42,7 @@ func newWorkerPipe(workerReads bool) (workerPipe, error) {
 
 		p.ours = moved
 
-		// Either end opens both.
+		// The path names our end, but opening it yields whichever end the mode asks for.
 		p.path = fmt.Sprintf("/proc/%s/fd/%d", self, fd)
 	}
 
@@ -56,6 +57,7 @@ func toHighDescriptor(file *os.File) (moved *os.File, fd int, err error) {
 	pipes.Control(file, func(old int) {
 		fd, err = unix.FcntlInt(uintptr(old), unix.F_DUPFD_CLOEXEC, half+rand.IntN(half))
 		if err != nil {
+			// All numbers from the random one up to the limit may be in use.
 			fd, err = unix.FcntlInt(uintptr(old), unix.F_DUPFD_CLOEXEC, half)
 		}
 	})
@@ -64,7 +66,9 @@ func toHighDescriptor(file *os.File) (moved *os.File, fd int, err error) {
 		return nil, 0, err //nolint:wrapcheck // The caller wraps it.
 	}
 
-	_ = file.Close() // fd is a copy.
+	// fd is a copy.
+	_ = file.Close()
+
 	return os.NewFile(uintptr(fd), file.Name()), fd, nil
 }
 
@@ -97,6 +101,8 @@ func (r *reports) Read(p []byte) (n int, err error) {
 			return n, nil
 		}
 
+		// The worker may have written its last line and exited just after that read, or the read deadline may have cut the
+		// read short. So look into the pipe once more.
 		select {
 		case <-r.exited:
 			return r.readRest(p)
@@ -107,6 +113,8 @@ func (r *reports) Read(p []byte) (n int, err error) {
 			return 0, err //nolint:wrapcheck // It is an io.Reader.
 		}
 
+		// EOF means only that no process has descriptor 3 open right now. If a launcher has closed it, its program may
+		// still open it through /proc.
 		select {
 		case <-r.exited:
 		case <-time.After(reopenInterval):
@@ -118,6 +126,7 @@ func (r *reports) Read(p []byte) (n int, err error) {
 func (r *reports) readRest(p []byte) (n int, err error) {
 	pipes.Control(r.from, func(fd int) { n, err = unix.Read(fd, p) })
 	r.rest += max(n, 0)
+
 	switch {
 	case errors.Is(err, unix.EAGAIN), r.rest > maxRest:
 		return 0, os.ErrDeadlineExceeded

@@ -25,9 +25,9 @@ const (
 	// checkpoints.
 	maxLine = 32 << 10
 
-	// maxRuns bounds the memory for unread answers. Consecutive equal outcomes share a run, so a million durable
-	// checkpoints need only one.
-	maxRuns = 1024
+	// maxBatches bounds the memory for unread answers. Consecutive equal outcomes share a batch, so a million
+	// durable checkpoints need only one.
+	maxBatches = 1024
 
 	// answersPerWrite is the maximum number of answers in one write to descriptor 4.
 	answersPerWrite = 256
@@ -58,7 +58,9 @@ func outcomeOf(err error) (outcome, string) {
 	switch {
 	case err == nil:
 		return durable, ""
-	case errors.Is(err, tenure.ErrOutcomeUnknown): // takes precedence over the errors below
+	case errors.Is(err, tenure.ErrOutcomeUnknown):
+		// If a write is canceled after it was sent, its error also matches a case below. But etcd may still apply it,
+		// so the worker must not hear "rejected".
 	case errors.Is(err, tenure.ErrInvalidArgument):
 		result = invalid
 	case errors.Is(err, tenure.ErrOwnershipLost), errors.Is(err, tenure.ErrCheckpointConflict),
@@ -76,7 +78,21 @@ type lineBatch struct {
 	lines   int
 }
 
-func (r *lineBatch) isFinal() bool { return r.outcome != queued && r.outcome != writing }
+func (b *lineBatch) isFinal() bool { return b.outcome != queued && b.outcome != writing }
+
+// relayState tells which of a relay's descriptors are still in use. It only moves forward, see [relay.advance].
+type relayState int
+
+const (
+	relayOpen relayState = iota
+
+	// relayAnswered means that the worker waits for EOF on descriptor 4, which is closed as soon as no answer is ready.
+	// Descriptor 3 is still read.
+	relayAnswered
+
+	// relayEnded means that descriptor 3 has reached EOF, because the worker's processes have exited.
+	relayEnded
+)
 
 // relay stores the checkpoints that a worker writes to descriptor 3, and answers them on descriptor 4. readLines,
 // saveCheckpoints and writeAnswers each run in a goroutine, so a worker that does not read its answers delays nothing.
@@ -87,15 +103,18 @@ type relay struct {
 	acceptsDone    bool // the worker reports completion, see Options.Interruptible
 	acceptsFailure bool // the worker handles a part of a job
 
-	mu        sync.Mutex
-	changed   *sync.Cond
-	runs      []lineBatch      // the lines without an answer, in order
-	firstLine int              // the number of the first of these lines, counted from 1
-	newest    *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
-	done      bool             // the worker has reported completion
-	failure   *failure         // the latest failure that the worker has announced
-	ended     bool             // descriptor 3 has reached EOF
-	answered  bool             // the worker has closed descriptor 3, and all its lines are answered
+	mu      sync.Mutex
+	changed *sync.Cond
+	state   relayState
+
+	// The lines whose answers are yet to be written.
+	batches   []lineBatch // in order
+	firstLine int         // the number of the first of these lines, counted from 1
+
+	// What the worker has reported. Once saveCheckpoints has returned, these no longer change and need no lock.
+	newest  *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
+	done    bool             // the worker has reported completion
+	failure *failure         // the latest failure that the worker has announced
 }
 
 func newRelay(log *zap.Logger, secrets *redact.Environment) *relay {
@@ -110,31 +129,13 @@ func (r *relay) readLines(from io.Reader) {
 	for {
 		line, err := limits.ReadLine(reader, maxLine)
 		if err != nil && !errors.Is(err, limits.ErrLineTooLong) {
-			if errors.Is(err, os.ErrDeadlineExceeded) {
-				r.log.Warn("closed descriptor 3, which a process outside the worker's process group had open")
-			}
-
-			if len(line) > 0 {
-				r.log.Warn("ignored worker's last line on descriptor 3, which has no newline",
-					zap.String("line", r.shown(string(line))))
-				r.noteInvalid(line)
-			}
-
-			r.end(&r.ended)
+			r.endLines(line, err)
 			return
 		}
 
 		var parsed report
 		if err == nil {
-			parsed, err = parseReport(bytes.TrimSuffix(line, []byte("\n")))
-		}
-
-		if parsed.done && !r.acceptsDone {
-			err = errUnexpectedDone
-		}
-
-		if parsed.failure != nil && !r.acceptsFailure {
-			err = errUnexpectedFailure
+			parsed, err = r.parse(line)
 		}
 
 		if err != nil {
@@ -145,6 +146,37 @@ func (r *relay) readLines(from io.Reader) {
 
 		r.addLine(parsed, err)
 	}
+}
+
+// parse parses a line, and rejects what this kind of worker may not report.
+func (r *relay) parse(line []byte) (report, error) {
+	parsed, err := parseReport(bytes.TrimSuffix(line, []byte("\n")))
+	switch {
+	case err != nil:
+		return report{}, err
+	case parsed.done && !r.acceptsDone:
+		return report{}, errUnexpectedDone
+	case parsed.failure != nil && !r.acceptsFailure:
+		return report{}, errUnexpectedFailure
+	}
+
+	return parsed, nil
+}
+
+// endLines handles the error that has ended descriptor 3. rest is what came after the last newline.
+func (r *relay) endLines(rest []byte, err error) {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		r.log.Warn("closed descriptor 3, which a process outside the worker's process group had open")
+	}
+
+	// The worker may have been killed in the middle of the line.
+	if len(rest) > 0 {
+		r.log.Warn("ignored worker's last line on descriptor 3, which has no newline",
+			zap.String("line", r.shown(string(rest))))
+		r.noteInvalid(rest)
+	}
+
+	r.advance(relayEnded)
 }
 
 // noteInvalid counts a line that is rejected or ignored as an ordinary failure, if it is about one. Otherwise a stray
@@ -167,26 +199,28 @@ func (r *relay) shown(text string) string {
 	return limits.Truncate(r.secrets.Hide(text[:min(len(text), enough)]))
 }
 
-// addLine adds a report, or an invalid line with its error. At maxRuns runs, it drops the oldest answers, first waiting
-// for their outcome if necessary. That happens only if a worker mixes checkpoints with other lines.
+// addLine adds a report, or an invalid line with its error.
 func (r *relay) addLine(line report, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	for len(r.runs) >= maxRuns {
-		if !r.runs[0].isFinal() {
+	// If a worker never reads its answers and their outcomes keep changing, for example because it mixes checkpoints
+	// with other lines, the batches would pile up. So drop the oldest, first waiting for its outcome if necessary.
+	for len(r.batches) >= maxBatches {
+		if !r.batches[0].isFinal() {
 			r.changed.Wait()
 			continue
 		}
 
-		r.firstLine += r.runs[0].lines
-		r.runs = r.runs[1:]
+		r.firstLine += r.batches[0].lines
+		r.batches = r.batches[1:]
 	}
 
-	next := lineBatch{lines: 1}
+	next := lineBatch{outcome: queued, lines: 1}
 	switch {
 	case err != nil:
-		next.outcome, next.reason = invalid, err.Error()
+		next.outcome = invalid
+		next.reason = err.Error()
 	case line.at.IsZero():
 		next.outcome = accepted
 	default:
@@ -194,31 +228,35 @@ func (r *relay) addLine(line report, err error) {
 	}
 
 	// The last statement about the worker's end counts.
-	if err == nil && (line.done || line.failure != nil) {
+	statesEnd := line.done || line.failure != nil
+	if err == nil && statesEnd {
 		r.done = line.done
 		r.failure = line.failure
 	}
 
-	r.appendRun(next)
+	r.appendBatch(next)
 	r.changed.Broadcast()
 }
 
-// appendRun adds a run, or extends the last one if it has the same outcome.
-func (r *relay) appendRun(next lineBatch) {
-	if n := len(r.runs); n > 0 && r.runs[n-1].outcome == next.outcome && r.runs[n-1].reason == next.reason {
-		r.runs[n-1].lines += next.lines
-		return
+// appendBatch adds a batch, or extends the last one if it has the same outcome. r.mu must be held.
+func (r *relay) appendBatch(next lineBatch) {
+	if len(r.batches) > 0 {
+		last := &r.batches[len(r.batches)-1]
+		if last.outcome == next.outcome && last.reason == next.reason {
+			last.lines += next.lines
+			return
+		}
 	}
 
-	r.runs = append(r.runs, next)
+	r.batches = append(r.batches, next)
 }
 
-// end sets ended or answered.
-func (r *relay) end(what *bool) {
+// advance moves the relay to a state, unless it is already past it.
+func (r *relay) advance(to relayState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	*what = true
+	r.state = max(r.state, to)
 	r.changed.Broadcast()
 }
 
@@ -229,17 +267,20 @@ func (r *relay) saveCheckpoints(p Partition) {
 	defer r.mu.Unlock()
 
 	for {
-		for r.newest == nil && !r.ended {
+		for r.newest == nil && r.state != relayEnded {
 			r.changed.Wait()
 		}
 
-		if r.ended {
+		if r.state == relayEnded {
 			return
 		}
 
+		// The newest checkpoint supersedes all that are queued, so one write decides all their lines.
 		next := r.newest
 		r.newest = nil
 		r.setOutcome(queued, writing, "")
+
+		// Lines that arrive during the write stay queued for the next one.
 		r.mu.Unlock()
 		result, reason := outcomeOf(p.Checkpoint(*next))
 		if result != durable {
@@ -254,15 +295,16 @@ func (r *relay) saveCheckpoints(p Partition) {
 
 // setOutcome changes the outcome of all lines that have the outcome from. r.mu must be held.
 func (r *relay) setOutcome(from, to outcome, reason string) {
-	all := r.runs
-	r.runs = r.runs[:0]
-	for _, lines := range all {
-		if lines.outcome == from {
-			lines.outcome = to
-			lines.reason = reason
+	// Rebuild the slice in place, which merges neighbors that now have the same outcome.
+	all := r.batches
+	r.batches = r.batches[:0]
+	for _, batch := range all {
+		if batch.outcome == from {
+			batch.outcome = to
+			batch.reason = reason
 		}
 
-		r.appendRun(lines)
+		r.appendBatch(batch)
 	}
 
 	r.changed.Broadcast()
@@ -273,21 +315,23 @@ func (r *relay) nextLine() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if len(r.runs) > 0 {
+	if len(r.batches) > 0 {
 		return 0
 	}
 
 	return r.firstLine
 }
 
-// writeAnswers writes answers, and closes to once there will be no more: when answered is set, descriptor 3 has reached
-// EOF, or all of the worker's processes have exited.
+// writeAnswers writes answers, and closes to once there will be no more: when the relay is no longer open, or all of
+// the worker's processes have exited.
 func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 	defer to.Close() //nolint:errcheck // The worker need not read its answers.
 
-	for text := r.nextAnswers(); len(text) > 0; {
+	text := r.nextAnswers()
+	for len(text) > 0 {
 		n, err := to.Write(text)
-		if text = text[n:]; len(text) == 0 {
+		text = text[n:]
+		if len(text) == 0 {
 			text = r.nextAnswers()
 			continue
 		}
@@ -296,7 +340,8 @@ func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 			return
 		}
 
-		// A launcher's child may open the descriptor later.
+		// No process has descriptor 4 open. If a launcher has closed it, its program may still open it through /proc,
+		// and would then wait for these answers. So keep them, and try again.
 		select {
 		case <-time.After(reopenInterval):
 		case <-exited:
@@ -311,23 +356,36 @@ func (r *relay) nextAnswers() (text []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	for !r.ended && !r.answered && (len(r.runs) == 0 || !r.runs[0].isFinal()) {
+	for r.state == relayOpen && !r.hasAnswer() {
 		r.changed.Wait()
 	}
 
-	for left := answersPerWrite; left > 0 && !r.ended && len(r.runs) > 0 && r.runs[0].isFinal(); left-- {
-		next := &r.runs[0]
+	if r.state == relayEnded {
+		return nil
+	}
+
+	for range answersPerWrite {
+		if !r.hasAnswer() {
+			break
+		}
+
+		next := &r.batches[0]
 		text = fmt.Appendf(text, "%s %d", next.outcome, r.firstLine)
 		if next.reason != "" {
-			text = append(append(text, ' '), next.reason...)
+			text = fmt.Appendf(text, " %s", next.reason)
 		}
 
 		text = append(text, '\n')
+
 		r.firstLine++
-		if next.lines--; next.lines == 0 {
-			r.runs = r.runs[1:]
+		next.lines--
+		if next.lines == 0 {
+			r.batches = r.batches[1:]
 		}
 	}
 
 	return text
 }
+
+// hasAnswer reports whether the oldest unanswered line has its final outcome. r.mu must be held.
+func (r *relay) hasAnswer() bool { return len(r.batches) > 0 && r.batches[0].isFinal() }

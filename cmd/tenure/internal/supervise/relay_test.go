@@ -58,7 +58,7 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 		require.NoError(t, err)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		for count(r.runs) < unanswered {
+		for count(r.batches) < unanswered {
 			r.changed.Wait()
 		}
 	}
@@ -85,13 +85,13 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 	r.awaitEnd()
 	result <- nil
 	<-saved
-	require.Equal(t, []lineBatch{{durable, "", 1}, {queued, "", 2}}, r.runs)
+	require.Equal(t, []lineBatch{{durable, "", 1}, {queued, "", 2}}, r.batches)
 	require.Equal(t, "@7", position{*r.newest}.String(), "it can be stored with the release")
 	require.Equal(t, []string{"@1", "@5"}, p.checkpoints())
 }
 
-func count(runs []lineBatch) (lines int) {
-	for _, r := range runs {
+func count(batches []lineBatch) (lines int) {
+	for _, r := range batches {
 		lines += r.lines
 	}
 	return lines
@@ -101,7 +101,7 @@ func count(runs []lineBatch) (lines int) {
 func (r *relay) awaitEnd() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.ended {
+	for r.state != relayEnded {
 		r.changed.Wait()
 	}
 }
@@ -136,12 +136,12 @@ func TestUnreadAnswers(t *testing.T) {
 		r.addLine(report{at: tenure.At(1)}, nil)
 		r.setOutcome(queued, durable, "")
 	}
-	require.Equal(t, []lineBatch{{durable, "", 100_000}}, r.runs)
-	for i := range 2 * maxRuns {
+	require.Equal(t, []lineBatch{{durable, "", 100_000}}, r.batches)
+	for i := range 2 * maxBatches {
 		r.addLine(report{}, fmt.Errorf("odd %d", i%2))
 	}
-	require.Len(t, r.runs, maxRuns)
-	first := 100_000 + maxRuns + 1
+	require.Len(t, r.batches, maxBatches)
+	first := 100_000 + maxBatches + 1
 	require.True(t, strings.HasPrefix(string(r.nextAnswers()), fmt.Sprintf("invalid %d odd 0\n", first)))
 }
 
@@ -150,12 +150,12 @@ func TestWriteAnswersEnds(t *testing.T) {
 	close(exited)
 	for _, end := range []func(*relay, *os.File){
 		func(_ *relay, reader *os.File) { _ = reader.Close() },
-		func(r *relay, _ *os.File) { r.end(&r.ended) },
+		func(r *relay, _ *os.File) { r.advance(relayEnded) },
 	} {
 		reader, writer, err := os.Pipe()
 		require.NoError(t, err)
 		r := newRelay(zap.NewNop(), redact.NewEnvironment(nil))
-		r.runs = []lineBatch{{durable, "", 100_000}} // more than the pipe holds
+		r.batches = []lineBatch{{durable, "", 100_000}} // more than the pipe holds
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -180,22 +180,22 @@ func TestLinesOfDescriptor3(t *testing.T) {
 	require.Equal(t, []lineBatch{
 		{queued, "", 1}, {invalid, "the line is too long: it has more than 32768 bytes", 1}, {queued, "", 1},
 		{invalid, strings.Replace(nonsense, "nonsense", "", 1), 1},
-	}, r.runs)
+	}, r.batches)
 	require.Len(t, r.newest.Offset(), maxLine-len(`{"offset":""}`)-1, "the last line has no newline")
 	require.Nil(t, relayOf(strings.TrimSuffix(long, "\n")).newest)
 	require.Nil(t, relayOf().newest)
 }
 
-// The relay reads no more lines while it has maxRuns runs without an answer.
+// The relay reads no more lines while it has maxBatches batches without an answer.
 func TestRelayWaitsWhenItIsFull(t *testing.T) {
 	var lines bytes.Buffer
-	for i := range 2 * maxRuns {
+	for i := range 2 * maxBatches {
 		fmt.Fprintf(&lines, "{\"sequence_number\":%d}\nnonsense\n", i)
 	}
 	r := newRelay(zap.NewNop(), redact.NewEnvironment(nil))
 	go r.readLines(&lines)
 	r.mu.Lock()
-	for len(r.runs) < maxRuns {
+	for len(r.batches) < maxBatches {
 		r.changed.Wait()
 	}
 	r.mu.Unlock()
@@ -205,6 +205,6 @@ func TestRelayWaitsWhenItIsFull(t *testing.T) {
 	if rest := r.newest; rest != nil {
 		last = []string{position{*rest}.String()}
 	}
-	require.LessOrEqual(t, len(r.runs), maxRuns)
-	require.Equal(t, fmt.Sprintf("#%d", 2*maxRuns-1), last[len(last)-1])
+	require.LessOrEqual(t, len(r.batches), maxBatches)
+	require.Equal(t, fmt.Sprintf("#%d", 2*maxBatches-1), last[len(last)-1])
 }

@@ -18,10 +18,9 @@ import (
 
 // report is a line from descriptor 3.
 type report struct {
-	at   tenure.Position // zero if the line only reports how the worker ends
-	done bool
-
-	failure *failure // nil unless the line announces one
+	at      tenure.Position // zero if the line only reports how the worker ends
+	done    bool            // the worker has finished its part
+	failure *failure        // nil unless the line announces one
 }
 
 // reportFields are the fields of a line.
@@ -53,10 +52,9 @@ func parseReport(line []byte) (report, error) {
 func mentionsFailure(line []byte) bool { return bytes.Contains(line, []byte(`"failed"`)) }
 
 func decodeReport(line []byte) (r report, _ error) {
-	// A misspelled name would otherwise store a checkpoint without that field.
+	// record.Decode ignores unknown fields. If a worker misspelled a name, we would store its checkpoint without that
+	// field. So check the names first, and leave syntax errors to Decode.
 	var all map[string]jsontext.Value
-
-	// Decode reports any error.
 	_ = json.Unmarshal(line, &all)
 	for name := range all {
 		if !slices.Contains([]string{"sequence_number", "offset", "done", "failed", "error", "retry_after"}, name) {
@@ -82,8 +80,9 @@ func decodeReport(line []byte) (r report, _ error) {
 		r.at = r.at.WithOffset(string(*found.Offset))
 	}
 
+	statesEnd := r.done || r.failure != nil
 	switch {
-	case r.at.IsZero() && !r.done && r.failure == nil:
+	case r.at.IsZero() && !statesEnd:
 		return r, errors.New("neither sequence_number nor offset")
 	case strings.ContainsRune(r.at.Offset(), 0):
 		return r, errors.New("the offset contains a NUL character, which cannot be passed to the next worker in its " +
@@ -105,7 +104,7 @@ const maxRetryAfter = 365 * 24 * 60 * 60
 // checkFailure returns an error unless the fields that describe a failure fit together.
 func (f *reportFields) checkFailure() error {
 	switch {
-	case f.Failed != "" && f.Failed != failedPermanent && f.Failed != failedTransient:
+	case !slices.Contains([]string{"", failedPermanent, failedTransient}, f.Failed):
 		return fmt.Errorf(`failed is %.40q, want "permanent" or "transient"`, f.Failed)
 	case f.Failed != "" && f.Done:
 		return errors.New("the line has both done and failed")
@@ -136,8 +135,8 @@ type failure struct {
 	retryAfter time.Duration
 }
 
-// mark returns err with the class of the failure.
-func (f *failure) mark(err error) error {
+// classify returns err with the class of the failure.
+func (f *failure) classify(err error) error {
 	switch {
 	case f.kind == failedPermanent:
 		return tenure.Permanent(err)

@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -80,10 +81,11 @@ func New(options Options) *Supervisor {
 		return strings.HasPrefix(variable, variablePrefix)
 	})
 
+	guardArgs := slices.Concat(options.GuardArgs, []string{options.Path}, options.Args)
+
 	return &Supervisor{
 		options: options,
-		guard: guard.New(options.GuardPath, slices.Concat(options.GuardArgs, []string{options.Path}, options.Args),
-			inherited, options.Lock),
+		guard:   guard.New(options.GuardPath, guardArgs, inherited, options.Lock),
 		secrets: redact.NewEnvironment(slices.Concat(inherited, options.Secrets)),
 		queued:  make(chan struct{}, maxQueued),
 	}
@@ -93,7 +95,7 @@ func New(options Options) *Supervisor {
 func (s *Supervisor) Close() { s.guard.Close() }
 
 // Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
-// worker's process group have exited, or the guard has given up on them.
+// worker's process group have exited, or the guard has abandoned them.
 //
 // It returns nil if the worker has finished its part of a job, and [ErrStopped] if the worker stopped, or
 // never started, because the partition is draining. If ctx is canceled, it returns the cause regardless of the exit
@@ -103,14 +105,17 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 		return err
 	}
 
-	w, err := s.start(p, s.options.Log.WithLazy(zap.String("partition", p.ID())))
-	if err != nil {
-		<-s.queued
-		return err
-	}
+	w := s.newWorker(p)
 	defer w.close()
 
+	if err := s.start(w); err != nil {
+		<-s.queued
+		return fmt.Errorf("start the worker: %w", err)
+	}
+
 	w.startRelay()
+
+	// The worker keeps its slot for as long as it is queued in the guard.
 	w.running.Go(func() {
 		w.awaitStart()
 		<-s.queued
@@ -124,6 +129,7 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 
 // awaitTurn acquires a slot in s.queued, unless the partition drains or is lost first.
 func (s *Supervisor) awaitTurn(ctx context.Context, p Partition) error {
+	// If a slot is free and the partition is already draining, select could pick either.
 	if !isDraining(p) {
 		select {
 		case s.queued <- struct{}{}:

@@ -17,7 +17,10 @@ import (
 func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 	for thread := range guard.Threads(pid) {
 		text, _ := os.ReadFile(thread + "/syscall") //nolint:gosec // In /proc.
-		var call, fd, second, third, timeout uint64 // the number of the system call, and its arguments
+
+		// The file has the number of the system call, and its arguments. For futex and epoll_pwait, the fourth argument is
+		// the timeout.
+		var call, fd, second, third, timeout uint64
 		if _, err := fmt.Sscan(string(text), &call, &fd, &second, &third, &timeout); err != nil {
 			// The thread is running.
 			return false
@@ -40,6 +43,7 @@ func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 				return false
 			}
 		case unix.SYS_WAIT4:
+			// The threads of its children are checked too.
 		default:
 			return false
 		}
@@ -50,21 +54,29 @@ func onlyReads(pid int, pipe os.FileInfo) (reads bool) {
 
 // wakesItself reports whether a process waits with epoll only for events that its own threads can cause.
 func wakesItself(thread string, epoll uint64) bool {
-	files, ends := make(map[string]string), make(map[string]int) // files by descriptor
+	files := make(map[string]string)    // by descriptor, such as "pipe:[1234]"
+	descriptors := make(map[string]int) // how many refer to each file
+
 	open, _ := filepath.Glob(thread + "/fd/*")
 	for _, fd := range open {
 		file, _ := os.Readlink(fd)
 		files[filepath.Base(fd)] = file
-		ends[file]++
+		descriptors[file]++
 	}
 
+	// There is a line "tfd: DESCRIPTOR ..." for each file that epoll watches.
 	info, err := os.ReadFile(fmt.Sprint(thread, "/fdinfo/", epoll))
 	for line := range strings.Lines(string(info)) {
-		if fields := strings.Fields(line); fields[0] == "tfd:" {
-			file := files[fields[1]]
-			if file != "anon_inode:[eventfd]" && (!strings.HasPrefix(file, "pipe:") || ends[file] < 2) {
-				return false
-			}
+		fields := strings.Fields(line)
+		if fields[0] != "tfd:" {
+			continue
+		}
+
+		// An event loop wakes itself through an eventfd, or through a pipe of which it has both ends.
+		file := files[fields[1]]
+		isOwnPipe := strings.HasPrefix(file, "pipe:") && descriptors[file] >= 2
+		if file != "anon_inode:[eventfd]" && !isOwnPipe {
+			return false
 		}
 	}
 

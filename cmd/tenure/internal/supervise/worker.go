@@ -3,7 +3,6 @@ package supervise
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"strconv"
 	"sync"
@@ -23,9 +22,8 @@ const (
 	// unusedInterval is how often to check whether the worker is only waiting for answers.
 	unusedInterval = 500 * time.Millisecond
 
-	// A worker that exits up to stopLag before its partition starts to drain still counts as drained. systemd sends
-	// SIGTERM to all processes of a service simultaneously, so the worker may exit first.
-	stopLag = 300 * time.Millisecond
+	// A worker that exits up to drainDelay before its partition starts to drain still counts as drained.
+	drainDelay = 300 * time.Millisecond
 
 	exitBySIGTERM = 128 + int(syscall.SIGTERM)
 )
@@ -39,65 +37,79 @@ var (
 
 // worker is a worker process and the partition that it handles.
 type worker struct {
-	partition   Partition
-	from        tenure.Position
-	stopTimeout time.Duration
-	finishes    bool
-	waitedFor   bool // a drain does not signal the worker, and exit status 0 means done
-	log         *zap.Logger
-	process     *guard.Process
+	partition Partition
+	from      tenure.Position // where the worker starts
+	log       *zap.Logger
+	secrets   *redact.Environment
 
+	// From Options.
+	stopTimeout     time.Duration
+	finishes        bool // it handles a part of a job
+	uninterruptible bool // and a drain does not signal it, and exit status 0 means done
+
+	// Set by Supervisor.start.
+	process     *guard.Process
 	checkpoints workerPipe // descriptor 3
 	answers     workerPipe // descriptor 4
-	relay       *relay
-	stderrTail  *lastLines
-	secrets     *redact.Environment
 
-	saved   chan struct{} // closed when descriptor 3 has reached EOF and no checkpoint is in flight
-	running sync.WaitGroup
+	relay      *relay
+	stderrTail *lastLines
+
+	saved   chan struct{}  // closed when descriptor 3 has reached EOF and no checkpoint is in flight
+	running sync.WaitGroup // the goroutines that close waits for
 }
 
-// start starts a worker. If it returns an error, it has closed the worker.
-func (s *Supervisor) start(p Partition, log *zap.Logger) (w *worker, err error) {
-	w = &worker{
-		partition: p, from: p.Position(), stopTimeout: s.options.StopTimeout, log: log,
-		finishes: s.options.Finishes, waitedFor: s.options.Finishes && !s.options.Interruptible,
-		relay: newRelay(log, s.secrets), saved: make(chan struct{}), stderrTail: newLastLines(), secrets: s.secrets,
+// newWorker returns a worker that has not been started. The caller must close it.
+func (s *Supervisor) newWorker(p Partition) *worker {
+	log := s.options.Log.WithLazy(zap.String("partition", p.ID()))
+
+	relay := newRelay(log, s.secrets)
+	relay.acceptsDone = s.options.Interruptible
+	relay.acceptsFailure = s.options.Finishes
+
+	return &worker{
+		partition:       p,
+		from:            p.Position(),
+		log:             log,
+		secrets:         s.secrets,
+		stopTimeout:     s.options.StopTimeout,
+		finishes:        s.options.Finishes,
+		uninterruptible: s.options.Finishes && !s.options.Interruptible,
+		relay:           relay,
+		stderrTail:      newLastLines(),
+		saved:           make(chan struct{}),
 	}
+}
 
-	w.relay.acceptsDone = s.options.Interruptible
-	w.relay.acceptsFailure = s.options.Finishes
-
-	// The worker reads its files now, and they may change before it fails.
+// start creates a worker's pipes, and orders the guard to start it.
+func (s *Supervisor) start(w *worker) (err error) {
+	// The worker is about to read its secrets from their files. If one is rotated before the worker fails and prints
+	// the old value, we could no longer learn what to redact.
 	s.secrets.Reread()
-	defer func() {
-		if err != nil {
-			w.close()
-			err = fmt.Errorf("start the worker: %w", err)
-		}
-	}()
 
 	if w.checkpoints, err = newWorkerPipe(false); err != nil {
-		return w, err
+		return err
 	}
 
 	if w.answers, err = newWorkerPipe(true); err != nil {
-		return w, err
+		return err
 	}
 
-	stdout, stderr, started, err := s.options.Output.open(p.ID(), w.stderrTail)
+	stdout, stderr, closeOutput, err := s.options.Output.open(w.partition.ID(), w.stderrTail)
 	if err != nil {
-		return w, err
+		return err
 	}
 
-	w.process, err = s.guard.Start(s.environment(p, w.from, w.checkpoints, w.answers),
-		[...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}, p.LeaseRemaining)
-	started()
+	environment := s.environment(w.partition, w.from, w.checkpoints, w.answers)
+	files := [...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}
+	w.process, err = s.guard.Start(environment, files, w.partition.LeaseRemaining)
 
-	// The guard has copies, and nothing was written.
+	// The guard has copies now. If we kept ours, we would never see the worker close its ends of the pipes.
+	closeOutput()
 	_ = w.checkpoints.theirs.Close()
 	_ = w.answers.theirs.Close()
-	return w, err
+
+	return err
 }
 
 // variablePrefix is the prefix of all environment variables that describe a worker's partition.
@@ -111,10 +123,12 @@ const beforeFirst = -1
 func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints, answers workerPipe) []string {
 	var variables []string
 	add := func(name, value string) { variables = append(variables, variablePrefix+name+"="+value) }
+
 	add("GROUP", s.options.Group.String())
 	add("PARTITION", p.ID())
 	add("OWNER_ID", s.options.OwnerID)
 	add("FENCE", strconv.FormatInt(p.FencingToken(), 10))
+
 	if start.SequenceNumber() != beforeFirst {
 		add("SEQUENCE_NUMBER", strconv.FormatInt(start.SequenceNumber(), 10))
 	}
@@ -131,8 +145,10 @@ func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints
 	return variables
 }
 
+// startRelay starts the goroutines that read descriptor 3, store its checkpoints and write descriptor 4.
 func (w *worker) startRelay() {
 	w.running.Go(func() { w.relay.readLines(&reports{from: w.checkpoints.ours, exited: w.process.Done()}) })
+
 	w.running.Go(func() {
 		defer close(w.saved)
 
@@ -154,7 +170,10 @@ func (w *worker) awaitStart() {
 // endUnusedAnswers closes descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them
 // until EOF would never exit.
 func (w *worker) endUnusedAnswers() {
-	for before := 0; ; {
+	// The relay's next line if the previous check found the worker waiting for EOF, and otherwise 0.
+	previous := 0
+
+	for {
 		// Checks are aligned across workers, because waking the process costs more than a check.
 		now := guard.Now()
 		select {
@@ -168,13 +187,15 @@ func (w *worker) endUnusedAnswers() {
 			next = 0
 		}
 
-		// One check is not enough, because the worker keeps running during it.
-		if next > 0 && next == before {
-			w.relay.end(&w.relay.answered)
+		// One check is not enough, because the worker keeps running during it. It could write a checkpoint after we have
+		// asked the relay, and then block to read the answer, which we would take for waiting for EOF. So two checks
+		// must agree, with no line in between.
+		if next > 0 && next == previous {
+			w.relay.advance(relayAnswered)
 			return
 		}
 
-		before = next
+		previous = next
 	}
 }
 
@@ -185,7 +206,8 @@ func (w *worker) onlyAwaitsAnswers() bool {
 		return !pipes.IsClosed(w.answers.ours)
 	}
 
-	if !w.finishes && !isDraining(w.partition) {
+	shouldExit := w.finishes || isDraining(w.partition)
+	if !shouldExit {
 		return false
 	}
 
@@ -194,14 +216,15 @@ func (w *worker) onlyAwaitsAnswers() bool {
 }
 
 // awaitExit waits until the worker's process group has exited, and reports whether the partition was draining. It
-// signals the worker when ctx is canceled, and on a drain unless w.waitedFor is set.
+// signals the worker when ctx is canceled, and on a drain unless w.uninterruptible is set.
 func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 	done := w.process.Done()
-	draining := w.partition.Draining()
+
 	select {
 	case <-done:
 	case <-ctx.Done():
-	case <-draining:
+	case <-w.partition.Draining():
+		// If the partition is lost, both channels may be ready. That is not a drain.
 		drained = ctx.Err() == nil
 	}
 
@@ -209,8 +232,10 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 		w.drain(ctx)
 	}
 
-	// SIGTERM has not been sent yet.
-	if ctx.Err() != nil && (!drained || w.waitedFor) {
+	// The partition is lost, or the drain has timed out. A worker that has not had SIGTERM yet gets it now, with a short
+	// time to react.
+	hadSIGTERM := drained && !w.uninterruptible
+	if ctx.Err() != nil && !hadSIGTERM {
 		w.process.Terminate()
 		select {
 		case <-done:
@@ -218,15 +243,17 @@ func (w *worker) awaitExit(ctx context.Context) (drained bool) {
 		}
 	}
 
-	w.process.Kill() // the processes that are left
+	// The partition's next worker may start as soon as Handle returns, so no process of this one may be left.
+	w.process.Kill()
 	<-done
+
 	return drained
 }
 
 // drain waits until the worker's process group has exited or ctx is canceled. On SIGTERM, launchers often exit before
 // their programs do, so the rest of the process group gets as much time as the worker.
 func (w *worker) drain(ctx context.Context) {
-	if w.waitedFor {
+	if w.uninterruptible {
 		w.process.Drain()
 		w.log.Info("waiting for the worker to finish its part")
 	} else {
@@ -242,7 +269,8 @@ func (w *worker) drain(ctx context.Context) {
 // awaitCheckpoints returns when everything that the worker wrote to descriptor 3 has been read and no checkpoint is
 // being written. The newest checkpoint may still be queued.
 func (w *worker) awaitCheckpoints() {
-	// A process that has left the worker's group may have it open.
+	// If a daemon has left the worker's process group and keeps descriptor 3 open, EOF never comes. The deadline wakes
+	// the reader, which then reads what is left in the pipe. See [reports].
 	_ = w.checkpoints.ours.SetReadDeadline(time.Now())
 	<-w.saved
 }
@@ -250,28 +278,31 @@ func (w *worker) awaitCheckpoints() {
 // conclude stores the queued checkpoint, or passes it to the partition's release, and returns the result of
 // [Supervisor.Handle].
 func (w *worker) conclude(ctx context.Context, drained bool) error {
-	ended := w.process.Err()
+	exitErr := w.process.Err()
 	last := w.relay.newest
 
-	// It counts whatever the exit status is, and even during a drain.
+	// A failure that the worker has announced counts whatever the exit status is, and even during a drain.
 	announced := w.relay.failure != nil
-	done := w.relay.done || (w.waitedFor && ended == nil && !announced)
-	if !done && !drained && !announced {
+	doneByStatus := w.uninterruptible && exitErr == nil && !announced
+	done := w.relay.done || doneByStatus
+
+	// systemd sends SIGTERM to all processes of a service simultaneously. If the worker exits before our own signal has
+	// started the drain, we would count a failure. So wait a moment for the drain.
+	unexplained := !done && !drained && !announced
+	if unexplained {
 		select {
 		case <-w.partition.Draining():
 			drained = true
 		case <-ctx.Done():
-		case <-time.After(stopLag):
+		case <-time.After(drainDelay):
 		}
 	}
 
-	// A service manager may send SIGTERM to the workers too. Such a worker has not used up an attempt.
-	wasStopped := !w.waitedFor || w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM
+	stoppedByDrain := drained && !announced && w.wasInterrupted()
 
-	var result error
 	switch {
 	case ctx.Err() != nil:
-		w.log.Warn("worker stopped", zap.NamedError("status", ended), zap.Error(context.Cause(ctx)))
+		w.log.Warn("worker stopped", zap.NamedError("status", exitErr), zap.Error(context.Cause(ctx)))
 		if last != nil {
 			w.log.Warn("worker's last checkpoint discarded, the partition is lost", zap.Stringer("position", last))
 		}
@@ -279,30 +310,47 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 		return context.Cause(ctx)
 	case done:
 		w.log.Info("worker finished")
-	case drained && wasStopped && !announced:
-		w.log.Debug("worker drained", zap.NamedError("status", ended))
-		result = ErrStopped
+		w.saveLast(w.partition.Mark)
+
+		return nil
+	case stoppedByDrain:
+		w.log.Debug("worker drained", zap.NamedError("status", exitErr))
+		w.saveLast(w.partition.Mark)
+
+		return ErrStopped
 	default:
-		if last != nil {
-			if err := w.partition.Checkpoint(*last); err != nil {
-				w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
-			}
-		}
+		// The worker will be restarted, and must find its last checkpoint stored.
+		w.saveLast(w.partition.Checkpoint)
 
-		return w.failure(ended)
+		return w.failure(exitErr)
+	}
+}
+
+// wasInterrupted reports whether a drain explains why the worker has exited without finishing.
+func (w *worker) wasInterrupted() bool {
+	// We have sent it SIGTERM, so any exit status will do.
+	if !w.uninterruptible {
+		return true
 	}
 
-	if last != nil {
-		if err := w.partition.Mark(*last); err != nil {
-			w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
-		}
+	// We have sent no signal, so a failure is the worker's own and uses up an attempt. That is not so if the drain has
+	// canceled its start, or if a service manager has sent SIGTERM to the workers too.
+	return w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM
+}
+
+// saveLast passes the checkpoint that is still queued, if there is one, to save.
+func (w *worker) saveLast(save func(tenure.Position) error) {
+	if w.relay.newest == nil {
+		return
 	}
 
-	return result
+	if err := save(*w.relay.newest); err != nil {
+		w.log.Warn("worker's last checkpoint not stored", zap.Error(err))
+	}
 }
 
 // failure returns the error for a worker that exited unasked and without finishing its part.
-func (w *worker) failure(ended error) error {
+func (w *worker) failure(exitErr error) error {
 	switch announced := w.relay.failure; {
 	case announced != nil:
 		w.secrets.Reread()
@@ -311,10 +359,10 @@ func (w *worker) failure(ended error) error {
 			what += ": " + screen.Printable(w.relay.shown(announced.text))
 		}
 
-		return announced.mark(errors.New(w.stderrTail.explain(what, w.secrets)))
-	case ended != nil:
+		return announced.classify(errors.New(w.stderrTail.explain(what, w.secrets)))
+	case exitErr != nil:
 		w.secrets.Reread()
-		return errors.New(w.stderrTail.explain("the worker failed: "+ended.Error(), w.secrets))
+		return errors.New(w.stderrTail.explain("the worker failed: "+exitErr.Error(), w.secrets))
 	case w.finishes:
 		return errUnreported
 	}
@@ -324,7 +372,8 @@ func (w *worker) failure(ended error) error {
 
 // close closes the pipes and waits for the relay. The worker has exited or was not started.
 func (w *worker) close() {
-	w.answers.close() // ends writeAnswers, because no process reads the remaining answers
+	// If the worker has left its answers unread, writeAnswers may be blocked on the full pipe. Closing it ends that.
+	w.answers.close()
 	w.running.Wait()
 	w.checkpoints.close()
 }
