@@ -44,7 +44,8 @@ func checkArguments(command *cobra.Command, args []string) error {
 	names := argumentsOf(command)
 	all := strings.Join(names, " ")
 	least := len(names) - strings.Count(all, "[")
-	if len(args) >= least && (len(args) <= len(names) || strings.Contains(all, "...")) {
+	tooMany := len(args) > len(names) && !strings.Contains(all, "...")
+	if len(args) >= least && !tooMany {
 		return nil
 	}
 
@@ -62,7 +63,7 @@ func checkArguments(command *cobra.Command, args []string) error {
 // completeLimit is how long completion waits for etcd.
 const completeLimit = 3 * time.Second
 
-// complete returns the possible values of a command's next argument. There are none if etcd does not answer.
+// complete returns the possible values of a command's next argument. There are none if etcd does not respond.
 func (a *app) complete(
 	command *cobra.Command, args []string, _ string,
 ) (offered []string, directive cobra.ShellCompDirective) {
@@ -79,9 +80,9 @@ func (a *app) complete(
 	}
 
 	const directiveNone = cobra.ShellCompDirectiveNoFileComp
-	stderr := a.stderr
 
 	// The shell would show messages in the middle of the command line.
+	stderr := a.stderr
 	a.stderr = io.Discard
 	defer func() { a.stderr = stderr }()
 

@@ -124,32 +124,24 @@ func (f *rewriteFlags) checkpointsFor(
 		wanted[i] = tenure.Checkpoint{Group: group, PartitionID: ids[i], OwnerID: operator(), Position: at}
 	}
 
-	// The zero time selects the last event.
-	var before time.Time
-	switch {
-	case to.SequenceNumber != nil && stream == nil && monitor.IsHub(group):
+	if to.SequenceNumber != nil && stream == nil && monitor.IsHub(group) {
 		return nil, problem.Misuse("--to "+f.to+" needs --source eventhubs, to read the offsets of the events",
 			"Event Hubs clients in Python and JavaScript start at offsets, and ignore sequence numbers.")
-	case to.EnqueuedTime != nil:
-		before = *to.EnqueuedTime
-	case to.Latest == nil:
-		at := tenure.Earliest()
-		switch {
-		case f.deletes:
-			at = tenure.Position{}
-		case to.SequenceNumber != nil:
-			at = tenure.At(*to.SequenceNumber)
-		case to.Offset != nil:
-			at = tenure.AtOffset(*to.Offset)
-		case monitor.IsHub(group):
-			at = at.WithOffset("-1") // as the SDKs write it
-		}
+	}
 
+	needsStream := to.EnqueuedTime != nil || to.Latest != nil
+	if !needsStream {
 		for i := range ids {
-			set(i, at)
+			set(i, f.fixedPosition(group, to))
 		}
 
 		return wanted, nil
+	}
+
+	// The zero time selects the last event.
+	var before time.Time
+	if to.EnqueuedTime != nil {
+		before = *to.EnqueuedTime
 	}
 
 	if stream == nil {
@@ -168,6 +160,23 @@ func (f *rewriteFlags) checkpointsFor(
 	})
 }
 
+// fixedPosition returns the position for a --to that is the same in all partitions. The zero position deletes a
+// checkpoint.
+func (f *rewriteFlags) fixedPosition(group tenure.Group, to azeventhubs.StartPosition) tenure.Position {
+	switch {
+	case f.deletes:
+		return tenure.Position{}
+	case to.SequenceNumber != nil:
+		return tenure.At(*to.SequenceNumber)
+	case to.Offset != nil:
+		return tenure.AtOffset(*to.Offset)
+	case monitor.IsHub(group):
+		return tenure.Earliest().WithOffset("-1") // as the SDKs write it
+	default:
+		return tenure.Earliest()
+	}
+}
+
 // completeFrom fills in the missing parts of each position from stream, which is nil without --source. It warns about
 // Event Hubs checkpoints that still lack an offset.
 func (a *app) completeFrom(
@@ -182,15 +191,14 @@ func (a *app) completeFrom(
 
 			return f.tolerate(id, err)
 		})
-
 		if err != nil {
 			return err
 		}
 	}
 
 	without := lists.Filter(wanted, func(c tenure.Checkpoint) bool {
-		return monitor.IsHub(c.Group) && c.Position.HasSequenceNumber() && c.Position.Offset() == "" &&
-			!f.isUnread(c.PartitionID)
+		lacksOffset := c.Position.HasSequenceNumber() && c.Position.Offset() == ""
+		return monitor.IsHub(c.Group) && lacksOffset && !f.isUnread(c.PartitionID)
 	})
 
 	if len(without) == 0 {
@@ -251,7 +259,7 @@ func (f *rewriteFlags) interruptible(s *groups.Snapshot) map[string]tenure.Owner
 }
 
 // tolerate filters the error of a stream request for a partition. If a dry run failed only because another reader owns
-// the link, it marks the partition as unread and returns nil.
+// the link, it records the partition as unread and returns nil.
 func (f *rewriteFlags) tolerate(partition string, err error) error {
 	if f.dryRun && errors.Is(err, consume.ErrLinkOwned) {
 		f.unread.Store(partition, true)
@@ -275,7 +283,7 @@ func (a *app) rewritePartitions(
 			"To list the partitions: tenure partition list "+inspect.Quoted(args[0]))
 	}
 
-	return a.withGroup(ctx, args[0], func(s *session) error {
+	return a.withGroup(ctx, args[0], func(s *groupScope) error {
 		snapshot := s.mirror.Snapshot()
 		ids := args[1:]
 		switch {
@@ -311,7 +319,7 @@ func (a *app) rewritePartitions(
 		// The group may have changed while the stream was being read, so compare against a fresh snapshot.
 		since := s.mirror.Snapshot()
 		for i := range wanted {
-			// The position refers to the same generation of the hub.
+			// A position that does not name a generation of the hub refers to that of the checkpoint that it replaces.
 			if c := &wanted[i]; c.Position.Generation() == "" {
 				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
 			}
@@ -353,7 +361,7 @@ func continueCounts(since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 }
 
 // rewrite makes the checkpoints in etcd equal to wanted. With --dry-run it only shows the changes.
-func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
+func (s *groupScope) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	if f.dryRun {
 		return s.showRewrites(f, since, wanted)
 	}
@@ -381,7 +389,7 @@ func (s *session) rewrite(f *rewriteFlags, since *groups.Snapshot, wanted []tenu
 
 	for _, c := range changes[:min(len(changes), maxShown)] {
 		// The operator may want to undo the change.
-		if was, some := since.Checkpoints[c.PartitionID]; some {
+		if was, existed := since.Checkpoints[c.PartitionID]; existed {
 			if err := s.sayf("partition %s was at %s", c.PartitionID, formatPosition(was)); err != nil {
 				return err
 			}
@@ -411,18 +419,29 @@ func explainRewrite(err error, force bool) error {
 	return err
 }
 
-// isDone reports whether writing checkpoint a would be a no-op. That is never so if the stored checkpoint is corrupt,
-// or if the partition has an owner, which would later overwrite an equal checkpoint with its own position. The ledger
-// marks and the retries must match too, because a reset clears them.
-func isDone(a tenure.Checkpoint, s *groups.Snapshot) bool {
-	now := s.Checkpoints[a.PartitionID]
-	return s.Ownerships[a.PartitionID].OwnerID == "" && !inspect.IsCorrupt(s, a.PartitionID) &&
-		inspect.SamePosition(a, now) && a.Ledger == now.Ledger && a.Retries == now.Retries &&
-		(a.Position.Generation() == "" || a.Position.Generation() == now.Position.Generation())
+// isDone reports whether writing the wanted checkpoint would be a no-op.
+func isDone(wanted tenure.Checkpoint, s *groups.Snapshot) bool {
+	// Even if the checkpoints are equal, an owner may be further on, and would later store its own position.
+	if s.Ownerships[wanted.PartitionID].OwnerID != "" {
+		return false
+	}
+
+	if inspect.IsCorrupt(s, wanted.PartitionID) {
+		return false
+	}
+
+	stored := s.Checkpoints[wanted.PartitionID]
+	generation := wanted.Position.Generation()
+	sameGeneration := generation == "" || generation == stored.Position.Generation()
+
+	// A reset also clears the ledger's summary and the retries.
+	sameExtras := wanted.Ledger == stored.Ledger && wanted.Retries == stored.Retries
+
+	return inspect.SamePosition(wanted, stored) && sameGeneration && sameExtras
 }
 
 // showRewrites prints the changes for --dry-run.
-func (s *session) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
+func (s *groupScope) showRewrites(f *rewriteFlags, since *groups.Snapshot, wanted []tenure.Checkpoint) error {
 	t := inspect.Table{Head: []string{"PARTITION", "NOW", "NEW", "OWNER", "ACTION"}}
 	var unread []string
 	for _, c := range wanted {
@@ -475,11 +494,11 @@ func formatPosition(c tenure.Checkpoint) string {
 		return inspect.OffsetText(formatPosition(from), counted.Passed(c.Position))
 	}
 
-	var words []string
 	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"
 	}
 
+	var words []string
 	if c.Position.HasSequenceNumber() {
 		words = append(words, fmt.Sprintf("sequence:%d", c.Position.SequenceNumber()))
 	}

@@ -74,7 +74,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 				return problem.Misuse("--dry-run and --exact-names are only for containers", "Pass a container URL as FILE.")
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *session) error {
+			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
 				snapshot := s.mirror.Snapshot()
 				if err := checkReadable(snapshot); err != nil {
 					return err
@@ -100,7 +100,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 
 // exportToFile writes the checkpoints to a file. It keeps an existing file under another name, because those
 // checkpoints may be the only way to roll back.
-func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
+func (s *groupScope) exportToFile(name string, snapshot *groups.Snapshot) error {
 	former, err := os.Lstat(name)
 	if err == nil && !former.Mode().IsRegular() {
 		return problem.Misuse("FILE is not a regular file: "+name, "Use another name, or - for standard output.")
@@ -114,12 +114,10 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	}
 
 	err = errors.Join(transfer.WriteLines(file, snapshot), file.Sync(), file.Close())
-	for n := 1; err == nil && former != nil; n++ {
-		kept := fmt.Sprintf("%s.%d", name, n)
-		if _, free := os.Lstat(kept); free != nil {
-			s.notef("the earlier %s is now %s", name, kept)
-			former, err = nil, os.Rename(name, kept)
-		}
+	if err == nil && former != nil {
+		kept := unusedName(name)
+		s.notef("the earlier %s is now %s", name, kept)
+		err = os.Rename(name, kept)
 	}
 
 	if err == nil {
@@ -133,6 +131,16 @@ func (s *session) exportToFile(name string, snapshot *groups.Snapshot) error {
 	s.notef("%s written to %s, from revision %d",
 		screen.Count(len(snapshot.Checkpoints), "checkpoint", "checkpoints"), name, snapshot.Revision)
 	return nil
+}
+
+// unusedName returns the first of name.1, name.2 and so on that does not exist.
+func unusedName(name string) string {
+	for n := 1; ; n++ {
+		numbered := fmt.Sprintf("%s.%d", name, n)
+		if _, err := os.Lstat(numbered); err != nil {
+			return numbered
+		}
+	}
 }
 
 // checkReadable returns an error if any checkpoint is corrupt. Omitting it from an export would make its partition
@@ -155,10 +163,12 @@ func checkReadable(s *groups.Snapshot) error {
 }
 
 // exportToBlobs writes the checkpoints to a container.
-func (s *session) exportToBlobs(address string, snapshot *groups.Snapshot, exactNames, dryRun bool) error {
+func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, exactNames, dryRun bool) error {
 	names := s.group
 	if exactNames {
-		if names, _ = tenure.ParseGroup(s.called); record.FoldGroup(names) != record.FoldGroup(s.group) {
+		// s.group is case-folded, so parse the name again as the user wrote it.
+		names, _ = tenure.ParseGroup(s.called)
+		if record.FoldGroup(names) != record.FoldGroup(s.group) {
 			return problem.Misuse("--exact-names needs the full name of the group", "Write GROUP as namespace/hub/group.")
 		}
 	}
@@ -267,7 +277,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 	if isContainer(file) {
 		wanted, err = a.readBlobs(ctx, file, group)
 
-		// The URL may contain a SAS token.
+		// Messages must not quote the URL, which may contain a SAS token.
 		file = "the container"
 	} else {
 		wanted, err = readFile(file)
@@ -278,7 +288,8 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 	}
 
 	called := args[0]
-	if len(wanted) > 0 && wanted[0].Group != group && !f.anyGroup {
+	isOfOtherGroup := len(wanted) > 0 && wanted[0].Group != group
+	if isOfOtherGroup && !f.anyGroup {
 		called = wanted[0].Group.String()
 		if !isShortFor(args[0], wanted[0].Group) {
 			return problem.Misuse(fmt.Sprintf("%s has the checkpoints of %s, not of %v", file, called, group),
@@ -299,12 +310,12 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 		wanted = lists.Filter(wanted, func(c tenure.Checkpoint) bool { return slices.Contains(only, c.PartitionID) })
 	}
 
-	return a.withAnyGroup(ctx, called, func(s *session) error {
+	return a.withAnyGroup(ctx, called, func(s *groupScope) error {
 		if !f.anyGroup {
 			return s.importAll(f, wanted)
 		}
 
-		return s.find(func(s *session) error { return s.importAll(f, wanted) }, func([]*groups.Snapshot) error {
+		return s.find(func(s *groupScope) error { return s.importAll(f, wanted) }, func([]*groups.Snapshot) error {
 			s.log.Warn("the group is new; only consumers with exactly this name will use its checkpoints, and those of an "+
 				"event hub need NAMESPACE/HUB/GROUP", zap.Stringer("group", s.group))
 			return s.importAll(f, wanted)
@@ -313,7 +324,7 @@ func (a *app) importCheckpoints(ctx context.Context, f *rewriteFlags, args []str
 }
 
 // importAll sets checkpoints. With --source it completes them from the stream first.
-func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
+func (s *groupScope) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 	stream, err := s.openStream(s.ctx, &f.source, s.group, f.interruptible(s.mirror.Snapshot()))
 	if err != nil {
 		return err
@@ -324,13 +335,14 @@ func (s *session) importAll(f *rewriteFlags, wanted []tenure.Checkpoint) error {
 	}
 
 	for i := range wanted {
-		// Another group's ledger mark would look like a database restore.
+		// Another group's ledger summary would look like a database restore.
 		if wanted[i].Group != s.group {
 			wanted[i].Ledger = ""
 		}
 
 		// The partition's history shows who set the checkpoint.
-		wanted[i].Group, wanted[i].OwnerID = s.group, operator()
+		wanted[i].OwnerID = operator()
+		wanted[i].Group = s.group
 	}
 
 	if err := s.completeFrom(s.ctx, f, stream, wanted); err != nil {

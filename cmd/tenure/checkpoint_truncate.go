@@ -44,7 +44,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 					"See: tenure checkpoint truncate --help")
 			}
 
-			return a.withGroup(command.Context(), args[0], func(s *session) error { return s.truncate(&f, args[1], last) })
+			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.truncate(&f, args[1], last) })
 		},
 	}
 
@@ -53,7 +53,7 @@ func (a *app) checkpointTruncateCommand() *cobra.Command {
 	return command
 }
 
-func (s *session) truncate(f *rewriteFlags, partition string, last int64) error {
+func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) error {
 	since := s.mirror.Snapshot()
 	if err := control.Check(since, "partition", partition); err != nil {
 		return err
@@ -72,12 +72,14 @@ func (s *session) truncate(f *rewriteFlags, partition string, last int64) error 
 			"The later events are new, and would be missed. Look up the last event in the backup.")
 	}
 
-	// The group may have been behind when the events were lost. It must still handle those that have survived.
+	// A checkpoint beyond the last surviving event moves back to it. If the group was lagging when the events were lost,
+	// its position stays, because it must still handle those that have survived.
 	next := tenure.Checkpoint{Group: since.Group, PartitionID: partition, OwnerID: operator(), Position: old.Position}
 	if number := old.Position.SequenceNumber(); number > last {
 		next.Position = tenure.At(last).WithGeneration(old.Position.Generation())
 	} else {
-		// The record was validated.
+		// New events will get the numbers of the lost ones. If those stayed listed as handled, the new ones would be
+		// skipped. Decode cannot fail, because the record was validated.
 		handled, _, _ := seqset.Decode(old.Ahead, &number)
 		lost := []seqset.Range{{From: last + 1, To: math.MaxInt64 - 1}}
 		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))

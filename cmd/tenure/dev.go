@@ -59,15 +59,15 @@ func (a *app) dev(ctx context.Context, listen string) error {
 				". Otherwise choose another address with --listen."}
 	}
 
-	session, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)
+	etcd, err := devetcd.Open(ctx, a.etcd.DevDir, a.etcd.DevCommand, a.log)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
 
-	// The etcd works without the message.
+	// If standard output is blocked, we would never start to forward connections. etcd works without the message.
 	ready := fmt.Sprintf(devReady, version.Version, listen, a.etcd.DevDir)
 	timelimit.NewCalls(time.Second, nil).Do(func() { _, _ = fmt.Fprint(a.stdout, ready) })
-	return errors.Join(session.Forward(ctx, listener), session.Close())
+	return errors.Join(etcd.Forward(ctx, listener), etcd.Close())
 }
 
 // devReady is printed once etcd is ready.

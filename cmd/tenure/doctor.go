@@ -65,12 +65,11 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 
 		return ctx.Err()
 	})
-
 	if err != nil {
 		return err
 	}
 
-	bad := len(lists.Filter(findings, func(f inspect.Finding) bool { return f.Severity == inspect.Problem }))
+	problemCount := len(lists.Filter(findings, func(f inspect.Finding) bool { return f.Severity == inspect.Problem }))
 	err = a.show(f, findings, func(page *inspect.Page) {
 		page.Findings(lists.Map(findings, func(f inspect.Finding) inspect.Finding {
 			f.What = f.About + ": " + f.What
@@ -78,8 +77,8 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 		}))
 	})
 
-	if err == nil && bad > 0 {
-		err = &problem.Error{What: fmt.Sprintf("%d of %d findings are problems", bad, len(findings))}
+	if err == nil && problemCount > 0 {
+		err = &problem.Error{What: fmt.Sprintf("%d of %d findings are problems", problemCount, len(findings))}
 	}
 
 	return err

@@ -40,8 +40,8 @@ func withoutDeployment(environment []string) []string {
 func withoutPasswords(environment []string) []string {
 	return slices.DeleteFunc(environment, func(variable string) bool {
 		name, value, _ := strings.Cut(variable, "=")
-		return slices.Contains(connect.Variables("password"), name) ||
-			slices.Contains(connect.Variables("user"), name) && strings.Contains(value, ":")
+		isUserWithPassword := slices.Contains(connect.Variables("user"), name) && strings.Contains(value, ":")
+		return slices.Contains(connect.Variables("password"), name) || isUserWithPassword
 	})
 }
 
@@ -62,8 +62,10 @@ func (l *listValue) String() string {
 func (l *listValue) Type() string { return "list" }
 
 func (l *listValue) Set(text string) error {
+	// The first value replaces the default, and further ones are added.
 	if !l.given {
-		*l.all, l.given = nil, true
+		*l.all = nil
+		l.given = true
 	}
 
 	*l.all = append(*l.all, connect.SplitList(text)...)
@@ -77,8 +79,10 @@ func (a *app) trimFlags(flags *pflag.FlagSet) error {
 	flags.VisitAll(func(flag *pflag.Flag) {
 		text := flag.Value.String()
 		switch {
-		case !flag.Changed || flag.Name == "reason" || flag.Name == "user":
-			// These may contain any character.
+		case !flag.Changed:
+			return
+		case flag.Name == "reason", flag.Name == "user":
+			// A reason, or the password in --user, may contain any character.
 			return
 		case flag.Value.Type() == "string":
 			text = trim.Space(text)
@@ -123,7 +127,9 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 		case flag.Changed:
 			p.wantf(!excluded, "--dev and --%s are mutually exclusive; --dev uses its own etcd", flag.Name)
 		case name == "":
-		case flag.Name == "dev": // prepare logs that it is ignored
+			// No variable is set for this flag.
+		case flag.Name == "dev":
+			// prepare logs that the variable is ignored.
 		case excluded:
 			ignored = append(ignored, name)
 		case flags.Set(flag.Name, value) != nil:

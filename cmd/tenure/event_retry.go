@@ -26,20 +26,21 @@ func (a *app) eventRetryCommand() *cobra.Command {
 		Use: "retry GROUP PARTITION", Short: "Retry events now whose handler has asked for a delay", Long: eventRetryHelp,
 		Example: "  tenure event retry orders/billing 7",
 		RunE: func(command *cobra.Command, args []string) error {
-			return a.withGroup(command.Context(), args[0], func(s *session) error { return s.retryEvents(args[1]) })
+			return a.withGroup(command.Context(), args[0], func(s *groupScope) error { return s.retryEvents(args[1]) })
 		},
 	}
 }
 
 // retryEvents removes the due times from the partition's checkpoint.
-func (s *session) retryEvents(partition string) error {
+func (s *groupScope) retryEvents(partition string) error {
 	since := s.mirror.Snapshot()
 	if err := control.Check(since, "partition", partition); err != nil {
 		return err
 	}
 
-	// The record was validated.
 	c := since.Checkpoints[partition]
+
+	// This cannot fail, because the record was validated.
 	failed, _ := record.DecodeRetries(c.Retries)
 
 	delayed := 0

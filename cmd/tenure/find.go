@@ -27,6 +27,7 @@ func (a *app) withReader(ctx context.Context, work func(*groups.Store) error) er
 	return a.withCluster(ctx, func(_ *cluster.Cluster, store *groups.Store) error { return work(store) })
 }
 
+// withCluster is like withReader, but also passes the connection to work.
 func (a *app) withCluster(ctx context.Context, work func(*cluster.Cluster, *groups.Store) error) (err error) {
 	connected, err := cluster.Connect(ctx, a.etcd, a.log)
 	if err != nil {
@@ -52,23 +53,25 @@ func stopped(ctx context.Context, err error) error {
 	return err
 }
 
-// session is the state of a command that operates on one group.
-type session struct {
+// groupScope is what a command that operates on one group works with. It is valid until the command's work returns.
+type groupScope struct {
 	*app
 
-	ctx     context.Context
+	ctx    context.Context // canceled by a signal
+	store  *groups.Store
+	group  tenure.Group
+	called string // the group's name on the command line
+
+	// Set by follow.
 	bounded context.Context // for etcd requests; expires after readLimit
-	store   *groups.Store
 	mirror  *groups.Mirror
 	pulse   *monitor.Pulse // logs while the mirror may be stale
-	group   tenure.Group
-	called  string // the group's name on the command line
 }
 
 // withGroup calls work for a group, which must exist. A name without a namespace also matches an event hub's group, as
 // long as the match is unique.
-func (a *app) withGroup(ctx context.Context, text string, work func(*session) error) error {
-	return a.withAnyGroup(ctx, text, func(s *session) error {
+func (a *app) withGroup(ctx context.Context, text string, work func(*groupScope) error) error {
+	return a.withAnyGroup(ctx, text, func(s *groupScope) error {
 		return s.find(work, func(all []*groups.Snapshot) error {
 			return inspect.Unknown("group", s.group.String(), "under "+a.etcd.Prefix, groupNames(all), "tenure group list")
 		})
@@ -76,7 +79,7 @@ func (a *app) withGroup(ctx context.Context, text string, work func(*session) er
 }
 
 // find calls work for the group named on the command line. If no group matches, it calls otherwise with all groups.
-func (s *session) find(work func(*session) error, otherwise func(all []*groups.Snapshot) error) error {
+func (s *groupScope) find(work func(*groupScope) error, otherwise func(all []*groups.Snapshot) error) error {
 	if !s.mirror.Snapshot().IsEmpty() {
 		return work(s)
 	}
@@ -101,19 +104,20 @@ func (s *session) find(work func(*session) error, otherwise func(all []*groups.S
 }
 
 // withAnyGroup calls work for a group, which need not exist.
-func (a *app) withAnyGroup(ctx context.Context, text string, work func(*session) error) error {
+func (a *app) withAnyGroup(ctx context.Context, text string, work func(*groupScope) error) error {
 	group, err := readGroup(text)
 	if err != nil {
 		return err
 	}
 
 	return a.withReader(ctx, func(store *groups.Store) error {
-		return (&session{app: a, ctx: ctx, store: store, group: group, called: text}).follow(work)
+		scope := &groupScope{app: a, ctx: ctx, store: store, group: group, called: text}
+		return scope.follow(work)
 	})
 }
 
 // follow calls work with a live mirror of the group.
-func (s *session) follow(work func(*session) error) (err error) {
+func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 	var cancel context.CancelFunc
 	s.bounded, cancel = context.WithTimeout(s.ctx, readLimit)
 	defer cancel()
@@ -124,9 +128,10 @@ func (s *session) follow(work func(*session) error) (err error) {
 	defer s.mirror.Close()
 
 	s.mirror.Recall(s.bounded, s.store)
-	s.pulse = s.newPulse(s.store)
 
-	// Most commands exit sooner and report etcd's state themselves.
+	// If etcd fails while a command waits or watches, the mirror just stays silent, so the pulse logs that. It starts
+	// after a delay, because most commands exit sooner and report etcd's state themselves.
+	s.pulse = s.newPulse(s.store)
 	s.pulse.Log = s.log
 	s.pulse.Delay = time.Second
 	defer background.Start(s.ctx, s.pulse.Follow)()
@@ -175,6 +180,7 @@ func (a *app) reportEtcd(ctx context.Context, store *groups.Store, all ...*group
 
 const groupUsage = "`topic/group` that the processes share, or namespace/topic/group"
 
+// readGroup parses the argument GROUP.
 func readGroup(text string) (tenure.Group, error) {
 	group, err := parseGroup(text)
 	if err != nil {
@@ -207,6 +213,7 @@ func parseGroup(text string) (tenure.Group, error) {
 	return group, err
 }
 
+// findMember returns the member with an owner ID, or with a displayed name that is unique.
 func findMember(s *groups.Snapshot, id string) (inspect.MemberView, error) {
 	members := inspect.Members(s)
 	if named := lists.Filter(members, func(m inspect.MemberView) bool { return m.Name() == id }); len(named) == 1 {

@@ -127,7 +127,8 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 }
 
 func (s *operation) deleteGroup(dryRun bool) error {
-	// A second "group delete orders/billing" must not delete a hub's group.
+	// If the user deletes the local group orders/billing and repeats the command, that name now matches an event hub's
+	// group, which we would delete too.
 	if !sameGroup(s.called, s.group) {
 		return problem.Misuse("the command needs the group's full name",
 			"If you mean this one: tenure group delete "+inspect.Quoted(s.group.String()))
@@ -148,9 +149,8 @@ func (s *operation) deleteGroup(dryRun bool) error {
 		}
 	}
 
+	// A corrupt record does not stop the command. ListForeign reports it below.
 	skipped, err := s.store.ListSkipped(s.bounded, s.group)
-
-	// ListForeign returns corrupt records.
 	if err != nil && !errors.Is(err, tenure.ErrCorruptRecord) {
 		return fmt.Errorf("read the records of skipped events: %w", err)
 	}

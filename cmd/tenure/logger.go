@@ -47,19 +47,18 @@ func newLogger(w io.Writer, format, level string, hide func(string) string) (*za
 	}
 
 	// Zap escapes only what JSON requires, but names from etcd and from clients may contain other controls.
-	sink := zapcore.Lock(zapcore.AddSync(sanitizer{screen.Escaping(w), hide}))
+	sink := zapcore.Lock(zapcore.AddSync(sanitizer{out: screen.Escaping(w), hide: hide}))
 	return loglimit.New(zap.New(zapcore.NewCore(encoder, sink, threshold))), nil
 }
 
 // sanitizer removes secrets.
 type sanitizer struct {
-	io.Writer
-
+	out  io.Writer
 	hide func(string) string
 }
 
 func (s sanitizer) Write(line []byte) (int, error) {
-	if _, err := io.WriteString(s.Writer, s.hide(string(line))); err != nil {
+	if _, err := io.WriteString(s.out, s.hide(string(line))); err != nil {
 		return 0, err //nolint:wrapcheck // It is an io.Writer.
 	}
 

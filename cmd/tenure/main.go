@@ -46,7 +46,7 @@ func main() {
 // closeInheritedOnExec marks inherited file descriptors close-on-exec. The etcd started by --dev outlives this process,
 // and would otherwise keep a script's lock or pipe open.
 func closeInheritedOnExec() {
-	// Without this directory, children inherit the descriptors.
+	// If the system has no /dev/fd, we cannot list the descriptors, and children inherit them.
 	open, _ := os.ReadDir("/dev/fd")
 	for _, entry := range open {
 		if fd, err := strconv.Atoi(entry.Name()); err == nil && fd > int(os.Stderr.Fd()) {
@@ -62,8 +62,10 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 
 	a := &app{stdout: stdout, stderr: stderr, lookup: lookup, log: zap.NewNop()}
 	a.etcd.AuthFailures = &a.authFailures
+
 	root := a.rootCommand()
 	root.SetArgs(args)
+
 	err := root.ExecuteContext(ctx)
 	switch {
 	case err == nil:
@@ -75,7 +77,7 @@ func run(args []string, stdout, stderr io.Writer, lookup lookupEnv) int {
 	}
 
 	if a.serves {
-		// The pipe may no longer be read.
+		// If standard error is a full pipe that is no longer read, the report would block and the process never exit.
 		timelimit.NewCalls(time.Second, nil).Do(func() { a.report(err) })
 	} else {
 		a.report(err)
@@ -92,7 +94,7 @@ func (a *app) report(err error) {
 		return
 	}
 
-	// Servers' errors contain these.
+	// Errors from servers contain carriage returns and tabs, which Printable would garble.
 	text = strings.NewReplacer("\r\n", "\n", "\t", "  ").Replace(text)
 	for line := range strings.SplitSeq("tenure: "+text, "\n") {
 		_, _ = fmt.Fprintln(a.stderr, screen.Printable(line))
@@ -114,15 +116,15 @@ func stopSignals() []os.Signal {
 		systemdHalt,
 	}
 
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+	// Under nohup, SIGHUP is ignored. Asking for it would undo that.
+	if !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 	}
 
+	// httpd's image stops its container with SIGWINCH. With a terminal, that signal only means that it was resized.
 	terminal, err := os.Open("/dev/tty")
-
-	// With a terminal, SIGWINCH means that it was resized.
 	if err != nil {
-		return append(signals, syscall.SIGWINCH) // httpd
+		return append(signals, syscall.SIGWINCH)
 	}
 
 	_ = terminal.Close()
@@ -140,6 +142,7 @@ func untilSignal(parent context.Context) (ctx context.Context, stop func()) {
 	// signal would do the same, but child processes would inherit that.
 	pipes := make(chan os.Signal, 1)
 	signal.Notify(pipes, syscall.SIGPIPE)
+
 	stopWaiting := background.Start(context.Background(), func(stopped context.Context) {
 		var first time.Time
 		for {

@@ -22,8 +22,9 @@ type memberFlags struct {
 }
 
 func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeout time.Duration, drainUsage string) {
-	// An image can set it.
+	// A container image can set the variable, so that no manifest has to repeat the version.
 	_, version := lookup.find("program-version")
+
 	flags.StringVar(&f.groupText, "group", "", groupUsage)
 	flags.StringVar(&f.OwnerID, "owner-id", "",
 		"unique `name` of this process in the group; an in-place restart with the same name need not wait for --ttl "+
@@ -47,12 +48,14 @@ func (f *memberFlags) define(flags *pflag.FlagSet, lookup lookupEnv, drainTimeou
 
 func (f *memberFlags) check(p *problems) {
 	f.statusFlags.check(p)
+
 	group, err := parseGroup(f.groupText)
 	f.group = group
 	p.wantf(f.groupText != "",
 		"--group is missing; use the same one for all processes that share the partitions, such as --group orders/billing")
 	p.wantf(err == nil || f.groupText == "", "--group must be topic/group or namespace/topic/group, such as "+
 		"orders/billing, not %q%s", f.groupText, shellExpansionHint(f.groupText))
+
 	p.ttl(f.LeaseTTL)
 	p.wantf(f.OwnerID != "" || !p.given("owner-id"), "--owner-id must not be empty; omit it for a random one")
 	p.wantf(f.Weight > 0, "--weight must be at least 1, not %d", f.Weight)
@@ -60,9 +63,11 @@ func (f *memberFlags) check(p *problems) {
 	p.wantf(f.Grace >= 0 && f.Grace%time.Second == 0, "--grace must be whole seconds, such as 30s, not %v", f.Grace)
 	p.wantf(f.Grace == 0 || p.given("owner-id"),
 		"--grace needs an --owner-id that is the same after a restart")
+
 	const maxVersion = 256
 	p.wantf(len(f.ProgramVersion) <= maxVersion && utf8.ValidString(f.ProgramVersion),
 		"--program-version must be UTF-8 of at most %d bytes, not %.40q", maxVersion, f.ProgramVersion)
+
 	p.wantf(f.DrainTimeout > 0, "--drain-timeout must be above 0, not %v", f.DrainTimeout)
 }
 
@@ -77,6 +82,8 @@ func (f *memberFlags) owner() string {
 
 func (f *memberFlags) options(log *zap.Logger) balancer.Options {
 	options := f.Options
-	options.OwnerID, options.Logger = f.owner(), log.Named("balancer")
+	options.OwnerID = f.owner()
+	options.Logger = log.Named("balancer")
+
 	return options
 }

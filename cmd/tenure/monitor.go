@@ -87,7 +87,8 @@ func (f *monitorFlags) protect(
 	f.check(p)
 	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
 	tokens := p.auth(f.files, log)
-	hasLogins := f.files.Tokens+f.files.ClientCA != ""
+
+	hasLogins := f.files.Tokens != "" || f.files.ClientCA != ""
 	p.wantf(!f.allowChanges || hasLogins, "--allow-changes needs authentication; set --token-file or --client-ca")
 	p.wantf(!hasLogins || f.files.Cert != "" || isLoopback(f.metricsAddr),
 		"authentication needs TLS on a non-loopback address; set --tls-cert and --tls-key, "+
@@ -106,7 +107,9 @@ func (f *monitorFlags) protect(
 func isLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
-	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
+	isLoopbackIP := ip != nil && ip.IsLoopback()
+
+	return err == nil && (host == "localhost" || isLoopbackIP)
 }
 
 func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
@@ -120,7 +123,7 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 		return err
 	}
 
-	// The server listens before the monitor has connected to etcd.
+	// Listen before connecting, so that probes get a response while the monitor waits for etcd.
 	served, err := a.serveStatus(ctx, f.statusFlags, secure)
 	if err != nil {
 		return err
@@ -132,6 +135,7 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 	})
 }
 
+// monitorGroups follows all groups and serves them, until ctx is canceled.
 func (a *app) monitorGroups(
 	ctx context.Context, f monitorFlags, served *status.Server, logins *monitor.Logins, store *groups.Store,
 ) error {
@@ -155,6 +159,7 @@ func (a *app) monitorGroups(
 		Logins: logins, AllowChanges: f.allowChanges, PublicErrors: f.publicErrors,
 	}
 
+	// Metrics and the page would be wrong until all groups have been read, so they start only then.
 	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}
 	stopQuota := func() {}
 	defer func() { stopQuota() }()

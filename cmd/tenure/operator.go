@@ -72,7 +72,7 @@ func operator() string {
 
 // operation is a command that controls members or partitions.
 type operation struct {
-	*session
+	*groupScope
 
 	flags  *operatorFlags
 	action string // the command's name
@@ -85,9 +85,11 @@ func (a *app) operatorCommand(
 ) *cobra.Command {
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
-		return a.withGroup(command.Context(), args[0], func(s *session) error {
+		return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
 			what := strings.ToLower(nextArgument(command, 1))
-			return work(&operation{s, f, command.Name(), what}, slices.Compact(args[1:]))
+			op := &operation{groupScope: s, flags: f, action: command.Name(), what: what}
+
+			return work(op, slices.Compact(args[1:]))
 		})
 	}
 
@@ -163,6 +165,7 @@ func (s *operation) await(names []string, left remaining) error {
 		case <-s.ctx.Done():
 			return context.Cause(s.ctx)
 		case <-timeout:
+			// If etcd is failing, the mirror is stale, and we would blame the members for that.
 			if err := s.pulse.Err(); err != nil {
 				return err
 			}

@@ -50,7 +50,8 @@ func (f *outputFlags) formats() string {
 }
 
 func (f *outputFlags) check(*cobra.Command, []string) error {
-	if f.output == outputTable || f.output == outputJSON || f.wide && f.output == outputWide {
+	isValid := f.output == outputTable || f.output == outputJSON || (f.wide && f.output == outputWide)
+	if isValid {
 		return nil
 	}
 
@@ -59,7 +60,7 @@ func (f *outputFlags) check(*cobra.Command, []string) error {
 
 // view is a command that shows a group.
 type view struct {
-	*session
+	*groupScope
 	*outputFlags
 
 	snapshot *groups.Snapshot
@@ -72,14 +73,14 @@ func (a *app) viewCommand(
 ) *cobra.Command {
 	f.define(command)
 	command.RunE = func(command *cobra.Command, args []string) error {
-		return a.withGroup(command.Context(), args[0], func(s *session) error {
+		return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
 			if f.watch {
 				return s.showChanges(f)
 			}
 
 			defer s.reportEtcd(s.ctx, s.store, s.mirror.Snapshot())
 
-			return work(&view{s, f, s.mirror.Snapshot(), time.Now()}, args)
+			return work(&view{groupScope: s, outputFlags: f, snapshot: s.mirror.Snapshot(), now: time.Now()}, args)
 		})
 	}
 
@@ -100,7 +101,9 @@ func (a *app) show(f *outputFlags, value any, write func(*inspect.Page)) error {
 	if f.output == outputJSON {
 		encoder := json.NewEncoder(screen.QuotingIntegers(&page))
 		encoder.SetEscapeHTML(false)
-		if !f.watch { // --watch prints one object per line.
+
+		// --watch prints one object per line.
+		if !f.watch {
 			encoder.SetIndent("", "  ")
 		}
 
@@ -128,7 +131,7 @@ func (a *app) notef(format string, values ...any) {
 }
 
 // showChanges prints the changes of a group until the command is stopped.
-func (s *session) showChanges(f *outputFlags) error {
+func (s *groupScope) showChanges(f *outputFlags) error {
 	before := s.mirror.Snapshot()
 	for {
 		select {

@@ -53,7 +53,7 @@ func (v *view) partitions(source *consume.Flags) error {
 		return err
 	}
 
-	// Opening it may have taken seconds, so refresh the checkpoints.
+	// Opening the stream may have taken seconds, so refresh the checkpoints.
 	if stream != nil {
 		v.snapshot = v.mirror.Snapshot()
 		v.now = time.Now()
@@ -152,7 +152,7 @@ func (s *operation) removePartitions(partitions []string) error {
 		return fmt.Errorf("remove partitions: %w", err)
 	}
 
-	// They may come back.
+	// The operator may have paused the partitions to remove them. If they come back later, they must not be paused.
 	err := s.store.RemoveControl(s.bounded, s.group, groups.Pause, partitions...)
 	if err != nil {
 		return fmt.Errorf("resume the partitions: %w", err)

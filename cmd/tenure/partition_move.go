@@ -103,9 +103,13 @@ func (s *operation) release(partitions []string) error {
 
 	err := s.await(owned, func(id string, now tenure.Ownership) bool {
 		before := snapshot.Ownerships[id]
-		return now.OwnerID == "" || now.ETag == before.ETag || !s.flags.force && now.OwnerID == before.OwnerID
-	})
+		notClaimedAgain := now.OwnerID == "" || now.ETag == before.ETag
 
+		// Without --force, the partition has to reach another member. With it, any new claim will do.
+		stillWithOwner := !s.flags.force && now.OwnerID == before.OwnerID
+
+		return notClaimedAgain || stillWithOwner
+	})
 	if err != nil {
 		return err
 	}

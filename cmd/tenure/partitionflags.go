@@ -27,7 +27,9 @@ func (f *partitionFlags) checkPartitions(p *problems) {
 		p.addf("--partitions and --partition-ids are mutually exclusive; omit one of them")
 	case p.given("partition-ids"):
 		sorted := slices.Sorted(slices.Values(f.partitionIDs))
-		p.wantf(len(sorted) > 0 && sorted[0] != "" && len(slices.Compact(sorted)) == len(f.partitionIDs),
+		hasEmpty := len(sorted) == 0 || sorted[0] == ""
+		hasDuplicates := len(slices.Compact(sorted)) != len(f.partitionIDs)
+		p.wantf(!hasEmpty && !hasDuplicates,
 			"--partition-ids must be IDs separated by commas, each given once, not %q", strings.Join(f.partitionIDs, ","))
 	default:
 		p.wantf(f.partitions > 0 && f.partitions <= maxPartitions,

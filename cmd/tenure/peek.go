@@ -68,7 +68,6 @@ func (a *app) peek(ctx context.Context, f peekFlags) error {
 	stream, err := f.source.Open(consume.Request{
 		Group: f.group, OwnerID: identity.NewOwnerID(), From: f.position, Lookup: a.lookup.get, Log: a.log,
 	})
-
 	if err != nil {
 		return err
 	}

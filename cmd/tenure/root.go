@@ -74,7 +74,7 @@ type app struct {
 	log            *zap.Logger
 	serves         bool // the command runs until a signal stops it or its job is done
 
-	// authFailures has the refusals of etcd and Event Hubs, for /healthz.
+	// authFailures records when etcd or Event Hubs rejects our credentials, for /healthz.
 	authFailures authfail.Log
 
 	// The values of global flags.
@@ -89,32 +89,16 @@ type app struct {
 
 func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "tenure",
-		Short:         "Partition ownership and checkpoints for consumer fleets, kept in etcd",
-		Long:          longHelp,
-		Example:       examples,
-		Version:       ownVersion(),
-		SilenceUsage:  true,
-		SilenceErrors: true,
-		Args:          noCommand,
-		RunE:          func(command *cobra.Command, _ []string) error { return command.Help() },
-		PersistentPreRunE: func(command *cobra.Command, _ []string) error {
-			flags := command.Root().PersistentFlags()
-			a.serves = slices.Contains([]string{"consume", "run", "serve", "monitor"}, command.Name())
-			if !flags.Changed("log-level") {
-				// Most commands print results and need no log unless something goes wrong. The same goes for consume
-				// and run in a terminal.
-				a.logLevel = "warn"
-				hasOutput := command.Name() == "consume" || command.Name() == "run"
-				if a.serves && (!hasOutput || !isTerminal(a.stderr)) {
-					a.logLevel = "info"
-				}
-			}
-
-			err := a.prepare(command)
-			a.etcd.Wait = a.serves && !flags.Changed("dial-timeout")
-			return err
-		},
+		Use:               "tenure",
+		Short:             "Partition ownership and checkpoints for consumer fleets, kept in etcd",
+		Long:              longHelp,
+		Example:           examples,
+		Version:           ownVersion(),
+		SilenceUsage:      true,
+		SilenceErrors:     true,
+		Args:              noCommand,
+		RunE:              func(command *cobra.Command, _ []string) error { return command.Help() },
+		PersistentPreRunE: func(command *cobra.Command, _ []string) error { return a.beforeCommand(command) },
 	}
 
 	root.SetVersionTemplate(versionText())
@@ -126,6 +110,7 @@ func (a *app) rootCommand() *cobra.Command {
 	})
 
 	a.addFlags(root.PersistentFlags())
+
 	add := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, command := range commands {
@@ -140,9 +125,34 @@ func (a *app) rootCommand() *cobra.Command {
 	add("Find problems:", a.peekCommand(), a.doctorCommand(), a.topCommand(), a.monitorCommand())
 	add("Show and control a fleet:", a.groupCommand(), a.memberCommand(), a.partitionCommand(), a.checkpointCommand(),
 		a.eventCommand())
+
 	root.AddCommand(a.versionCommand(), a.devEtcdCommand(), a.manCommand())
 	a.setArguments(root.Commands())
 	return root
+}
+
+// beforeCommand sets the defaults that depend on the command, and applies the global flags.
+func (a *app) beforeCommand(command *cobra.Command) error {
+	flags := command.Root().PersistentFlags()
+	a.serves = slices.Contains([]string{"consume", "run", "serve", "monitor"}, command.Name())
+
+	// Most commands print results and need no log unless something goes wrong. The same goes for consume and run in a
+	// terminal.
+	if !flags.Changed("log-level") {
+		hasOutput := command.Name() == "consume" || command.Name() == "run"
+		isInteractive := hasOutput && isTerminal(a.stderr)
+
+		a.logLevel = "warn"
+		if a.serves && !isInteractive {
+			a.logLevel = "info"
+		}
+	}
+
+	err := a.prepare(command)
+
+	// This comes after prepare, because a variable may set --dial-timeout.
+	a.etcd.Wait = a.serves && !flags.Changed("dial-timeout")
+	return err
 }
 
 // commands returns a command that only has subcommands.
@@ -234,7 +244,9 @@ func (a *app) prepare(command *cobra.Command) error {
 		return err
 	}
 
+	// Find secrets in path settings before anything is logged.
 	a.findMisplaced(command.Flags())
+
 	log, err := newLogger(a.stderr, a.logFormat, a.logLevel, a.hide)
 	if err != nil {
 		// There is no log yet, so report prints text.
@@ -243,6 +255,7 @@ func (a *app) prepare(command *cobra.Command) error {
 	}
 
 	a.log = log
+
 	if len(ignored) > 0 {
 		a.log.Info("environment variables ignored", zap.Strings("variables", ignored), zap.String("because_of", "--dev"))
 	}
@@ -262,6 +275,7 @@ func (a *app) prepare(command *cobra.Command) error {
 	}
 
 	a.etcd.Prefix = prefix
+
 	if a.etcd.Dev {
 		if err := a.prepareDev(); err != nil {
 			return err
@@ -282,6 +296,7 @@ func (a *app) prepare(command *cobra.Command) error {
 	return nil
 }
 
+// prepareDev sets the directory of the development etcd, and the command line that starts it.
 func (a *app) prepareDev() error {
 	if a.etcd.DevDir == "" {
 		cache, err := os.UserCacheDir()

@@ -136,7 +136,8 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 			Do: "Run one gateway per process, on a free loopback address such as --blob-listen 127.0.0.1:10000."}
 	}
 
-	// Another process may have had a sidecar's port, and recorded requests. A program's key is new, so none exist.
+	// If another process had a sidecar's port before us, it could have recorded the client's signed requests, and replay
+	// them now. So older requests are rejected. A program's key is new, so no such requests exist.
 	if f.listen != "" {
 		f.notBefore = serve.AwaitNextSecond(ctx)
 	}
@@ -214,7 +215,9 @@ func (a *app) serveProgram(ctx context.Context, server *serve.Server, f *gateway
 			What: "the program did not exit within --drain-timeout, and was killed"}, served)
 	}
 
-	if process.Err() == nil || wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM) {
+	// A program without a signal handler dies of the SIGTERM that we sent. That is not a failure.
+	endedByOurSignal := wasStopped && process.ExitCode() == exitBySignal+int(syscall.SIGTERM)
+	if process.Err() == nil || endedByOurSignal {
 		return served
 	}
 
@@ -232,8 +235,12 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 	}
 	defer func() { _ = unused.Close() }()
 
+	// If this process dies, the guard kills a draining worker immediately, and any other one at its deadline. Drain
+	// would cancel a start that is still queued, so we can call it only once the program runs. Until then, the deadline
+	// has to be near.
 	var remaining atomic.Int64
-	remaining.Store(int64(time.Minute)) // applies if this process dies before the call of Drain
+	remaining.Store(int64(time.Minute))
+
 	process, err := supervisor.Start(nil, [...]*os.File{os.Stdout, os.Stderr, unused, unused},
 		func() time.Duration { return time.Duration(remaining.Load()) })
 	if err != nil {
@@ -243,6 +250,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 	select {
 	case <-process.Started():
 	case <-process.Done():
+		// A program that has run and failed has an exit code, which the caller reports. This one could not be started.
 		if process.ExitCode() == 0 && process.Err() != nil {
 			return nil, process.Err()
 		}
@@ -272,7 +280,7 @@ func (f *gatewayFlags) environment(inherited []string) []string {
 	for _, name := range []string{"NO_PROXY", "no_proxy"} {
 		hosts := cmp.Or(exempt[name], exempt["NO_PROXY"], exempt["no_proxy"])
 
-		// It matches everything only if it is the whole value.
+		// "*" exempts all hosts, but only if it is the whole value.
 		if hosts != "*" {
 			hosts = strings.TrimPrefix(hosts+",127.0.0.1", ",")
 		}

@@ -85,12 +85,15 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	var mu sync.Mutex
 	var failure error
 	lags := make(map[string]*int64)
+
+	// An error would cancel the requests for the other partitions, so the function returns none.
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
 		c := s.Checkpoints[id]
 
 		// The record was validated.
 		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag, err := from.Lag(ctx, id, c.Position, processed)
+
 		mu.Lock()
 		defer mu.Unlock()
 
@@ -115,7 +118,7 @@ func closeStream(stream consume.Stream) {
 }
 
 // noteOmitted names the group's partitions that --all does not select, because the stream no longer lists them.
-func (s *session) noteOmitted(snapshot *groups.Snapshot, selected []string) {
+func (s *groupScope) noteOmitted(snapshot *groups.Snapshot, selected []string) {
 	omitted := lists.Filter(inspect.PartitionNames(snapshot), func(id string) bool {
 		return !slices.Contains(selected, id)
 	})

@@ -57,17 +57,19 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 	}
 
 	kind, _ := a.lookup("TERM")
-	plain, _ := a.lookup("NO_COLOR")
+	noColor, _ := a.lookup("NO_COLOR")
+
 	logged := zap.NewAtomicLevelAt(a.log.Level())
 	a.log = a.log.WithOptions(zap.IncreaseLevel(logged))
-	show := func(s *session) error {
+
+	show := func(s *groupScope) error {
 		if isTerminal(a.stderr) {
 			// Logs would garble the view, which shows errors itself.
 			logged.SetLevel(zap.FatalLevel)
 		}
 
 		config := top.Config{
-			Terminal: terminal, Colours: kind != "dumb" && plain == "", Title: func() string { return "tenure top" },
+			Terminal: terminal, Colours: kind != "dumb" && noColor == "", Title: func() string { return "tenure top" },
 			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State,
 		}
 

@@ -50,7 +50,7 @@ func (a *app) manCommand() *cobra.Command {
 
 			root := command.Root()
 
-			// It contains a date, and builds must be reproducible.
+			// The tag contains a date, and builds must be reproducible.
 			root.DisableAutoGenTag = true
 			keepLayout(root)
 			header := doc.GenManHeader{Section: "1", Source: "Tenure " + ownVersion(), Manual: "Tenure"}
