@@ -94,33 +94,46 @@ func WithLedger[T any](
 // maxLedgerChanges is how many ledgers in a row may report a change before any Apply or Verify succeeds.
 const maxLedgerChanges = 5
 
-// intoLedgers delivers the partition's events to a ledger, and opens a new one whenever it reports a change.
+// verificationState schedules [Ledger].Verify. Without it, a partition that has no new events would not notice that its
+// ledger was restored. delivery.mu guards it.
+type verificationState struct {
+	dueAt     time.Time // zero without a ledger; each successful Apply postpones it
+	hasPassed bool      // a Verify has succeeded
+}
+
+// intoLedgers delivers the partition's events to a ledger. Whenever that reports a change, it stores the progress, and
+// starts a new delivery with a new ledger, which rewinds if events were lost (rewind.go).
 func (o *ownership[T]) intoLedgers(start driver.Progress) error {
-	pause := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
-	for changes := 1; ; changes++ {
+	backoff := retry.NewBackoff(100*time.Millisecond, 10*time.Second)
+	var changes int
+
+	for {
 		d := o.newDelivery(start)
 		err := d.intoLedger()
 		if !errors.Is(err, ErrLedgerChanged) || o.stopping.Err() != nil {
 			return err
 		}
 
-		if d.handled > 0 || d.verified {
-			changes = 1
-			pause.Reset()
+		// If each new ledger reports a change before it has ever worked, the partition must fail instead of looping.
+		if hasWorked := d.progress.handled > 0 || d.verification.hasPassed; hasWorked {
+			changes = 0
+			backoff.Reset()
 		}
 
+		changes++
 		if changes == maxLedgerChanges {
 			return fmt.Errorf("the ledger changed %d times in a row: %w", changes, err)
 		}
 
 		o.log.Warn("ledger has changed, resuming from its record", zap.Error(err))
 
-		// The next ledger must be checked against all that this one applied.
+		// The next ledger is compared with the checkpoint's summary, which must include all that this one has applied.
 		if err := d.save(); err != nil {
 			return err
 		}
 
-		if start = d.progress(); pause.Wait(o.stopping) != nil {
+		start = d.safeProgress()
+		if backoff.Wait(o.stopping) != nil {
 			return nil //nolint:nilerr // The partition drains.
 		}
 	}
@@ -130,13 +143,13 @@ func (o *ownership[T]) intoLedgers(start driver.Progress) error {
 func (d *delivery[T]) intoLedger() error {
 	defer func() {
 		if d.ledger != nil {
-			d.marker.detach()
-			d.close("ledger", d.ledger.Close)
+			d.summarizer.detach()
+			d.ownership.close("ledger", d.ledger.Close)
 		}
 	}()
 
-	err := d.guard("open the ledger", func() error {
-		ledger, err := d.handler.openLedger(d.owned, d.partition)
+	err := d.ownership.invoke("open the ledger", func() error {
+		ledger, err := d.ownership.handler.openLedger(d.owned, d.partition)
 		switch {
 		case err != nil:
 			return err
@@ -144,8 +157,9 @@ func (d *delivery[T]) intoLedger() error {
 			return errors.New("got neither a ledger nor an error")
 		}
 
-		if own, ok := ledger.(driver.Ledger); ok {
-			own.Attach(driver.LedgerOwner{Draining: d.stopping.Done()})
+		// The ledgers of package exactlyonce stop waiting for a connection when a drain begins.
+		if drainable, ok := ledger.(driver.Ledger); ok {
+			drainable.Attach(driver.LedgerOwner{Draining: d.stopping.Done()})
 		}
 
 		d.ledger = ledger
@@ -158,15 +172,17 @@ func (d *delivery[T]) intoLedger() error {
 
 	switch {
 	case d.stopping.Err() != nil:
+		// A drain cancels Resume, whose error is then no failure.
 		return nil
 	case err != nil:
 		return err
 	}
 
-	d.verifyBy = time.Now().Add(d.options.CheckpointInterval)
+	d.verification.dueAt = time.Now().Add(d.options.CheckpointInterval)
 	return d.deliver(d.apply)
 }
 
+// apply is the handler function of a delivery with a ledger.
 func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	if err := d.ledger.Apply(ctx, events); err != nil {
 		return err
@@ -175,13 +191,19 @@ func (d *delivery[T]) apply(ctx context.Context, events []Event[T]) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	d.verifyBy = time.Now().Add(d.options.CheckpointInterval)
+	d.verification.dueAt = time.Now().Add(d.options.CheckpointInterval)
 	return nil
+}
+
+// isVerifyDue reports whether the delivery has a ledger that has been idle for a CheckpointInterval. The caller holds
+// d.mu.
+func (d *delivery[T]) isVerifyDue(now time.Time) bool {
+	return d.ledger != nil && d.calls.callers == 0 && !now.Before(d.verification.dueAt)
 }
 
 // verify asks the ledger of an idle partition to check its record.
 func (d *delivery[T]) verify() error {
-	err := d.guard("verify the ledger", func() error { return d.ledger.Verify(d.stopping) })
+	err := d.ownership.invoke("verify the ledger", func() error { return d.ledger.Verify(d.stopping) })
 	if errors.Is(err, ErrLedgerChanged) || errors.Is(err, errPanic) {
 		return err
 	}
@@ -193,6 +215,10 @@ func (d *delivery[T]) verify() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	d.verified, d.verifyBy = d.verified || err == nil, time.Now().Add(d.options.CheckpointInterval)
+	if err == nil {
+		d.verification.hasPassed = true
+	}
+
+	d.verification.dueAt = time.Now().Add(d.options.CheckpointInterval)
 	return nil
 }

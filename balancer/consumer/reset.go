@@ -16,14 +16,14 @@ import (
 // This file is what resets and changes of the generation mean for a ledger.
 
 // forgetIfRequested carries out "tenure checkpoint truncate" and "tenure checkpoint reset --reapply". The request stays
-// in the checkpoint until resume replaces it with a mark, which happens before the first event is applied.
+// in the checkpoint until resume replaces it with a summary, which happens before the first event is applied.
 func (d *delivery[T]) forgetIfRequested() error {
 	request, isRequested := ledger.DecodeForget(d.start.Ledger)
 	if !isRequested {
 		return nil
 	}
 
-	err := d.guard("make the ledger forget events", func() error {
+	err := d.ownership.invoke("make the ledger forget events", func() error {
 		return d.ledger.Forget(d.stopping, request.ID, request.After)
 	})
 
@@ -36,16 +36,18 @@ func (d *delivery[T]) forgetIfRequested() error {
 }
 
 // prepareOverlapCheck loads the records that [filler.checkOverlap] needs, if any. isReset means that the checkpoint was
-// reset or deleted. The marks say so until the check has passed, so "tenure partition resume" does not get around it.
+// reset or deleted. The summaries keep saying so until the check has passed. Otherwise resume would store an ordinary
+// summary, the check would pause the partition, and after "tenure partition resume" the next run would not check.
 func (d *delivery[T]) prepareOverlapCheck(isReset bool) error {
-	// Without a reset, only a record that has no generation matters, in case the stream has one now.
-	record, _, err := d.marker.read()
+	// After a reset, any record may overlap with what is read next. Otherwise only the current one can, and only if the
+	// stream has stated no generation so far, and begins to state one now.
+	record, _, err := d.summarizer.read()
 	records := []Record{record}
 
 	switch {
 	case err != nil:
 	case isReset:
-		err = d.guard("list the ledger's records", func() (err error) {
+		err = d.ownership.invoke("list the ledger's records", func() (err error) {
 			records, err = d.ledger.Records(d.stopping)
 			return err
 		})
@@ -53,8 +55,8 @@ func (d *delivery[T]) prepareOverlapCheck(isReset bool) error {
 		return nil
 	}
 
-	d.records = slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return len(r.Applied) == 0 })
-	d.marker.isReset.Store(isReset && len(d.records) > 0)
+	d.overlapRecords = slices.DeleteFunc(slices.Clone(records), func(r Record) bool { return len(r.Applied) == 0 })
+	d.summarizer.isReset.Store(isReset && len(d.overlapRecords) > 0)
 	return err
 }
 
@@ -77,62 +79,72 @@ func (e *overlapError) Error() string {
 //
 // A ledger has a record for each generation, because generations share no events. But they do if the stream has only
 // begun to state a generation. The new record lacks the older events, so they would be applied again after a reset, or
-// if a crash has left the checkpoint behind the old record. Only the operator knows whether they are the same events.
+// if a crash has left the checkpoint before the end of the old record. Only the operator knows whether they are the same events.
 func (f *filler[T]) checkOverlap(from tenure.Position) error {
-	if len(f.records) == 0 {
+	d := f.delivery
+	records := d.overlapRecords
+	if len(records) == 0 {
 		return nil
 	}
 
 	generation := from.Generation()
-	isRecreated := f.start.Generation() != "" && f.start.Generation() != generation
+	isRecreated := d.start.Generation() != "" && d.start.Generation() != generation
 
-	// Events are safe if they will not be delivered, or if they come after the first event of the generation's own
-	// record: those have been read in this generation. Neither holds if the operator had another generation in mind.
-	safe := []seqset.Range{{From: -1, To: from.SequenceNumber()}}
-	if !isRecreated && f.start.HasSequenceNumber() {
-		// The record was validated.
-		handled, _, _ := seqset.Decode(f.start.Ahead, new(f.start.SequenceNumber()))
-		safe = append(safe, seqset.Subtract(handled, safe)...)
+	// An event cannot be applied twice if it will not be delivered: it is before the start, or in the checkpoint's
+	// list. That list says nothing about this generation if the checkpoint is of another one.
+	undelivered := []seqset.Range{{From: -1, To: from.SequenceNumber()}}
+	if !isRecreated {
+		undelivered = append(undelivered, seqset.Subtract(handledAhead(d.start), undelivered)...)
 	}
 
-	own := slices.IndexFunc(f.records, func(r Record) bool { return r.Generation == generation })
+	// If this generation has its own record, the events from its first one on have been read in this generation before,
+	// so reading them again adds no risk. But if the checkpoint is of another generation, the operator may have had
+	// that one in mind, and has to confirm the reset in any case.
+	var readBefore []seqset.Range
+	own := slices.IndexFunc(records, func(r Record) bool { return r.Generation == generation })
+	if own >= 0 && !isRecreated {
+		readBefore = []seqset.Range{{From: records[own].Applied[0].From, To: math.MaxInt64 - 1}}
+	}
 
-	for _, record := range f.records {
-		suspect := seqset.Subtract(runsOf(record.Applied), safe)
-		if own >= 0 && !isRecreated {
-			suspect = seqset.Subtract(suspect, []seqset.Range{{From: f.records[own].Applied[0].From, To: math.MaxInt64 - 1}})
+	for _, record := range records {
+		applied := rangesOf(record.Applied)
+		suspect := seqset.Subtract(seqset.Subtract(applied, undelivered), readBefore)
+		if record.Generation == generation || len(suspect) == 0 {
+			continue
 		}
 
-		if record.Generation != generation && len(suspect) > 0 {
-			last := suspect[len(suspect)-1].To
-			unapplied := seqset.Subtract([]seqset.Range{{From: from.SequenceNumber() + 1, To: last}}, runsOf(record.Applied))
+		last := suspect[len(suspect)-1].To
+		unapplied := seqset.Subtract([]seqset.Range{{From: from.SequenceNumber() + 1, To: last}}, applied)
 
-			return &overlapError{
-				recordedIn: record.Generation, generation: generation,
-				last: last, isRecreated: isRecreated, hasHoles: len(unapplied) > 0,
-			}
+		return &overlapError{
+			recordedIn:  record.Generation,
+			generation:  generation,
+			last:        last,
+			isRecreated: isRecreated,
+			hasHoles:    len(unapplied) > 0,
 		}
 	}
 
-	f.records = nil
+	d.overlapRecords = nil
 
-	// Otherwise an idle partition would be checked again, perhaps long after the reset and in a later generation.
-	if f.marker.isReset.Swap(false) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
+	// The check has passed, and a checkpoint must say so now. An idle partition would write none, and its next owner
+	// would check again, perhaps long after the reset and in a later generation.
+	if d.summarizer.isReset.Swap(false) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
 
-		f.mustSave = true
-		signal(f.changed)
+		d.progress.mustSave = true
+		signal(d.changed)
 	}
 
 	return nil
 }
 
-func runsOf(ranges []Range) []seqset.Range {
-	runs := make([]seqset.Range, len(ranges))
-	for i, r := range ranges {
-		runs[i] = seqset.Range(r)
+func rangesOf(applied []Range) []seqset.Range {
+	ranges := make([]seqset.Range, len(applied))
+	for i, r := range applied {
+		ranges[i] = seqset.Range(r)
 	}
 
-	return runs
+	return ranges
 }

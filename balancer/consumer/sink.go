@@ -37,12 +37,12 @@ func Into[T any](open func(ctx context.Context, p *Partition) (Sink[T], error)) 
 func (d *delivery[T]) intoSink() error {
 	defer func() {
 		if d.sink != nil {
-			d.close("sink", d.sink.Close)
+			d.ownership.close("sink", d.sink.Close)
 		}
 	}()
 
-	err := d.guard("open the sink", func() error {
-		sink, err := d.handler.openSink(d.owned, d.partition)
+	err := d.ownership.invoke("open the sink", func() error {
+		sink, err := d.ownership.handler.openSink(d.owned, d.partition)
 		switch {
 		case err != nil:
 			return err
@@ -62,24 +62,26 @@ func (d *delivery[T]) intoSink() error {
 }
 
 // flush makes the events written to the sink durable. No handler call runs concurrently.
-func (d *delivery[T]) flush() error { return d.flushUnder(d.guard, 0) }
+func (d *delivery[T]) flush() error { return d.flushUnder(d.ownership.invoke, 0) }
 
 // flushInCall is flush before a call is completed. That call is admitted and is being timed, so the flush must not
 // wait in line. uncounted is the number of its events that the sink has accepted.
 func (d *delivery[T]) flushInCall(uncounted int) error {
-	return d.flushUnder(d.guardAdmitted, uncounted)
+	return d.flushUnder(d.ownership.invokeAdmitted, uncounted)
 }
 
-func (d *delivery[T]) flushUnder(guard func(what string, f func() error) error, uncounted int) error {
+// flushUnder calls the sink's Flush through invoke, unless there is nothing to flush, and marks the progress.
+func (d *delivery[T]) flushUnder(invoke func(what string, f func() error) error, uncounted int) error {
 	d.mu.Lock()
-	events := d.handled - d.durable + uncounted
-	after := d.latest.Position
+	events := d.progress.unflushed() + uncounted
+	after := d.progress.latest.Position
 	d.mu.Unlock()
+
 	if events == 0 {
 		return nil
 	}
 
-	if err := guard("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
+	if err := invoke("flush the sink", func() error { return d.sink.Flush(d.owned) }); err != nil {
 		if after.IsZero() || after == tenure.Earliest() {
 			return fmt.Errorf("the first %d events will be repeated: %w", events, err)
 		}
@@ -88,9 +90,10 @@ func (d *delivery[T]) flushUnder(guard func(what string, f func() error) error, 
 	}
 
 	d.mu.Lock()
-	d.durable = d.handled
-	d.flushBy = time.Time{}
+	d.progress.durable = d.progress.handled
+	d.progress.flushBy = time.Time{}
 	d.mu.Unlock()
+
 	d.mark()
 	return nil
 }

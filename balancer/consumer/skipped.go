@@ -17,7 +17,7 @@ const maxDeletions = 100
 
 // loadSkipped reads the records of the partition's skipped events. If that fails, it halts the delivery.
 func (d *delivery[T]) loadSkipped() {
-	records, err := d.run.Records().ListSkippedOf(d.stopping, d.group, d.partition.ID)
+	records, err := d.run.Records().ListSkippedOf(d.stopping, d.consumer.group, d.partition.ID)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -25,10 +25,10 @@ func (d *delivery[T]) loadSkipped() {
 	switch {
 	case d.stopping.Err() != nil:
 		// No call has started, and none may without the records.
-		d.halt(nil)
+		d.enter(phaseHalted, nil)
 		return
 	case err != nil:
-		d.halt(fmt.Errorf("list the skipped events: %w", err))
+		d.enter(phaseHalted, fmt.Errorf("list the skipped events: %w", err))
 		return
 	}
 
@@ -38,14 +38,14 @@ func (d *delivery[T]) loadSkipped() {
 
 		switch {
 		case !isSameStream || event.SequenceNumber > d.start.SequenceNumber():
-			// It is not needed, and may be 1 KiB.
+			// This event may be delivered again. Its record is kept without the error, which may be 1 KiB.
 			event.Error = ""
 			d.skipped[event.SequenceNumber] = event
 
 		case event.SequenceNumber == d.start.SequenceNumber():
 			// The previous owner stopped at a skip. Without its count, every deployment, crash and move would reset
 			// MaxConsecutiveSkips.
-			d.skips = max(event.InARow, 0)
+			d.failures.skipsInARow = max(event.InARow, 0)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 
 		// A recreated stream uses the same numbers for other events. A missing generation matches any, as in a checkpoint:
 		// "tenure event skip" records none if the checkpoint has none.
-		isRecreated := record.Stream != "" && at.Generation() != "" && record.Stream != at.Generation()
+		isRecreated := areOtherGenerations(record.Stream, at.Generation())
 		if exists && !isRecreated {
 			records = append(records, record)
 		}
@@ -78,6 +78,7 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 // owner would start after the events, and their records would stay.
 func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
 	if d.sink != nil {
+		// If we deleted the records and then crashed, the events would be neither durable nor listed as skipped.
 		if err := d.flushInCall(len(call.Events)); err != nil {
 			return err
 		}
@@ -88,23 +89,26 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 		deletions[i] = d.run.Records().DeleteSkipped(record)
 	}
 
-	// The events are handled for good, so it is safe to delete some of their records before they are covered.
-	for ; len(deletions) > maxDeletions; deletions = deletions[maxDeletions:] {
+	// If the deletions do not fit in one transaction, the first ones go with checkpoints that do not cover the call yet.
+	// That is safe, because the events are durable: after a crash they are repeated, but need no record.
+	for len(deletions) > maxDeletions {
 		if err := d.checkpoint(func() {}, deletions[:maxDeletions]...); err != nil {
 			return err
 		}
+
+		deletions = deletions[maxDeletions:]
 	}
 
 	complete := func() {
 		d.countSuccess(call)
-		d.durable = d.handled
+		d.progress.durable = d.progress.handled
 	}
 
 	if err := d.checkpoint(complete, deletions...); err != nil {
 		return err
 	}
 
-	signal(d.taken)
+	signal(d.roomFreed)
 
 	// Unlike a checkpoint, a mark tells the member that work has succeeded.
 	d.mark()

@@ -46,6 +46,9 @@ func (t traits) startOf(partition string) Start {
 // isOffsetOnly reports whether nothing but its offset can locate a position.
 func isOffsetOnly(at tenure.Position) bool { return !at.HasSequenceNumber() && at.Offset() != "" }
 
+// areOtherGenerations reports whether two generations are known to differ. An empty one matches any.
+func areOtherGenerations(a, b string) bool { return a != "" && b != "" && a != b }
+
 // errRecreated ends an ownership. The next one starts in the new generation, with nothing buffered from the old one.
 var errRecreated = errors.New("the partition was deleted and recreated, and restarts at its first event")
 
@@ -54,7 +57,8 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	// An adapter that resumes at SequenceNumber()+1 would take this position for the beginning, and replay everything.
 	if isOffsetOnly(f.after) && !f.traits.resumesAtOffsets {
 		return tenure.Permanent(fmt.Errorf("the checkpoint has only %v, but the stream needs a sequence number: "+
-			"tenure checkpoint reset '%s' '%s' --to sequence:N --force", f.after, f.group, f.partition.ID))
+			"tenure checkpoint reset '%s' '%s' --to sequence:N --force",
+			f.after, f.delivery.consumer.group, f.partition.ID))
 	}
 
 	if f.traits.bounded == nil {
@@ -62,25 +66,35 @@ func (f *filler[T]) locate(ctx context.Context) error {
 	}
 
 	bounds, err := f.checkBounds(ctx)
-	if err != nil && !errors.Is(err, errRecreated) {
+	isRecreated := errors.Is(err, errRecreated)
+	if err != nil && !isRecreated {
 		return err
 	}
 
 	f.bounds = bounds
-
 	after := f.after
+	earliest := bounds.Earliest
+
 	switch {
-	case err != nil && f.started:
+	case isRecreated && f.started:
+		// The buffer may hold events of the old generation, so the run has to end.
 		return err
-	case err != nil:
-		return f.startAt(bounds.Earliest, recreated, bounds.Earliest.SequenceNumber()+1)
+
+	case isRecreated:
+		// Whatever the new generation has already dropped counts as expired.
+		return f.startAt(earliest, recreated, earliest.SequenceNumber()+1)
+
 	case after.IsZero():
 		return f.startWithoutCheckpoint()
+
 	case f.traits.resumesAtOffsets && after.Offset() != "":
-		// The offset decides, and only the stream knows where that is. Another client may have stored a wrong number.
+		// The stream resumes at the offset, and only it knows where that is. If another client has stored a wrong
+		// sequence number with it, comparing that with the bounds would move us to the earliest event for no reason.
 		return f.moveTo(after, 0)
-	case after.SequenceNumber() < bounds.Earliest.SequenceNumber():
-		return f.moveTo(bounds.Earliest, bounds.Earliest.SequenceNumber()-max(after.SequenceNumber(), -1))
+
+	case after.SequenceNumber() < earliest.SequenceNumber():
+		expired := earliest.SequenceNumber() - max(after.SequenceNumber(), -1)
+		return f.moveTo(earliest, expired)
 	}
 
 	return f.moveTo(after, 0)
@@ -89,19 +103,21 @@ func (f *filler[T]) locate(ctx context.Context) error {
 // checkBounds returns the partition's bounds. It also returns an error if the partition was recreated or truncated
 // since f.after. Any goroutine may call it.
 func (f *filler[T]) checkBounds(ctx context.Context) (Bounds, error) {
-	// Everything that is compared with the bounds must be older than they are, or an event that arrives in between would
-	// seem to lie beyond the end.
-	f.mu.Lock()
+	d := f.delivery
+
+	// Find the highest sequence number that has been seen, before asking for the bounds. In the other order, an event
+	// could be added and read in between. It would lie beyond the bounds, and we would pause a healthy partition.
+	d.mu.Lock()
 	after := f.after
-	highest := max(after.SequenceNumber(), f.last.SequenceNumber())
-	if !f.closed {
-		highest = max(highest, f.schedule.LastAhead())
+	highest := max(after.SequenceNumber(), d.buffer.lastEvent.SequenceNumber())
+	if !d.isClosed() {
+		highest = max(highest, d.schedule.LastAhead())
 	}
 
-	f.mu.Unlock()
+	d.mu.Unlock()
 
-	// Without a ledger, it is empty.
-	record, applied, err := f.marker.read()
+	// Without a ledger, the record is empty.
+	record, applied, err := d.summarizer.read()
 	if err != nil {
 		return Bounds{}, tenure.Permanent(err)
 	}
@@ -111,8 +127,8 @@ func (f *filler[T]) checkBounds(ctx context.Context) (Bounds, error) {
 		return Bounds{}, err
 	}
 
-	// After a crash, a ledger is ahead of the checkpoint. It would omit new events with those numbers, even though the
-	// checkpoint lies within the stream.
+	// After a crash, the checkpoint may be at 50 and the ledger at 60. If the stream is then truncated to 55, the
+	// checkpoint lies within the bounds, but the ledger would omit the new events 56 to 60 as duplicates.
 	if len(applied) > 0 && record.Generation == cmp.Or(bounds.Generation, after.Generation()) {
 		highest = max(highest, applied[len(applied)-1].To)
 	}
@@ -142,6 +158,8 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 
 	switch {
 	case isIdle && len(page.Events) == 0:
+		// locate fails if the partition is truncated or recreated. If events have expired, it moves the position, and
+		// the reader has to follow.
 		before := f.after
 		if err := f.locate(ctx); err != nil || f.after == before {
 			return err
@@ -149,14 +167,16 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 
 		return errReopen
 	case mayBeMislabeled:
-		// After StartInOpen there is no position yet whose generation checkBounds could compare. The page may be from
-		// either generation, so we read the new one from its start. If Open chose again, it might skip these events.
 		bounds, err := f.checkBounds(ctx)
-		if err == nil && f.after.IsZero() && bounds.Generation != f.bounds.Generation {
-			return cmp.Or(f.moveTo(bounds.Earliest, 0), errReopen)
+		if err != nil {
+			return err
 		}
 
-		return err
+		// After StartInOpen there is no position yet whose generation checkBounds could compare. The page may be from
+		// either generation, so we read the new one from its start. If Open chose again, it might skip these events.
+		if f.after.IsZero() && bounds.Generation != f.bounds.Generation {
+			return cmp.Or(f.moveTo(bounds.Earliest, 0), errReopen)
+		}
 	}
 
 	return nil
@@ -166,7 +186,7 @@ func (f *filler[T]) checkPage(ctx context.Context, page Page[T]) error {
 const boundsInterval = 30 * time.Second
 
 // watchBounds stops a reader that is blocked, or that waits for a slow handler, if its partition is recreated or
-// truncated. The reader reports all other trouble itself.
+// truncated. The reader reports all other problems itself.
 func (f *filler[T]) watchBounds(ctx context.Context, stop context.CancelCauseFunc) {
 	for retry.Sleep(ctx, boundsInterval) == nil {
 		err := protect(func() error {
@@ -211,12 +231,13 @@ func (f *filler[T]) startAsReported(at tenure.Position, expired int64) error {
 	switch {
 	case order.Check(from, 0, nil, at) == nil:
 		return f.startAt(at, continued, expired)
-	case from.Generation() != "" && at.Generation() != "" && from.Generation() != at.Generation():
+	case areOtherGenerations(from.Generation(), at.Generation()):
 		return f.startAt(at, recreated, expired)
 	case f.bounds.NeverTruncated:
 		return f.startAt(at, replayed, expired)
 	}
 
+	// The reader has started before the checkpoint, in a stream that may reuse sequence numbers.
 	return &TruncatedError{Last: at.SequenceNumber()}
 }
 
@@ -232,7 +253,8 @@ const (
 // startAt adopts the start position of an ownership. expired is the number of events that are lost directly before it.
 // No event must have been read.
 func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) error {
-	// A reader that has not connected yet may repeat a position without a generation, and the events then have one.
+	// A reader that has not connected yet may only repeat the checkpoint, without the generation that its events will
+	// have. We would check the overlap for the wrong generation. In that case put checks it, at the first event.
 	if at.Generation() != "" || f.traits.bounded != nil {
 		if err := f.checkOverlap(at); err != nil {
 			return err
@@ -245,7 +267,8 @@ func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) e
 			zap.Int64("checkpoint", f.after.SequenceNumber()))
 	}
 
-	// Earlier events of a key may be repeated now, so its later ones must not be omitted.
+	// The checkpoint's list is valid only for its own position and generation. If we went back and kept the list, we
+	// would repeat a key's older event and omit its newer one, and the key would end up with the older value.
 	if kind != continued {
 		if err := f.setStart(at, true); err != nil {
 			return err
@@ -262,30 +285,32 @@ func (f *filler[T]) startAt(at tenure.Position, kind startKind, expired int64) e
 
 // setStart is the part of startAt that needs the scheduler. afresh discards the checkpoint's lists.
 func (f *filler[T]) setStart(at tenure.Position, afresh bool) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	d := f.delivery
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	if f.closed {
+	if d.isClosed() {
 		return tenure.Permanent(errEnded)
 	}
 
 	if afresh {
-		f.schedule.Resume(at, nil, nil)
+		d.schedule.Resume(at, nil, nil)
 	} else {
-		f.schedule.EndPage(at)
+		d.schedule.EndPage(at)
 	}
 
-	// Otherwise the numbers in between are a gap.
-	if afresh || !f.last.HasSequenceNumber() {
-		f.last = at
+	// If the start has only moved forward, lastEvent stays, so that the first event's Gap includes the expired events.
+	if afresh || !d.buffer.lastEvent.HasSequenceNumber() {
+		d.buffer.lastEvent = at
 	}
 
 	f.after = at
-	f.readTo = at
+	d.buffer.readTo = at
 
-	// The position is stored before any call, or the next owner would resolve "latest" to a later event.
-	f.mustSave = true
-	signal(f.changed)
+	// If we resolved "latest" and crashed before the first checkpoint, the next owner would resolve it to a later event,
+	// and those in between would be lost. So the position is stored before any call.
+	d.progress.mustSave = true
+	signal(d.changed)
 	return nil
 }
 

@@ -20,7 +20,7 @@ func starts() []Defect {
 			`if isOffsetOnly(f.after) && !f.traits.resumesAtOffsets {`, `if false {`,
 		), Finder{consumer, "TestStart_RefusesAnOffsetThatTheStreamHasNotDeclared"}},
 		{"Start: resuming a partition gets around the check of its reset", in("rewind.go",
-			`(!hasMark || stored.Reset)`, `(!hasMark)`,
+			`(!hasSummary || stored.Reset)`, `(!hasSummary)`,
 		), Finder{recorder, "TestReset_AcrossAGenerationPauses"}},
 		{"Start: a former owner repeats a request to forget", []build.Edit{
 			edit(recorder, "forget.go", `err != nil || !isNew {`, `err != nil {`),

@@ -1,0 +1,81 @@
+package consumer
+
+import (
+	"math"
+
+	"github.com/tenure-go/tenure"
+)
+
+// The buffer is the unhandled events in the scheduler. Two limits decide how many more the filler may read: twice
+// ReadAhead, and the partition's share of BufferBytes.
+
+// bufferState is what the filler has read. delivery.mu guards it.
+type bufferState struct {
+	eventSize int64 // estimated from recent events; 0 until the first one
+	accounted int64 // the delivery's part of Consumer.buffered
+
+	lastEvent tenure.Position // of the latest event, or where reading started; the next Event.Gap counts from here
+	readTo    tenure.Position // the end of the latest page
+
+	readErr error // why the filler has stopped; it fails the delivery once the buffered events are handled
+}
+
+// share returns the partition's share of BufferBytes. Partitions that are about to start count too. Otherwise the first
+// one of an assignment would fill the whole buffer, the second one another half, and so on.
+func (d *delivery[T]) share() int64 {
+	return d.options.BufferBytes / max(1, d.consumer.owning.Load(), d.run.Assigned())
+}
+
+// account adds the change in the size of the buffer to the consumer's sum, and returns that. The caller holds d.mu.
+func (d *delivery[T]) account() (sum int64) {
+	_, size := d.schedule.Usage()
+	if d.isClosed() {
+		size = 0
+	}
+
+	sum = d.consumer.buffered.Add(size - d.buffer.accounted)
+	d.buffer.accounted = size
+	return sum
+}
+
+// countedEvents returns the number of buffered events that count against ReadAhead. Those behind a failing key do not.
+// Otherwise a busy key that fails would soon stop the filler, and with it all other keys. The caller holds d.mu.
+func (d *delivery[T]) countedEvents() int {
+	events, _ := d.schedule.Usage()
+	return events - d.schedule.Held()
+}
+
+// room returns how many more events to request. It returns at least 1 if the buffer is empty. The caller holds d.mu.
+func (d *delivery[T]) room() int {
+	// Events may be huge, so the first read asks for one to find out.
+	if d.buffer.eventSize == 0 {
+		return 1
+	}
+
+	// One read requests up to ReadAhead events, and up to twice as many are buffered. 2*ReadAhead could overflow.
+	readAhead := d.options.ReadAhead
+	byCount := readAhead + min(0, readAhead-d.countedEvents())
+	room := int(min(int64(byCount), d.roomInShare()))
+
+	// If an event is larger than the share, or other partitions have used up the sum, we would never read again.
+	if events, _ := d.schedule.Usage(); events == 0 {
+		return max(room, 1)
+	}
+
+	return max(room, 0)
+}
+
+// roomInShare estimates how many more events fit in the partition's share of BufferBytes, from the size of recent ones.
+// An event must have been received. The caller holds d.mu.
+func (d *delivery[T]) roomInShare() int64 {
+	_, size := d.schedule.Usage()
+	free := d.share() - size
+
+	// Partitions keep their events when their shares shrink. If the consumer gains partitions one by one, faster than it
+	// handles their events, the shares alone would not bound the sum. The margin of one half lets new partitions work
+	// normally while an old one is stuck with a full buffer.
+	limit := min(d.options.BufferBytes, math.MaxInt64/2)
+	free = min(free, limit+limit/2-d.account())
+
+	return free / d.buffer.eventSize
+}

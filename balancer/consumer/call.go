@@ -1,0 +1,228 @@
+package consumer
+
+import (
+	"errors"
+	"time"
+
+	"github.com/tenure-go/tenure/balancer/consumer/internal/schedule"
+	"github.com/tenure-go/tenure/balancer/internal/admission"
+	"github.com/tenure-go/tenure/balancer/internal/runstate"
+	"github.com/tenure-go/tenure/internal/driver"
+)
+
+// callState describes the goroutines that the loop has started. delivery.mu guards it.
+type callState struct {
+	callers int // goroutines in [delivery.work]
+	task    taskState
+
+	// awaitsEtcd is set when an overdue checkpoint holds back a call. The loop clears it, and tries again soon.
+	awaitsEtcd bool
+}
+
+// isIdle reports whether neither a caller nor the task is running.
+func (c *callState) isIdle() bool { return c.callers == 0 && c.task == taskNone }
+
+// startCallers starts a caller for each call that can start now. The caller holds d.mu.
+func (d *delivery[T]) startCallers(now time.Time) {
+	for d.calls.callers < d.options.Concurrency {
+		call := d.next(now)
+		if call == nil {
+			return
+		}
+
+		d.calls.callers++
+		d.spawn(func() error { return d.work(call) }, func() { d.calls.callers-- })
+	}
+}
+
+// next returns the next call, or nil if none can start now. The caller holds d.mu.
+func (d *delivery[T]) next(now time.Time) *schedule.Call[Event[T]] {
+	waitsForTask := d.calls.task == taskExclusive || d.progress.mustSave
+	if d.isEnding() || waitsForTask {
+		return nil
+	}
+
+	size := d.maxCall
+	if limit := d.options.Driver.BatchLimit; limit != nil {
+		size = min(size, max(1, limit(d.partition.ID)))
+	}
+
+	// A single caller pauses for a checkpoint that is due. Concurrent ones continue, see [delivery.isSaveDue].
+	if d.options.Concurrency == 1 && d.isSaveDue(now) {
+		return nil
+	}
+
+	// A checkpoint has been waiting for etcd for a whole interval. If calls continued and the process then crashed, the
+	// next owner would repeat more than one interval's events.
+	if d.run.CheckpointOverdue() {
+		d.calls.awaitsEtcd = true
+		return nil
+	}
+
+	// A batch waits to fill only while more events can arrive: the filler has not failed, and the buffer has room.
+	enough := 0
+	mayFill := d.ownership.handler.wait > 0 && d.buffer.readErr == nil && d.room() > 0
+	if mayFill {
+		enough = size
+	}
+
+	// A crash repeats the events that no checkpoint covers, including those in calls. CheckpointCount limits them.
+	_, inCalls := d.schedule.Ready()
+	allowed := d.options.CheckpointCount - d.progress.uncovered() - inCalls
+
+	return d.schedule.Next(now, min(size, allowed), enough)
+}
+
+// work is a caller: it runs the given call, and then further ones for as long as they succeed and events are ready. An
+// error halts the delivery.
+func (d *delivery[T]) work(call *schedule.Call[Event[T]]) error {
+	var turn admission.Turn
+	defer turn.End()
+
+	for call != nil {
+		// If the process is short of CPU time, the call has to wait.
+		if !turn.Try(call.Began) {
+			call = d.awaitTurn(&turn, call)
+			continue
+		}
+
+		if isSkipped, err := d.skipStalled(call); isSkipped {
+			return err
+		}
+
+		// This cannot wait until after the call, because the handler may modify the slice.
+		redelivered := d.skippedAmong(call.Events)
+
+		// If the process was suspended, the lease may have expired although no timer has fired yet, and another member
+		// may own the partition. Err reads the trust clock, and so notices that. Nothing may wait between here and the
+		// handler (G2). The member knows why the ownership has ended, so there is no error to return.
+		if d.owned.Err() != nil {
+			return nil
+		}
+
+		// An event that could not be decoded fails without reaching the handler. It is always alone in its call.
+		err := call.Events[0].Err
+		if err == nil {
+			err = protect(func() error { return d.handle(d.owned, call.Events) })
+		}
+
+		// A handler whose context is canceled may return nil with its work half done, so such a call does not count,
+		// whatever it returns. After a failure we also read the trust clock: if the process was suspended during the
+		// call, the event is not to blame. A success saves that system call, because its checkpoint is fenced.
+		isInterrupted := runstate.IsCanceled(d.owned) || (err != nil && d.owned.Err() != nil)
+
+		switch {
+		case isInterrupted:
+			d.forgiveStall(call, d.excuse(err))
+			return nil
+
+		case err == nil && len(redelivered) > 0:
+			return d.succeededAfterSkip(call, redelivered)
+
+		case err == nil:
+			call = d.succeeded(call)
+
+		case d.ledger != nil && errors.Is(err, ErrLedgerChanged):
+			// Ending the call makes its events ready again. If we halted only by returning err, another caller could
+			// take them in between, and apply them to the same ledger.
+			d.mu.Lock()
+			d.enter(phaseHalted, err)
+			d.mu.Unlock()
+
+			d.end(call)
+			return nil
+
+		case errors.Is(err, driver.ErrStopped):
+			// The ledger was waiting for a connection when the drain began. The events are left to the next owner.
+			d.end(call)
+			return nil
+
+		default:
+			return d.callFailed(call, d.excuse(err))
+		}
+	}
+
+	return nil
+}
+
+// awaitTurn waits for admission, and returns the call that is due then, or nil. It first withdraws the given call.
+// Otherwise the wait would count towards the stall limit, and the call would still start after a drain has begun.
+func (d *delivery[T]) awaitTurn(turn *admission.Turn, call *schedule.Call[Event[T]]) *schedule.Call[Event[T]] {
+	d.mu.Lock()
+	d.schedule.Withdraw(call)
+	d.mu.Unlock()
+
+	if !turn.Wait(d.stopping) {
+		return nil
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	// If the loop has found no running call during the wait, it has set no timer, and would not notice a stall.
+	signal(d.changed)
+	return d.next(time.Now())
+}
+
+// succeeded completes a successful call, and returns the next one for the same goroutine.
+func (d *delivery[T]) succeeded(call *schedule.Call[Event[T]]) *schedule.Call[Event[T]] {
+	d.mu.Lock()
+	now := time.Now()
+	d.countSuccess(call)
+
+	// What a sink has accepted is durable only after the next flush.
+	if d.sink == nil {
+		d.progress.durable = d.progress.handled
+	} else if d.progress.flushBy.IsZero() {
+		d.progress.flushBy = now.Add(d.options.CheckpointInterval)
+	}
+
+	next := d.next(now)
+	if d.needsLoop(now) {
+		signal(d.changed)
+	}
+
+	d.mu.Unlock()
+
+	signal(d.roomFreed)
+	if d.sink == nil {
+		d.run.Mark(d.progressFunc)
+	}
+
+	return next
+}
+
+// needsLoop reports whether a successful call has left work for the loop. Most have not, and waking it after each one
+// would cost a goroutine switch per event. The caller holds d.mu.
+func (d *delivery[T]) needsLoop(now time.Time) bool {
+	ready, _ := d.schedule.Ready()
+
+	switch {
+	case d.failures.isReported:
+		// The report may be out of date now.
+		return true
+	case ready > 0 && d.calls.callers < d.options.Concurrency:
+		// Another caller could start.
+		return true
+	default:
+		return d.calls.task == taskNone && d.isSaveDue(now)
+	}
+}
+
+// countSuccess ends a call whose events are handled. The caller holds d.mu.
+func (d *delivery[T]) countSuccess(call *schedule.Call[Event[T]]) {
+	d.schedule.Succeeded(call)
+	d.progress.handled += len(call.Events)
+
+	d.failures.skipsInARow = 0
+	d.failures.lastErr = nil
+}
+
+// end completes a call that has not succeeded. Its events wait for another call, unless they were skipped.
+func (d *delivery[T]) end(call *schedule.Call[Event[T]]) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.schedule.End(call)
+	signal(d.roomFreed)
+}
