@@ -12,6 +12,9 @@ import (
 
 // startAdded makes partitions that were added to a running group start at their first event. It returns the subset of
 // ids that the member may list.
+//
+// With [StartAtLatest], an added partition would lose the events that arrive before a member opens it. So it gets a
+// checkpoint before it is listed, and thus before any member can claim it.
 func startAdded(
 	ctx context.Context, records *groups.Store, group tenure.Group, stream traits, ids []string,
 ) ([]string, error) {
@@ -20,6 +23,7 @@ func startAdded(
 		return ids, nil
 	}
 
+	// A group that lists no partitions yet is new, and does start at the latest events.
 	known, err := records.ListPartitions(ctx, group)
 	if err != nil || len(known) == 0 {
 		return ids, err

@@ -108,7 +108,8 @@ func boundsOf(ctx context.Context, stream Bounded, partition string) (Bounds, er
 	}
 
 	areNumbered := b.Earliest.HasSequenceNumber() && b.Latest.HasSequenceNumber()
-	if !areNumbered || b.Earliest.SequenceNumber() < -1 || b.Earliest.SequenceNumber() > b.Latest.SequenceNumber() {
+	areInOrder := -1 <= b.Earliest.SequenceNumber() && b.Earliest.SequenceNumber() <= b.Latest.SequenceNumber()
+	if !areNumbered || !areInOrder {
 		return Bounds{}, tenure.Permanent(fmt.Errorf("the bounds have Earliest at %v and Latest at %v: "+
 			"want sequence numbers of -1 or more, and Earliest not after Latest", b.Earliest, b.Latest))
 	}
@@ -119,7 +120,8 @@ func boundsOf(ctx context.Context, stream Bounded, partition string) (Bounds, er
 }
 
 // isRecreatedSince reports whether a position belongs to an earlier generation. A position without a generation, as
-// operators and other clients write it, belongs to the current one unless that is impossible (decision 31).
+// operators and other clients write it, belongs to the current one unless that is impossible: it lies beyond
+// the end of a partition that is never truncated.
 func (b Bounds) isRecreatedSince(at tenure.Position) bool {
 	if at.Generation() == "" {
 		return b.NeverTruncated && at.SequenceNumber() > b.Latest.SequenceNumber()
@@ -136,7 +138,8 @@ func lagFromBounds(stream Bounded) func(context.Context, string, tenure.Position
 			return 0, err
 		}
 
-		// Otherwise all retained events would count, even if the offset is that of the last one.
+		// An offset cannot be compared with the bounds. If we counted from Earliest instead, all retained events would
+		// be reported as lag, even if the offset is that of the last one.
 		if isOffsetOnly(after) && !b.isRecreatedSince(after) {
 			return 0, fmt.Errorf("the checkpoint has only %v, but the lag needs a sequence number or a Lagger", after)
 		}

@@ -79,7 +79,8 @@ func (e *overlapError) Error() string {
 //
 // A ledger has a record for each generation, because generations share no events. But they do if the stream has only
 // begun to state a generation. The new record lacks the older events, so they would be applied again after a reset, or
-// if a crash has left the checkpoint before the end of the old record. Only the operator knows whether they are the same events.
+// if a crash has left the checkpoint before the end of the old record. Only the operator knows whether they
+// are the same events.
 func (f *filler[T]) checkOverlap(from tenure.Position) error {
 	d := f.delivery
 	records := d.overlapRecords

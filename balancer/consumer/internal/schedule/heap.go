@@ -17,6 +17,7 @@ func (h *heap[E]) push(e *event[E]) {
 	*h = append(*h, e)
 	events := *h
 
+	// Sift the new event up from the end.
 	at := len(events) - 1
 	for at > 0 {
 		parent := (at - 1) / 2
@@ -38,8 +39,10 @@ func (h *heap[E]) pop() {
 	last := events[size]
 	*h = events[:size]
 
+	// Sift the last event down from the root.
 	at := 0
-	for child := 1; child < size; child = 2*at + 1 {
+	for 2*at+1 < size {
+		child := 2*at + 1
 		if child+1 < size && events[child+1].number < events[child].number {
 			child++
 		}
