@@ -4,7 +4,10 @@
 // 10 ms each, so a few hundred handlers that compute would let the lease expire. A call that waits here is not in the
 // run queue, and loses nothing by waiting: the CPUs are busy with other calls.
 //
-// Admission has no effect on safety, which rests on the trust clock and on fences. See decision 84.
+// Admission has no effect on safety, which rests on the trust clock and on fences.
+//
+// A semaphore would not do. It cannot tell a call that computes from one that hangs, so a few hung calls would stop all
+// partitions. The gate limits only the start of calls, and cannot hold back the program's own goroutines.
 package admission
 
 import (
@@ -16,8 +19,9 @@ import (
 // call would cost more than a short call itself.
 const turnLength = time.Millisecond
 
-// process is the only gate, because there is only one run queue.
-var process = newGate() //nolint:gochecknoglobals // All consumers and jobs share the scheduler: see decision 84.
+// process is the only gate, because there is only one run queue. With a gate each, two consumers would take each
+// other's calls for other work, and raise their tolerances in turn.
+var process = newGate() //nolint:gochecknoglobals // All consumers and jobs share the scheduler.
 
 // Turn is one goroutine's permission to call user code. The zero value has no permission yet. The goroutine must call
 // [Turn.End] when it has finished.

@@ -40,11 +40,18 @@ const (
 
 // gate decides when goroutines may call user code.
 //
-// An open gate admits all of them. While the run queue is long, a probe waits in it like a response from etcd. The
-// gate is closed as soon as the probe has waited for longer than the tolerance. Goroutines then wait in line, and
-// the probe admits a few of them whenever it finds a CPU free.
+//  1. An open gate admits all of them. If one finds the run queue long, it starts a probe: a goroutine that yields, and
+//     so waits in the run queue like a response from etcd.
+//  2. As soon as the probe has waited for longer than the tolerance, the gate is closed. Goroutines then wait in line,
+//     outside the run queue.
+//  3. The probe keeps yielding. Whenever it gets a CPU back quickly, it admits a few goroutines from the line.
+//  4. The gate opens when the line is empty, or after reopenAfter without a long delay. It also opens if holding calls
+//     back does not shorten the run queue, and then tolerates a longer delay.
+//
+// No field says that the gate is closed, because the probe could not set it while it waits for a CPU. Each caller
+// computes that from probeBegan.
 type gate struct {
-	mu sync.Mutex
+	mu sync.Mutex // guards all fields
 
 	admitted int         // goroutines that have entered and not left
 	line     []chan bool // each receives true if it is admitted, and false if it should try again
@@ -83,17 +90,18 @@ func (g *gate) enter(ctx context.Context) bool {
 				return true
 			}
 		case <-ctx.Done():
-			g.giveUp(place)
+			g.abandon(place)
 			return false
 		}
 	}
 }
 
-// giveUp removes a place from the line. If it has been admitted meanwhile, it leaves.
-func (g *gate) giveUp(place chan bool) {
+// abandon removes a place from the line. If it has been admitted meanwhile, it leaves.
+func (g *gate) abandon(place chan bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
+	// If the place is no longer in the line, the probe has already sent to it under g.mu, so the receive cannot block.
 	if at := slices.Index(g.line, place); at >= 0 {
 		g.line = slices.Delete(g.line, at, at+1)
 	} else if <-place {
@@ -127,7 +135,7 @@ func (g *gate) admitIfOpen() bool {
 
 		g.probeBegan = now
 
-		// It ends soon after the last call.
+		// Nothing waits for the probe. It ends by itself, soon after the last call.
 		go g.probe(now)
 	}
 

@@ -147,12 +147,12 @@ func TestGiveUp_CountsNoAdmission(t *testing.T) {
 	g := newClosedGate(3, 0)
 	g.admitFromLine(1)
 
-	g.giveUp(g.places[0])
-	g.giveUp(g.places[1])
+	g.abandon(g.places[0])
+	g.abandon(g.places[1])
 	require.Equal(t, g.places[2:], g.line)
 
 	g.open()
-	g.giveUp(g.places[2])
+	g.abandon(g.places[2])
 	require.Zero(t, g.admitted)
 }
 

@@ -15,14 +15,13 @@ import (
 // of one that would lose fields.
 func Check[C any]() []string {
 	c := checker{seen: make(map[use]bool)}
-	c.value("cursor", use{reflect.TypeFor[C](), true})
+	c.value("cursor", use{typ: reflect.TypeFor[C](), addressable: true})
 	return c.problems
 }
 
 // use is a type together with its addressability. Methods with pointer receivers encode only addressable values.
 type use struct {
-	reflect.Type
-
+	typ         reflect.Type
 	addressable bool
 }
 
@@ -35,32 +34,33 @@ func (c *checker) addf(format string, args ...any) {
 	c.problems = append(c.problems, fmt.Sprintf(format, args...))
 }
 
-func (c *checker) value(path string, t use) {
-	if c.seen[t] {
+// value checks the type at a path. Each type is checked once, which also ends the recursion of a recursive one.
+func (c *checker) value(path string, u use) {
+	if c.seen[u] {
 		return
 	}
 
-	c.seen[t] = true
-	switch kind := t.Kind(); {
+	c.seen[u] = true
+	switch kind := u.typ.Kind(); {
 	case kind == reflect.Pointer:
-		c.value(path, use{t.Elem(), true})
+		c.value(path, use{typ: u.typ.Elem(), addressable: true})
 	case kind == reflect.Interface:
 		c.addf("%s is an interface, whose dynamic type is lost", path)
-	case encodesItself(t):
-		c.methods(path, t.Type)
+	case encodesItself(u):
+		c.methods(path, u.typ)
 	case kind == reflect.Struct:
-		c.fields(path, t, make(map[string]string), make(map[reflect.Type]bool))
+		c.fields(path, u, make(map[string]string), make(map[reflect.Type]bool))
 	case kind == reflect.Slice, kind == reflect.Array:
-		c.value(path+"[]", use{t.Elem(), t.addressable || kind == reflect.Slice})
+		c.value(path+"[]", use{typ: u.typ.Elem(), addressable: u.addressable || kind == reflect.Slice})
 	case kind == reflect.Map:
-		if !isKey(t.Key()) {
-			c.addf("%s has keys of type %v, which cannot be encoded", path, t.Key())
+		if !isKey(u.typ.Key()) {
+			c.addf("%s has keys of type %v, which cannot be encoded", path, u.typ.Key())
 		}
 
-		c.value(path+"[]", use{t.Elem(), false})
+		c.value(path+"[]", use{typ: u.typ.Elem(), addressable: false})
 	case kind == reflect.Chan, kind == reflect.Func, kind == reflect.Complex64, kind == reflect.Complex128,
 		kind == reflect.UnsafePointer:
-		c.addf("%s is a %v, which cannot be encoded", path, t.Type)
+		c.addf("%s is a %v, which cannot be encoded", path, u.typ)
 	}
 }
 
@@ -74,34 +74,39 @@ func (c *checker) methods(path string, t reflect.Type) {
 		return
 	}
 
+	// A struct that embeds time.Time inherits its MarshalJSON, which drops the struct's other fields.
 	for field := range t.Fields() {
-		if field.Anonymous && encodesItself(use{field.Type, true}) {
+		if field.Anonymous && encodesItself(use{typ: field.Type, addressable: true}) {
 			c.addf("%s embeds %v, whose method encodes only that field", path, field.Type)
 		}
 	}
 }
 
 // fields checks the fields of one JSON object, including those of embedded structs. names maps JSON names to paths.
-func (c *checker) fields(path string, t use, names map[string]string, embedded map[reflect.Type]bool) {
-	embedded[t.Type] = true
-	for field := range t.Fields() {
+func (c *checker) fields(path string, u use, names map[string]string, embedded map[reflect.Type]bool) {
+	embedded[u.typ] = true
+	for field := range u.typ.Fields() {
 		at := path + "." + field.Name
 		tag := field.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
-		inner := use{field.Type, t.addressable}
+		inner := use{typ: field.Type, addressable: u.addressable}
 		if field.Type.Kind() == reflect.Pointer {
-			inner = use{field.Type.Elem(), true}
+			inner = use{typ: field.Type.Elem(), addressable: true}
 		}
 
-		inline := field.Anonymous && name == "" && inner.Kind() == reflect.Struct
+		inline := field.Anonymous && name == "" && inner.typ.Kind() == reflect.Struct
 		name = cmp.Or(name, field.Name)
+
+		// The fields of an unexported embedded struct are decoded, unless it is a pointer, which could not be set.
+		isSettable := field.IsExported() || (inline && field.Type.Kind() != reflect.Pointer)
+
 		switch {
 		case field.Name == "_":
 		case tag == "-":
 			c.addf(`%s has the tag json:"-"`, at)
-		case !field.IsExported() && (!inline || field.Type.Kind() == reflect.Pointer):
+		case !isSettable:
 			c.addf("%s is not exported", at)
-		case inline && embedded[inner.Type]:
+		case inline && embedded[inner.typ]:
 			c.addf("%s is embedded twice", at)
 		case inline:
 			c.fields(at, inner, names, embedded)
@@ -109,13 +114,13 @@ func (c *checker) fields(path string, t use, names map[string]string, embedded m
 			c.addf("%s and %s have the same name in JSON", names[name], at)
 		default:
 			names[name] = at
-			c.value(at, use{field.Type, t.addressable})
+			c.value(at, use{typ: field.Type, addressable: u.addressable})
 		}
 	}
 }
 
 func encodesItself(u use) bool {
-	t := u.Type
+	t := u.typ
 	if u.addressable && t.Kind() != reflect.Pointer {
 		t = reflect.PointerTo(t)
 	}
@@ -123,10 +128,13 @@ func encodesItself(u use) bool {
 	return implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
 }
 
+// isKey reports whether encoding/json can encode and decode the keys of a map.
 func isKey(t reflect.Type) bool {
 	zero := reflect.Zero(t)
-	return t.Kind() == reflect.String || zero.CanInt() || zero.CanUint() ||
-		implements[encoding.TextMarshaler](t) && implements[encoding.TextUnmarshaler](reflect.PointerTo(t))
+	isInteger := zero.CanInt() || zero.CanUint()
+	isText := implements[encoding.TextMarshaler](t) && implements[encoding.TextUnmarshaler](reflect.PointerTo(t))
+
+	return t.Kind() == reflect.String || isInteger || isText
 }
 
 func implements[I any](t reflect.Type) bool { return t.Implements(reflect.TypeFor[I]()) }

@@ -21,7 +21,8 @@ func Encode[C any](cursor *C) (string, error) {
 	case len(text) > maxBytes:
 		return "", fmt.Errorf("the cursor has %d bytes as JSON, want at most %d", len(text), maxBytes)
 	case bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)):
-		// A real U+FFFD is not escaped.
+		// Marshal silently replaces invalid UTF-8 with this escape, whereas it writes a real U+FFFD unescaped. Escaped
+		// backslashes are removed first, because a valid string may contain these six characters.
 		return "", fmt.Errorf("the cursor %.200s has a string that is not valid UTF-8: use []byte for binary keys", text)
 	}
 
@@ -39,7 +40,7 @@ func Decode[C any](text string) (*C, error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
 
-	// A decoder ignores what follows the first value.
+	// Only a decoder can reject unknown fields, but it ignores what follows the first value. Unmarshal rejects that.
 	err := json.Unmarshal([]byte(text), new(json.RawMessage))
 	if err == nil {
 		err = decoder.Decode(cursor)

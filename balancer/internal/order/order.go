@@ -21,6 +21,7 @@ func Check(after tenure.Position, events int, at func(i int) tenure.Position, en
 		return fmt.Errorf("a page with events ends where it began, at %v: want a later position, or it is read forever", end)
 	}
 
+	// The events must advance, within one generation.
 	last := after
 	for i := range events {
 		next := at(i)
@@ -40,6 +41,7 @@ func Check(after tenure.Position, events int, at func(i int) tenure.Position, en
 		last = next
 	}
 
+	// The end may lie after the last event, but not before it.
 	if err := checkGeneration(last, end); err != nil {
 		return err
 	}
@@ -52,8 +54,12 @@ func Check(after tenure.Position, events int, at func(i int) tenure.Position, en
 	return nil
 }
 
+// checkGeneration returns an error if both positions have a generation, and they differ.
 func checkGeneration(last, next tenure.Position) error {
-	if from, to := last.Generation(), next.Generation(); from != to && from != "" && to != "" {
+	from := last.Generation()
+	to := next.Generation()
+
+	if areKnown := from != "" && to != ""; areKnown && from != to {
 		return fmt.Errorf("the stream was recreated: generation %q follows %q, which only an empty first page can say",
 			to, from)
 	}
