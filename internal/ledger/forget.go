@@ -23,7 +23,7 @@ func NewForget(after int64) Forget { return Forget{After: after, ID: rand.Text()
 // Encode returns the request as text.
 func (f Forget) Encode() string { return fmt.Sprintf(forgetFormat, f.After, f.ID, f.Truncated) }
 
-// DecodeForget parses a request. It returns false for any other text, such as a mark.
+// DecodeForget parses a request. It returns false for any other text, such as a summary.
 func DecodeForget(text string) (f Forget, ok bool) {
 	if _, err := fmt.Sscanf(text, forgetFormat, &f.After, &f.ID, &f.Truncated); err != nil || f.After < -1 {
 		return Forget{}, false

@@ -1,9 +1,9 @@
-// Package ledger encodes the mark that a checkpoint carries for a consumer's ledger, and uses it to compute which
-// events a restored ledger has lost. See docs/wire-format.md and decision 62.
+// Package ledger encodes the summary that a checkpoint carries for a consumer's ledger, and uses it to compute which
+// events a restored ledger has lost. See docs/wire-format.md.
 //
-// A record is versioned by its set of events, not by a counter. The set only grows, so a record that lacks part of the
-// mark must have been restored, no matter what was written to it since. The difference is exactly what must be applied
-// again.
+// A record is versioned by its set of events. The set only grows, so a record that lacks part of the summary must have
+// been restored, no matter what was written to it since. The difference is exactly what must be applied again. A
+// counter would not do: after a restore it resumes from its old value, and can catch up while events are still missing.
 package ledger
 
 import (
@@ -36,8 +36,8 @@ type Summary struct {
 	// the stream's generation.
 	Reset bool
 
-	// Former holds the last marks of the destinations that this one has replaced, newest first, because a restore may
-	// bring one of them back. Only their Record, Generation and Applied are set.
+	// Former holds the last summaries of the destinations that this one has replaced, newest first, because a restore
+	// may bring one of them back. Only their Record, Generation and Applied are set.
 	Former []Summary
 }
 
@@ -48,9 +48,9 @@ type Segment struct {
 	Holes int64
 }
 
-// Encode returns the mark as text.
-func (m Summary) Encode() string {
-	fields := []string{"record=" + url.QueryEscape(m.Record)}
+// Encode returns the summary as text.
+func (s Summary) Encode() string {
+	fields := []string{"record=" + url.QueryEscape(s.Record)}
 	add := func(name string, numbers ...int64) {
 		text := []byte(name + "=")
 		for _, n := range numbers {
@@ -62,52 +62,53 @@ func (m Summary) Encode() string {
 		}
 	}
 
-	if m.Name != "" {
-		fields = append(fields, "name="+url.QueryEscape(m.Name))
+	if s.Name != "" {
+		fields = append(fields, "name="+url.QueryEscape(s.Name))
 	}
 
-	if m.Generation != "" {
-		fields = append(fields, "stream="+url.QueryEscape(m.Generation))
+	if s.Generation != "" {
+		fields = append(fields, "stream="+url.QueryEscape(s.Generation))
 	}
 
-	applied := make([]int64, 0, 3*len(m.Applied))
+	// Each segment is three numbers: its distance from the previous one, its length, and its holes.
+	applied := make([]int64, 0, 3*len(s.Applied))
 	last := int64(-1)
-	for _, s := range m.Applied {
-		applied = append(applied, s.From-last-1, s.To-s.From+1, s.Holes)
-		last = s.To
+	for _, segment := range s.Applied {
+		applied = append(applied, segment.From-last-1, segment.To-segment.From+1, segment.Holes)
+		last = segment.To
 	}
 
 	add("applied", applied...)
-	if m.LastEvent != m.At {
-		add("gap", m.LastEvent, m.At)
+	if s.LastEvent != s.At {
+		add("gap", s.LastEvent, s.At)
 	}
 
-	if !m.Rewound.IsZero() {
-		add("rewound", m.Rewound.Unix())
+	if !s.Rewound.IsZero() {
+		add("rewound", s.Rewound.Unix())
 	}
 
-	if !m.Missing.IsZero() {
-		add("missing", m.Missing.Unix())
+	if !s.Missing.IsZero() {
+		add("missing", s.Missing.Unix())
 	}
 
-	if m.Reset {
+	if s.Reset {
 		add("reset", 1)
 	}
 
-	for _, former := range m.Former {
+	for _, former := range s.Former {
 		fields = append(fields, "|", former.Encode())
 	}
 
 	return strings.Join(fields, " ")
 }
 
-// Decode parses a mark, ignoring unknown fields. It returns the zero value and false if text is not a valid mark.
+// Decode parses a summary, ignoring unknown fields. It returns the zero value and false if text is invalid.
 func Decode(text string) (Summary, bool) {
 	texts := strings.Split(text, "|")
-	m, ok := decodeOne(texts[0])
+	s, ok := decodeOne(texts[0])
 	for _, text := range texts[1:] {
 		former, isValid := decodeOne(text)
-		m.Former = append(m.Former, former)
+		s.Former = append(s.Former, former)
 		ok = ok && isValid
 	}
 
@@ -115,16 +116,18 @@ func Decode(text string) (Summary, bool) {
 		return Summary{}, false
 	}
 
-	return m, true
+	return s, true
 }
 
-func decodeOne(text string) (m Summary, ok bool) {
+// decodeOne parses a summary without its former ones.
+func decodeOne(text string) (s Summary, ok bool) {
 	fields := make(map[string]string)
 	for field := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(field, "=")
 		fields[name] = value
 	}
 
+	// Only the record is required. The two functions below clear ok if a field is malformed.
 	_, ok = fields["record"]
 	unescaped := func(name string) string {
 		value, err := url.QueryUnescape(fields[name])
@@ -140,71 +143,81 @@ func decodeOne(text string) (m Summary, ok bool) {
 			ok = ok && err == nil
 		}
 
-		if ok = ok && len(numbers)%size == 0; !ok {
+		ok = ok && len(numbers)%size == 0
+		if !ok {
 			return nil
 		}
 
 		return slices.Collect(slices.Chunk(numbers, size))
 	}
 
-	m.Record, m.Name, m.Generation = unescaped("record"), unescaped("name"), unescaped("stream")
+	s.Record = unescaped("record")
+	s.Name = unescaped("name")
+	s.Generation = unescaped("stream")
+
 	last := int64(-1)
 	for _, n := range tuples("applied", 3) {
-		s := Segment{seqset.Range{From: last + n[0] + 1, To: last + n[0] + n[1]}, n[2]}
+		distance := n[0]
+		length := n[1]
+		segment := Segment{Range: seqset.Range{From: last + distance + 1, To: last + distance + length}, Holes: n[2]}
 
-		// An overflow fails too.
-		ok = ok && last < s.From && s.From <= s.To && 0 <= s.Holes && s.Holes < n[1]
-		m.Applied = append(m.Applied, s)
-		last = s.To
+		// A sum that has overflowed is out of order too.
+		isInOrder := last < segment.From && segment.From <= segment.To
+		hasValidHoles := 0 <= segment.Holes && segment.Holes < length
+		ok = ok && isInOrder && hasValidHoles
+
+		s.Applied = append(s.Applied, segment)
+		last = segment.To
 	}
 
 	for _, n := range tuples("gap", 2) {
-		m.LastEvent = n[0]
-		m.At = n[1]
+		s.LastEvent = n[0]
+		s.At = n[1]
 	}
 
 	for _, n := range tuples("rewound", 1) {
-		m.Rewound = time.Unix(n[0], 0)
+		s.Rewound = time.Unix(n[0], 0)
 	}
 
 	for _, n := range tuples("missing", 1) {
-		m.Missing = time.Unix(n[0], 0)
+		s.Missing = time.Unix(n[0], 0)
 	}
 
-	m.Reset = fields["reset"] == "1"
-	return m, ok
+	s.Reset = fields["reset"] == "1"
+	return s, ok
 }
 
-// MaxFormer is how many replaced destinations a mark remembers.
+// MaxFormer is how many replaced destinations a summary remembers.
 const MaxFormer = 3
 
-// Expect returns the marks whose events a record must contain: its own, and those of the destinations that replaced it
-// in the meantime. It returns none if the record is unknown. former is the value of Former for the record's next marks.
+// Expect returns the summaries whose events a record must contain: its own, and those of the destinations that replaced
+// it in the meantime. It returns none if the record is unknown. former is Former for the record's next summaries.
 //
 // A record is never expected to contain the events of an earlier destination, whose effects may have been copied, or of
 // another name, whose effects are in the same destination.
-func (m Summary) Expect(record, name string) (expected, former []Summary) {
-	if name != m.Name {
+func (s Summary) Expect(record, name string) (expected, former []Summary) {
+	if name != s.Name {
 		return nil, nil
 	}
 
-	all := append([]Summary{{Record: m.Record, Generation: m.Generation, Applied: m.Applied}}, m.Former...)
-	if i := slices.IndexFunc(all, func(m Summary) bool { return m.Record == record }); i >= 0 {
+	all := append([]Summary{{Record: s.Record, Generation: s.Generation, Applied: s.Applied}}, s.Former...)
+	if i := slices.IndexFunc(all, func(other Summary) bool { return other.Record == record }); i >= 0 {
 		return all[:i+1], all[i+1:]
 	}
 
-	all = slices.DeleteFunc(all, func(m Summary) bool { return len(m.Applied) == 0 })
+	// The record is new, so the current one becomes a former one. Those without events are not worth remembering.
+	all = slices.DeleteFunc(all, func(other Summary) bool { return len(other.Applied) == 0 })
 	return nil, all[:min(len(all), MaxFormer)]
 }
 
-// MaxHoles is the maximum number of holes that a mark lists on each side of the checkpoint's position. Holes before it
-// are skipped events and resets. Most holes after it are events in flight.
+// MaxHoles is the maximum number of holes that a summary lists on each side of the checkpoint's position. Holes before
+// it are skipped events and resets. Most holes after it are events in flight.
 const MaxHoles = 100
 
 // Summarize condenses a record's events into segments. It lists the widest holes, because nothing else in etcd records
 // a reset, and breaks ties in favor of later holes. The remaining holes are only counted.
 func Summarize(applied []seqset.Range, position int64) []Segment {
-	var before, after []int // the indexes of the runs that follow the holes
+	var before, after []int // the indexes of the ranges that follow the holes
 	for i := 1; i < len(applied); i++ {
 		if applied[i-1].To < position {
 			before = append(before, i)
@@ -213,6 +226,7 @@ func Summarize(applied []seqset.Range, position int64) []Segment {
 		}
 	}
 
+	// On each side of the position, all but the MaxHoles widest holes are only counted.
 	width := func(i int) int64 { return applied[i].From - applied[i-1].To - 1 }
 	isCounted := make([]bool, len(applied))
 	for _, holes := range [][]int{before, after} {
@@ -222,11 +236,13 @@ func Summarize(applied []seqset.Range, position int64) []Segment {
 		}
 	}
 
+	// A range after a counted hole joins the previous segment.
 	var segments []Segment
 	for i, r := range applied {
 		if isCounted[i] {
 			last := &segments[len(segments)-1]
-			last.To, last.Holes = r.To, last.Holes+width(i)
+			last.To = r.To
+			last.Holes += width(i)
 		} else {
 			segments = append(segments, Segment{Range: r})
 		}
@@ -235,18 +251,18 @@ func Summarize(applied []seqset.Range, position int64) []Segment {
 	return segments
 }
 
-// Lost returns the events that the mark covers and a record lacks. Where the mark only counts holes, Lost assumes that
-// they are the skipped events, and returns all other absent events. If that leaves too few, a skipped event was applied
-// later, so it returns all absent events.
-func (m Summary) Lost(applied, skipped []seqset.Range) (lost []seqset.Range) {
-	for _, s := range m.Applied {
-		absent := seqset.Subtract([]seqset.Range{s.Range}, applied)
-		deficit := seqset.Count(absent, s.From-1, s.To) - s.Holes
+// Lost returns the events that the summary covers and a record lacks. Where the summary only counts holes, Lost assumes
+// that they are the skipped events, and returns all other absent events. If that leaves too few, a skipped event was
+// applied later, so it returns all absent events.
+func (s Summary) Lost(applied, skipped []seqset.Range) (lost []seqset.Range) {
+	for _, segment := range s.Applied {
+		absent := seqset.Subtract([]seqset.Range{segment.Range}, applied)
+		deficit := seqset.Count(absent, segment.From-1, segment.To) - segment.Holes
 		if deficit <= 0 {
 			continue
 		}
 
-		if rest := seqset.Subtract(absent, skipped); seqset.Count(rest, s.From-1, s.To) >= deficit {
+		if rest := seqset.Subtract(absent, skipped); seqset.Count(rest, segment.From-1, segment.To) >= deficit {
 			absent = rest
 		}
 
@@ -257,6 +273,6 @@ func (m Summary) Lost(applied, skipped []seqset.Range) (lost []seqset.Range) {
 }
 
 // CountsHoles reports whether [Summary.Lost] needs the skipped events.
-func (m Summary) CountsHoles() bool {
-	return slices.ContainsFunc(m.Applied, func(s Segment) bool { return s.Holes > 0 })
+func (s Summary) CountsHoles() bool {
+	return slices.ContainsFunc(s.Applied, func(segment Segment) bool { return segment.Holes > 0 })
 }

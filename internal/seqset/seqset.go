@@ -1,5 +1,5 @@
-// Package seqset implements sets of sequence numbers as sorted runs. A checkpoint uses one to list the events after its
-// position that are already handled, see docs/wire-format.md.
+// Package seqset implements sets of sequence numbers as sorted ranges. A checkpoint uses one to list the events after
+// its position that are already handled, see docs/wire-format.md.
 //
 // An encoded list is a sequence of comma-separated numbers: the sequence number of the position that it belongs to, the
 // number of events blocked by a failing event of their key, and then pairs. Each pair is a count of unhandled sequence
@@ -22,17 +22,17 @@ const MaxBytes = 128 << 10
 // Encode encodes the list for a position. It returns "" if no events after the position are handled and none are
 // blocked.
 //
-// It omits the runs that do not fit in [MaxBytes], because a checkpoint that is too large could not be written at all.
-// These are the newest events, so the next owner repeats them in order.
-func Encode(position int64, blocked int, runs []Range) string {
-	if len(runs) == 0 && blocked == 0 {
+// It omits the ranges that do not fit in [MaxBytes], because a checkpoint that is too large could not be written at
+// all. These are the newest events, so the next owner repeats them in order.
+func Encode(position int64, blocked int, ranges []Range) string {
+	if len(ranges) == 0 && blocked == 0 {
 		return ""
 	}
 
-	text := strconv.AppendInt(make([]byte, 0, 32+8*len(runs)), position, 10)
+	text := strconv.AppendInt(make([]byte, 0, 32+8*len(ranges)), position, 10)
 	text = strconv.AppendInt(append(text, ','), int64(blocked), 10)
 	last := position
-	for _, r := range runs {
+	for _, r := range ranges {
 		fits := len(text)
 		text = strconv.AppendInt(append(text, ','), r.From-last-1, 10)
 		text = strconv.AppendInt(append(text, ','), r.To-r.From+1, 10)
@@ -49,7 +49,7 @@ func Encode(position int64, blocked int, runs []Range) string {
 // Decode returns the handled events after a position, in order, and the number of blocked events. It returns none if
 // the list belongs to another position, because a tool may have changed only the position. ok is false if text is
 // malformed.
-func Decode(text string, position *int64) (runs []Range, blocked int64, ok bool) {
+func Decode(text string, position *int64) (ranges []Range, blocked int64, ok bool) {
 	if text == "" {
 		return nil, 0, true
 	}
@@ -57,7 +57,10 @@ func Decode(text string, position *int64) (runs []Range, blocked int64, ok bool)
 	var numbers []int64
 	for field := range strings.SplitSeq(text, ",") {
 		n, err := strconv.ParseInt(field, 10, 64)
-		if err != nil || n < 0 && len(numbers) > 0 {
+
+		// Only the position can be negative. The other numbers are counts.
+		isCount := len(numbers) > 0
+		if err != nil || (isCount && n < 0) {
 			return nil, 0, false
 		}
 
@@ -71,11 +74,13 @@ func Decode(text string, position *int64) (runs []Range, blocked int64, ok bool)
 	last := numbers[0]
 	for i := 2; i < len(numbers); i += 2 {
 		r := Range{From: last + numbers[i] + 1, To: last + numbers[i] + numbers[i+1]}
-		if r.To < r.From { // also catches an overflow
+
+		// The range is empty, or the sum has overflowed.
+		if r.To < r.From {
 			return nil, 0, false
 		}
 
-		runs = append(runs, r)
+		ranges = append(ranges, r)
 		last = r.To
 	}
 
@@ -83,57 +88,57 @@ func Decode(text string, position *int64) (runs []Range, blocked int64, ok bool)
 		return nil, 0, true
 	}
 
-	return runs, numbers[1], true
+	return ranges, numbers[1], true
 }
 
-// Count returns how many sequence numbers in (after, last] are in the runs.
-func Count(runs []Range, after, last int64) (n int64) {
-	for _, r := range runs {
+// Count returns how many sequence numbers in (after, last] are in the ranges.
+func Count(ranges []Range, after, last int64) (n int64) {
+	for _, r := range ranges {
 		n += max(0, min(r.To, last)-max(r.From-1, after))
 	}
 
 	return n
 }
 
-// find returns the index of the first run that ends at or after event.
-func find(runs []Range, event int64) int {
-	i, _ := slices.BinarySearchFunc(runs, event, func(r Range, event int64) int { return cmp.Compare(r.To, event) })
+// find returns the index of the first range that ends at or after event.
+func find(ranges []Range, event int64) int {
+	i, _ := slices.BinarySearchFunc(ranges, event, func(r Range, event int64) int { return cmp.Compare(r.To, event) })
 	return i
 }
 
-// Has reports whether an event is in the runs.
-func Has(runs []Range, event int64) bool {
-	i := find(runs, event)
-	return i < len(runs) && runs[i].From <= event
+// Has reports whether an event is in the ranges.
+func Has(ranges []Range, event int64) bool {
+	i := find(ranges, event)
+	return i < len(ranges) && ranges[i].From <= event
 }
 
-// Add inserts events, which must not be in the runs yet, and returns the result. It modifies runs.
-func Add(runs []Range, events ...int64) []Range {
+// Add inserts events, which must not be in the ranges yet, and returns the result. It modifies ranges.
+func Add(ranges []Range, events ...int64) []Range {
 	for _, event := range events {
-		i := find(runs, event)
-		follows := i > 0 && runs[i-1].To == event-1
-		precedes := i < len(runs) && runs[i].From == event+1
+		i := find(ranges, event)
+		follows := i > 0 && ranges[i-1].To == event-1
+		precedes := i < len(ranges) && ranges[i].From == event+1
 		switch {
 		case follows && precedes:
-			runs[i-1].To = runs[i].To
-			runs = slices.Delete(runs, i, i+1)
+			ranges[i-1].To = ranges[i].To
+			ranges = slices.Delete(ranges, i, i+1)
 		case follows:
-			runs[i-1].To = event
+			ranges[i-1].To = event
 		case precedes:
-			runs[i].From = event
+			ranges[i].From = event
 		default:
-			runs = slices.Insert(runs, i, Range{event, event})
+			ranges = slices.Insert(ranges, i, Range{From: event, To: event})
 		}
 	}
 
-	return runs
+	return ranges
 }
 
-// Fill extends each run by the ranges of others that overlap or adjoin it, and merges runs that then meet. The result
-// has fewer runs if others fill their gaps.
-func Fill(runs, others []Range) []Range {
-	filled := make([]Range, 0, len(runs))
-	for _, r := range runs {
+// Fill extends each range by the ranges of others that overlap or adjoin it, and merges ranges that then meet. The
+// result has fewer ranges if others fill their gaps.
+func Fill(ranges, others []Range) []Range {
+	filled := make([]Range, 0, len(ranges))
+	for _, r := range ranges {
 		if i := find(others, r.From-1); i < len(others) && others[i].From <= r.From {
 			r.From = others[i].From
 		}
@@ -153,18 +158,20 @@ func Fill(runs, others []Range) []Range {
 	return filled
 }
 
-// Subtract returns the parts of the runs that are not in others.
-func Subtract(runs, others []Range) (rest []Range) {
-	for _, r := range runs {
+// Subtract returns the parts of the ranges that are not in others.
+func Subtract(ranges, others []Range) (rest []Range) {
+	for _, r := range ranges {
+		// Each of the others that ends within r cuts off its beginning. The part before that other range remains.
 		i := find(others, r.From)
 		for ; i < len(others) && others[i].To < r.To; i++ {
 			if others[i].From > r.From {
-				rest = append(rest, Range{r.From, others[i].From - 1})
+				rest = append(rest, Range{From: r.From, To: others[i].From - 1})
 			}
 
 			r.From = others[i].To + 1
 		}
 
+		// The next one reaches to the end of r or beyond, and may cut off that end.
 		if i < len(others) {
 			r.To = min(r.To, others[i].From-1)
 		}
@@ -179,12 +186,12 @@ func Subtract(runs, others []Range) (rest []Range) {
 
 // Insert marks an event as handled, and returns the resulting position and the handled events after it. isNew is false
 // if the event was already handled.
-func Insert(position int64, runs []Range, event int64) (at int64, after []Range, isNew bool) {
-	if event <= position || Has(runs, event) {
-		return position, runs, false
+func Insert(position int64, ranges []Range, event int64) (at int64, after []Range, isNew bool) {
+	if event <= position || Has(ranges, event) {
+		return position, ranges, false
 	}
 
-	after = Add(slices.Clone(runs), event)
+	after = Add(slices.Clone(ranges), event)
 	if after[0].From == position+1 {
 		return after[0].To, after[1:], true
 	}
