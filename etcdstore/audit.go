@@ -32,7 +32,7 @@ const auditsPerTTL = 3
 // Errors: [ErrNoKeeper]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]; [tenure.ErrLeaseGone], after
 // which the store tries to reclaim its partitions on a new lease.
 func (s *Store) Audit(ctx context.Context) error {
-	ctx, leave, err := s.session.Enter(ctx, nil)
+	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -138,7 +138,11 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	}
 
 	began := time.Now()
-	ctx, leave, err := s.session.Enter(ctx, s.validateCheckpoint(at))
+	if err := s.validateCheckpoint(at); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -77,7 +77,11 @@ func (s *Store) Claim(
 	}
 
 	wanted, err := s.wanted(group, owner, partitions, options)
-	ctx, leave, err := s.session.Enter(ctx, err)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -128,7 +128,7 @@ func validatePartition(group tenure.Group, id string) error {
 func (p *ProcessorStore) getCheckpoint(
 	ctx context.Context, group tenure.Group, id string,
 ) (c tenure.Checkpoint, kv *mvccpb.KeyValue, err error) {
-	ctx, leave, err := p.session.Enter(ctx, nil)
+	ctx, leave, err := p.session.Enter(ctx)
 	if err != nil {
 		return c, nil, err
 	}

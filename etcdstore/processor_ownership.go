@@ -96,7 +96,11 @@ func (p *ProcessorStore) ListOwnership(ctx context.Context, group tenure.Group) 
 func (p *ProcessorStore) ListOwnershipAt(
 	ctx context.Context, group tenure.Group,
 ) (listed []tenure.Ownership, at time.Time, err error) {
-	ctx, leave, err := p.session.Enter(ctx, validate.Group(group).Err())
+	if err := validate.Group(group).Err(); err != nil {
+		return nil, at, err
+	}
+
+	ctx, leave, err := p.session.Enter(ctx)
 	if err != nil {
 		return nil, at, err
 	}

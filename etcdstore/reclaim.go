@@ -25,7 +25,7 @@ const reclaimedFor = time.Minute
 // The claims ended with their term, so no handler is running for these partitions. Their owners either release them or
 // claim them again. A new claim rereads the checkpoint, because another owner may have held the partition in between.
 func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) error {
-	ctx, leave, err := s.session.Enter(ctx, nil)
+	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return err
 	}

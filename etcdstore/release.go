@@ -32,7 +32,7 @@ func (s *Store) releaseContext(ctx context.Context) (context.Context, context.Ca
 
 // release deletes the ownership records of claims.
 func (s *Store) release(ctx context.Context, owned ...*Claim) error {
-	ctx, leave, err := s.session.Enter(ctx, nil)
+	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -148,7 +148,7 @@ func (s *Store) EndAttempt(ctx context.Context, part tenure.Ownership, begun, en
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) EndDelay(ctx context.Context, since *Snapshot, part string) (ended bool, err error) {
-	ctx, leave, err := s.Enter(ctx, nil)
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -64,7 +64,11 @@ func (s *Snapshot) IsSparse() bool {
 func (s *Store) SetLags(ctx context.Context, group tenure.Group, ownerID string, lags map[string]Lag) error {
 	problems := validate.Group(group)
 	problems.Name("ownerID", ownerID)
-	ctx, leave, err := s.Enter(ctx, problems.Err())
+	if err := problems.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,11 @@ var ErrGroupInUse = errors.New("group is in use")
 // [tenure.ErrClosed]; ctx's error, with [tenure.ErrOutcomeUnknown] if the deletion may have been applied or may still
 // be; [tenure.ErrPermissionDenied].
 func (s *Store) DeleteGroup(ctx context.Context, since *Snapshot) error {
-	ctx, leave, err := s.Enter(ctx, validate.Group(since.Group).Err())
+	if err := validate.Group(since.Group).Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -117,7 +121,7 @@ func (s *Snapshot) isInUse() bool {
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) DeleteOwnerships(ctx context.Context, ownerships ...tenure.Ownership) error {
-	ctx, leave, err := s.Enter(ctx, nil)
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

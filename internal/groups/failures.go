@@ -74,7 +74,11 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Text("Key", f.Key)
 	}
 
-	ctx, leave, err := s.Enter(ctx, p.Err())
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,11 @@ func (s *Store) KeepGrace(ctx context.Context, group tenure.Group, member Member
 		p.At("grace").Add("", grace.String(), "whole seconds, at least 1 s")
 	}
 
-	entered, leave, err := s.Enter(ctx, p.Err())
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	entered, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

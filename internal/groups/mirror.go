@@ -54,7 +54,11 @@ func newMirror(keys record.Keys, group tenure.Group) *Mirror {
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) Watch(ctx context.Context, group tenure.Group, options *WatchOptions) (*Mirror, error) {
-	ctx, leave, err := s.Enter(ctx, validate.Group(group).Err())
+	if err := validate.Group(group).Err(); err != nil {
+		return nil, err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +219,7 @@ func (m *Mirror) stop(err error) {
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. Keys that belong to no group are ignored.
 func (s *Store) ListGroups(ctx context.Context) ([]*Snapshot, error) {
-	ctx, leave, err := s.Enter(ctx, nil)
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -253,7 +257,7 @@ const (
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) error {
-	ctx, leave, err := s.Enter(ctx, nil)
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

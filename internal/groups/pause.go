@@ -15,7 +15,11 @@ import (
 // since; those of [Store.RecordFailed].
 func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control Control) error {
 	paused := []FailedOwnership{{Ownership: owned, Control: control}}
-	ctx, leave, err := s.Enter(ctx, s.validateFailed(paused))
+	if err := s.validateFailed(paused); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -36,7 +40,7 @@ func (s *Store) PauseOwned(ctx context.Context, owned tenure.Ownership, control 
 //
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (s *Store) IsPaused(ctx context.Context, group tenure.Group, partition string) (bool, error) {
-	ctx, leave, err := s.Enter(ctx, nil)
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return false, err
 	}

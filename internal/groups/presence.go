@@ -72,7 +72,11 @@ var _ session.Leased = (*Presence)(nil)
 func (s *Store) Join(ctx context.Context, group tenure.Group, member MemberRecord) (*Presence, error) {
 	problems := validate.Group(group)
 	member.validate(problems.At("member"))
-	ctx, leave, err := s.Enter(ctx, problems.Err())
+	if err := problems.Err(); err != nil {
+		return nil, err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +220,7 @@ func (p *Presence) put(ctx context.Context, term *lease.Term) error {
 // [tenure.ErrClosed]; ctx's error, after which the record may have changed or may still change;
 // [tenure.ErrPermissionDenied].
 func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error {
-	ctx, leave, err := p.store.Enter(ctx, nil)
+	ctx, leave, err := p.store.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -239,7 +243,7 @@ func (p *Presence) Update(ctx context.Context, change func(*MemberRecord)) error
 // Errors: [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied]. In any case etcd deletes the record with the
 // lease.
 func (p *Presence) Leave(ctx context.Context) error {
-	ctx, leave, err := p.store.Enter(ctx, nil)
+	ctx, leave, err := p.store.Enter(ctx)
 	if err != nil {
 		return err
 	}

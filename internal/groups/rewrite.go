@@ -74,7 +74,11 @@ func (s *Store) RewriteCheckpoints(
 		options = &RewriteOptions{}
 	}
 
-	ctx, leave, err := s.Enter(ctx, s.validateRewrites(since, checkpoints, options))
+	if err := s.validateRewrites(since, checkpoints, options); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,11 @@ func (s *Store) SetControl(
 		p.Add("ExpiresAt", control.ExpiresAt.Format(time.RFC3339), "a time in the future, or none")
 	}
 
-	ctx, leave, err := s.Enter(ctx, p.Err())
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -89,7 +93,11 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 		p.At("kind").Add("", string(kind), "another kind: Readmit removes exclusions")
 	}
 
-	ctx, leave, err := s.Enter(ctx, p.Err())
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}
@@ -107,7 +115,11 @@ func (s *Store) Readmit(ctx context.Context, group tenure.Group, ownerID string,
 	p := validate.Group(group)
 	p.At("ownerID").Name("OwnerID", ownerID)
 	p.Names("partitions", "PartitionID", partitions)
-	ctx, leave, err := s.Enter(ctx, p.Err())
+	if err := p.Err(); err != nil {
+		return err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ var ErrAlreadyMember = errors.New("this process is already a member of the group
 //
 // Errors: [ErrAlreadyMember]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (p *Presence) CheckSiblings(ctx context.Context, defaultPrefix string) error {
-	ctx, leave, err := p.store.Enter(ctx, nil)
+	ctx, leave, err := p.store.Enter(ctx)
 	if err != nil {
 		return err
 	}

@@ -162,13 +162,9 @@ func (s *Session) Begin(ctx context.Context) (call *sync.WaitGroup, err error) {
 }
 
 // Enter is like Begin, for calls that send their own requests. It returns a context that is also canceled when the
-// session ends. If invalid is not nil, Enter returns that error instead. It succeeds even if ctx is already canceled,
-// although the requests then fail, so that a stopping consumer can still mark its partitions as given up.
-func (s *Session) Enter(ctx context.Context, invalid error) (context.Context, func(), error) {
-	if invalid != nil {
-		return nil, nil, invalid
-	}
-
+// session ends, and a function that the call must run when it returns. It succeeds even if ctx is already canceled,
+// although the requests then fail, so that a stopping consumer can still record that it has released its partitions.
+func (s *Session) Enter(ctx context.Context) (context.Context, func(), error) {
 	call, err := s.Begin(context.WithoutCancel(ctx))
 	if err != nil {
 		return nil, nil, err
@@ -258,7 +254,11 @@ func JoinDistinct(errs []error) error {
 func (s *Session) List(
 	ctx context.Context, group tenure.Group, kind record.Kind,
 ) (kvs []*mvccpb.KeyValue, revision int64, err error) {
-	ctx, leave, err := s.Enter(ctx, validate.Group(group).Err())
+	if err := validate.Group(group).Err(); err != nil {
+		return nil, 0, err
+	}
+
+	ctx, leave, err := s.Enter(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
