@@ -27,7 +27,6 @@ type write struct {
 	// Set only when the write is sent, because most writes that queue for long are superseded:
 	id       string // the record's WriteID
 	expected int64  // ModRevision of the checkpoint that it replaces
-	repeated bool   // an earlier copy got no response, and may have been applied or may still be
 
 	// For the pipeline:
 	queue      *queue
@@ -40,7 +39,7 @@ func (w *write) isPlain() bool { return len(w.ops)+len(w.compares) == 0 }
 
 // supersedes reports whether the write makes an earlier one of the same claim redundant.
 func (w *write) supersedes(earlier *write) bool {
-	return w.isPlain() && earlier.isPlain() && !earlier.release && !earlier.repeated
+	return w.isPlain() && earlier.isPlain() && !earlier.release
 }
 
 // Checkpoint records the position up to which the partition has been handled. It returns when the checkpoint is
@@ -93,11 +92,10 @@ func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 	at.PartitionID = o.record.PartitionID
 	at.OwnerID = o.record.OwnerID
 	w := &write{owner: o, queue: &o.queue, release: release}
-	if len(ops) > 0 { // add needs a larger stack than a new goroutine has.
-		// After a timeout, the caller may reuse its slices while the write is still being sent.
-		if err := w.add(txn.CloneOps(ops)); err != nil {
-			return err
-		}
+
+	// After a timeout, the caller may reuse its slices while the write is still being sent.
+	if err := w.add(txn.CloneOps(ops)); err != nil {
+		return err
 	}
 
 	if err := s.validateCheckpoint(at); err != nil {
@@ -243,9 +241,9 @@ func (s *Store) await(ctx context.Context, w *write) error {
 		s.beginLastWrite(w.owner)
 	}
 
-	if known, outcome := s.send(ctx, w); known {
-		s.endWrite(w, outcome)
-		return outcome
+	if err := s.enqueue(w); err != nil {
+		s.endWrite(w, err)
+		return err
 	}
 
 	closed := s.session.Context()
@@ -301,41 +299,19 @@ func (s *Store) endWrite(w *write, outcome error) {
 	s.writing.Release(1)
 }
 
-// send sends a write directly or queues it in the pipeline. If known is false, [pipeline.sendAll] passes the write to
-// [commitWrites], and the outcome arrives on w.done.
-func (s *Store) send(ctx context.Context, w *write) (known bool, outcome error) {
-	switch {
-	case s.session.Context().Err() != nil:
-		// Close is no longer waiting for writes.
-		return true, tenure.ErrClosed
-	case s.pipeline.begin(w):
-		known, outcome = s.try(ctx, w)
-		s.pipeline.finish(w, known)
-		return known, outcome
-	case !s.pipeline.enqueue(w):
-		return true, tenure.ErrClosed
+// enqueue queues a write in the pipeline, which passes it to [commitWrites]. The outcome arrives on w.done.
+func (s *Store) enqueue(w *write) error {
+	// A call that began before Close may get here after Close has stopped waiting for writes. A pipeline that is shared
+	// with another store would still send its write.
+	if s.session.Context().Err() != nil {
+		return tenure.ErrClosed
 	}
 
-	return false, nil
-}
-
-// try sends a write once. If that fails for any reason, known is false, and the pipeline determines the outcome.
-func (s *Store) try(ctx context.Context, w *write) (known bool, outcome error) {
-	if err := w.prepare(); err != nil {
-		return true, err
+	if !s.pipeline.enqueue(w) {
+		return tenure.ErrClosed
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(s.session.Context(), cancel)()
-
-	result, applied := s.session.Txn.Try(ctx, w.cond(&s.session.Txn.Limits))
-	w.repeated = result.Repeated
-	if !applied {
-		return false, nil
-	}
-
-	return true, w.complete(result)
+	return nil
 }
 
 // commitWrites returns the commit function for a pipeline. It sends [write.cond] for each write of a batch.
@@ -369,11 +345,6 @@ func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
 // prepare sets the revision to compare. It returns an error if the store already knows that etcd would reject the
 // write.
 func (w *write) prepare() error {
-	// Only etcd can tell whether the earlier copy was applied.
-	if w.repeated {
-		return nil
-	}
-
 	o := w.owner
 	o.store.mu.Lock()
 	defer o.store.mu.Unlock()
@@ -394,26 +365,18 @@ func (w *write) prepare() error {
 // request may have been applied, and its response lost.
 func (w *write) cond(limits *txn.Limits) txn.Cond {
 	o := w.owner
-	if o.compares == nil {
-		o.compares = []clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, 0)}
-	}
-
-	txn.SetRevision(&o.compares[1], w.expected)
 	if w.id == "" {
 		w.id = o.store.session.NewID()
 	}
 
-	put := clientv3.OpPut("", "")
-	put.WithKeyBytes(o.compares[1].KeyBytes())
-	put.WithValueBytes(record.EncodeCheckpoint(w.at, w.id))
-	then := []clientv3.Op{put}
+	then := []clientv3.Op{clientv3.OpPut(o.checkpoint, string(record.EncodeCheckpoint(w.at, w.id)))}
 	if w.release {
 		then = append(then, clientv3.OpDelete(o.key))
 	}
 
 	return txn.Cond{
 		// The first compare rejects a former owner. The second one rejects late copies of earlier writes.
-		If:   append(slices.Clip(o.compares), w.compares...),
+		If:   append([]clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, w.expected)}, w.compares...),
 		Then: append(then, limits.Nest(w.ops)...),
 		Else: func() []clientv3.Op {
 			return append([]clientv3.Op{clientv3.OpGet(o.key), clientv3.OpGet(o.checkpoint)}, w.checks()...)
@@ -445,9 +408,8 @@ func (w *write) complete(result txn.Result) error {
 // outcomeOf interprets etcd's response. The caller must hold Store.mu.
 func (w *write) outcomeOf(result txn.Result) error {
 	o := w.owner
-	result.Repeated = result.Repeated || w.repeated
 	if result.Err != nil {
-		return txn.UnknownIf(w.repeated, result.Err)
+		return result.Err
 	}
 
 	if result.Succeeded {

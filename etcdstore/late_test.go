@@ -260,7 +260,7 @@ func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // One sequential sce
 			for _, err := range write(harness.Context(t), 1)() {
 				require.NoError(t, err)
 			}
-			for _, all := range owned { // After a write that was alone, the next caller sends its first copy itself.
+			for _, all := range owned {
 				require.NoError(t, all[0].Checkpoint(harness.Context(t), tenure.At(1)))
 			}
 			before := sent.IDs()

@@ -34,10 +34,6 @@ type Claim struct {
 
 	queue queue // pending checkpoints; guarded by pipeline.mu
 
-	// compares guard each checkpoint: the fence, and the revision of the checkpoint that it replaces. The first write
-	// creates them, and only the write in flight uses them.
-	compares []clientv3.Cmp
-
 	// Guarded by Store.mu:
 	rejected error // why etcd rejects all checkpoints with this fence, as far as the store knows
 	givenUp  bool  // the owner has released the partition, or started to

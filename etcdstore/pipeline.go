@@ -2,7 +2,6 @@ package etcdstore
 
 import (
 	"context"
-	"runtime"
 	"slices"
 	"sync"
 
@@ -17,10 +16,8 @@ const writesInFlight = 3
 // much as about 20 writes, and this many still fit in one transaction.
 const minBatchLimit = 60
 
-// pipeline is a group commit for checkpoints. An uncontended caller sends its write itself; see begin. Otherwise a
-// goroutine sends it, immediately if fewer than writesInFlight requests are in flight. At that limit, the write waits
-// in its claim's queue and is batched with the writes of other queues in the next request. Writes are also batched if
-// they arrive before the runtime schedules the sending goroutine.
+// pipeline is a group commit for checkpoints. A write is sent immediately if fewer than writesInFlight requests are in
+// flight. At that limit, it waits in its claim's queue, and shares the next request with the writes of other queues.
 //
 // Each queue has at most one write in flight, so its writes stay in order, and the outcome of each is known before the
 // next is sent. A write supersedes the writes queued before it, which share its outcome.
@@ -31,12 +28,11 @@ type pipeline struct {
 	end      context.CancelCauseFunc
 	running  sync.WaitGroup
 
-	mu        sync.Mutex
-	ready     []*queue // queues with waiting writes and none in flight, in order of arrival
-	active    int      // the number of queues with a write that is waiting or in flight
-	inFlight  int      // requests, including the next one of each sendAll
-	taking    int      // how many of those have yet to take their batch
-	contended bool     // whether the latest request carried several writes or overlapped with another
+	mu       sync.Mutex
+	ready    []*queue // queues with waiting writes and none in flight, in order of arrival
+	active   int      // the number of queues with a write that is waiting or in flight
+	inFlight int      // requests, including the next one of each sendAll
+	taking   int      // how many of those have yet to take their batch
 }
 
 // pipelineEnv holds the pipeline's dependencies. Tests replace them to run without etcd.
@@ -83,43 +79,6 @@ func (p *pipeline) enqueue(w *write) bool {
 	return true
 }
 
-// begin reports whether the caller may send a write itself, which saves two goroutine switches. That is the case if no
-// other write is waiting or in flight, and the previous write was uncontended too. The caller must then call finish.
-func (p *pipeline) begin(w *write) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if p.contended || p.active > 0 || p.inFlight > 0 || p.lifetime.Err() != nil || !w.isPlain() || w.release {
-		return false
-	}
-
-	p.active = 1
-	p.inFlight = 1
-	w.queue.busy = true
-	p.running.Add(1)
-	return true
-}
-
-// finish completes a write that begin admitted. If the write has no outcome yet, it is requeued at the front of its
-// queue, and the outcome arrives on w.done.
-func (p *pipeline) finish(w *write, hasOutcome bool) {
-	defer p.running.Done() // after dispatch
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if hasOutcome {
-		p.env.sent(1, 0)
-	} else {
-		w.done = make(chan error, 1)
-		w.queue.waiting = slices.Insert(w.queue.waiting, 0, w)
-	}
-
-	p.inFlight--
-	p.release(w.queue)
-	p.dispatch()
-}
-
 // withdraw removes a write from its queue. It returns false if the write was sent, or superseded by one that was.
 func (p *pipeline) withdraw(w *write) bool {
 	p.mu.Lock()
@@ -127,7 +86,7 @@ func (p *pipeline) withdraw(w *write) bool {
 
 	q := w.queue
 	i := slices.Index(q.waiting, w)
-	if i < 0 || w.repeated {
+	if i < 0 {
 		return false
 	}
 
@@ -155,10 +114,6 @@ func (p *pipeline) dispatch() {
 // sendAll sends batches until no writes are waiting.
 func (p *pipeline) sendAll() {
 	for {
-		// Callers that are woken together often write again immediately. Yielding twice lets them share the next
-		// request. One yield catches fewer of them, and a third adds nothing.
-		runtime.Gosched()
-		runtime.Gosched()
 		batch := p.take()
 		if batch == nil {
 			return
@@ -209,7 +164,6 @@ func (p *pipeline) take() []*write {
 	if batch == nil {
 		p.inFlight--
 	} else {
-		p.contended = len(batch)+superseded > 1 || p.inFlight > 1
 		p.env.sent(len(batch), superseded)
 	}
 

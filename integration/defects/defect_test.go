@@ -44,8 +44,7 @@ func All() []Defect {
 `, ``),
 		}, simulation},
 		{"Checkpoints are not fenced", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, 0)}`,
-				`[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(o.key), ">", -1), txn.Unchanged(o.checkpoint, 0)}`),
+			edit("etcdstore", "checkpoint.go", `o.Fence(),`, `clientv3.Compare(clientv3.ModRevision(o.key), ">", -1),`),
 		}, simulation},
 		{"The fence compares the owner's lease instead of the ownership's ModRevision", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn`,
@@ -59,8 +58,8 @@ func All() []Defect {
 }`),
 		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
 		{"A checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `txn.SetRevision(&o.compares[1], w.expected)`,
-				`o.compares[1] = clientv3.Compare(clientv3.ModRevision(o.checkpoint), ">", -1)`),
+			edit("etcdstore", "checkpoint.go", `txn.Unchanged(o.checkpoint, w.expected)`,
+				`clientv3.Compare(clientv3.ModRevision(o.checkpoint), ">", -1)`),
 		}, Finder{"etcdstore", "TestLateCheckpoints"}},
 		{"A tool's checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,

@@ -107,22 +107,6 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 	return Result{Outcome{response.Succeeded, response.Responses}, response.Header.Revision, repeated, nil}, nil
 }
 
-// Try sends a Cond once, without its Else, on the calling goroutine. It reports whether etcd applied Then. If not, the
-// caller must send the Cond with [Client.CommitAll], and [Result.Repeated] reports whether this copy may have been
-// applied, or may still be.
-func (c *Client) Try(ctx context.Context, cond Cond) (Result, bool) {
-	response, err := attempt(ctx, c, c.timeout(), func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return c.keys.Txn(ctx).If(cond.If...).Then(cond.Then...).Commit()
-	})
-
-	if err != nil {
-		return Result{Repeated: !etcdrpc.NotApplied(err) && !errors.Is(err, errClientClosed)}, false
-	}
-
-	return Result{Outcome: Outcome{response.Succeeded, response.Responses}, Revision: response.Header.Revision},
-		response.Succeeded
-}
-
 // UnknownIf wraps err with [tenure.ErrOutcomeUnknown] if unknown is true. It returns nil if err is nil.
 func UnknownIf(unknown bool, err error) error {
 	if unknown && err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {

@@ -117,14 +117,6 @@ func Unchanged(key string, revision int64) clientv3.Cmp {
 	return compare
 }
 
-// SetRevision changes the revision of a compare returned by [Unchanged]. etcd's client copies compares, so this does
-// not affect requests that were already sent.
-func SetRevision(compare *clientv3.Cmp, revision int64) {
-	if target, ok := compare.GetCompare().GetTargetUnion().(*pb.Compare_ModRevision); ok {
-		target.ModRevision = revision
-	}
-}
-
 // DeleteIf deletes the record at key if it still has this ModRevision.
 func DeleteIf(key string, revision int64) Cond {
 	return Cond{If: []clientv3.Cmp{Unchanged(key, revision)}, Then: []clientv3.Op{clientv3.OpDelete(key)}}
