@@ -69,7 +69,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	reads := make([]txn.Cond, len(all))
 	for i, d := range all {
 		// etcd 3.7 omits the lease from keys-only responses. The checkpoint shows who took the partition.
-		reads[i].Then = []clientv3.Op{clientv3.OpGet(d.key), clientv3.OpGet(d.checkpoint)}
+		reads[i].Then = []clientv3.Op{clientv3.OpGet(d.key), clientv3.OpGet(d.checkpointKey)}
 	}
 
 	found, err := s.session.CommitEach(ctx, "reads", reads)
@@ -119,14 +119,14 @@ func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 	s.observe(key, kv, read.Record(1), read.Revision)
 
 	// Otherwise another process may own it.
-	isOwned := k != nil && k.owner != nil
+	isOwned := k != nil && k.claim != nil
 	exists := kv != nil && isOn(term, kv)
 	switch {
-	case isOwned && !k.owner.givenUp:
+	case isOwned && !k.claim.released:
 		return false
 	case isOwned && !exists:
 		// It was released.
-		k.owner = nil
+		k.claim = nil
 		s.forget(key)
 	}
 
@@ -160,8 +160,8 @@ func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, e
 
 // difference is an ownership record that an audit must reread.
 type difference struct {
-	key, checkpoint string
-	revision        int64 // as cached by the store
+	key, checkpointKey string
+	revision           int64 // as cached by the store
 }
 
 // differences returns the ownership records that are either on the lease or tracked by the store, but not both, and any
@@ -178,13 +178,13 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 	defer s.mu.Unlock()
 
 	for key, k := range s.entries {
-		if k.owner == nil || k.term != term {
+		if k.claim == nil || k.term != term {
 			continue
 		}
 
 		// A delayed copy of a claim replaces a record without changing the list of keys, so read the record itself.
-		if !onLease[key] || k.late == term || k.owner.givenUp {
-			all = append(all, difference{key, k.owner.checkpoint, k.revision})
+		if !onLease[key] || k.late == term || k.claim.released {
+			all = append(all, difference{key, k.claim.checkpointKey, k.revision})
 		}
 
 		delete(onLease, key)

@@ -110,8 +110,8 @@ func putLate(t *testing.T, s *Store, client *clientv3.Client, group tenure.Group
 	require.NoError(t, err)
 	wanted, err := s.wanted(group, "owner", ids, &ClaimOptions{})
 	require.NoError(t, err)
-	for _, c := range s.newClaims(wanted, &ClaimOptions{}) {
-		late := c.cond(term.ID())
+	for _, c := range s.newAttempts(wanted, &ClaimOptions{}) {
+		late := c.transaction(term.ID())
 		answer, err := client.Txn(harness.Context(t)).If(late.If...).Then(late.Then...).Commit()
 		require.NoError(t, err)
 		require.True(t, answer.Succeeded)

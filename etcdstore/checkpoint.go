@@ -2,7 +2,6 @@ package etcdstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,17 +15,59 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
+// A checkpoint takes this path:
+//
+//  1. [Claim.write] validates it, and [Store.await] queues it in the pipeline (pipeline.go).
+//  2. The pipeline passes it to [commitWrites], together with the checkpoints of other claims. A claim has at most one
+//     write in flight.
+//  3. etcd applies or rejects [write.transaction].
+//  4. [write.outcomeOf] turns etcd's response into the caller's error (checkpoint_outcome.go).
+
+// transaction returns the transaction that writes a fenced checkpoint. Its two compares reject the two kinds of late
+// checkpoint.
+func (w *write) transaction(limits *txn.Limits) txn.Cond {
+	claim := w.claim
+
+	// The fence rejects a former owner. Suppose that A is paused, its lease expires, B claims the partition, and A wakes
+	// up and writes. A does not know that it has lost the partition, but etcd does: the ownership record no longer has the
+	// ModRevision that A's claim gave it. Revisions never recur, so that holds even if A has claimed the partition again.
+	isOwner := claim.Fence()
+
+	// This compare rejects a late copy of the owner's own request. Suppose that the request for position 10 is delayed in
+	// the network, its retry succeeds, the owner writes 20, and then the first copy arrives. It passes the fence, and
+	// would move the checkpoint back to 10. But the checkpoint that it expects to replace is gone. In the same way, the
+	// owner notices if an operator has reset the checkpoint.
+	isUnchanged := txn.Unchanged(claim.checkpointKey, w.expected)
+
+	then := []clientv3.Op{clientv3.OpPut(claim.checkpointKey, string(record.EncodeCheckpoint(w.at, w.id)))}
+	if w.release {
+		then = append(then, clientv3.OpDelete(claim.key))
+	}
+
+	// If a compare fails, both records show which one. The checkpoint may also turn out to be this write's own, if an
+	// earlier copy was applied and its response was lost.
+	otherwise := []clientv3.Op{clientv3.OpGet(claim.key), clientv3.OpGet(claim.checkpointKey)}
+
+	// The caller's own compares and operations, if any, follow the store's.
+	return txn.Cond{
+		If:     append([]clientv3.Cmp{isOwner, isUnchanged}, w.user.compares...),
+		Then:   append(then, limits.Nest(w.user.ops)...),
+		Else:   func() []clientv3.Op { return slices.Concat(otherwise, w.user.checks()) },
+		Likely: w.isPlain(),
+	}
+}
+
 // write is a pending checkpoint of a claim.
 type write struct {
-	userOps
-
-	owner   *Claim
+	// What the caller wants:
+	claim   *Claim
 	at      tenure.Checkpoint
+	user    userOps
 	release bool // release the partition in the same transaction
 
-	// Set only when the write is sent, because most writes that queue for long are superseded:
-	id       string // the record's WriteID
-	expected int64  // ModRevision of the checkpoint that it replaces
+	// Set by [write.prepare], when the claim's previous write has completed:
+	id       string // the record's WriteID, by which the store recognizes it
+	expected int64  // the ModRevision of the checkpoint that it replaces; 0 for none
 
 	// For the pipeline:
 	queue      *queue
@@ -35,9 +76,10 @@ type write struct {
 }
 
 // isPlain reports whether the write carries no user operations.
-func (w *write) isPlain() bool { return len(w.ops)+len(w.compares) == 0 }
+func (w *write) isPlain() bool { return len(w.user.ops)+len(w.user.compares) == 0 }
 
-// supersedes reports whether the write makes an earlier one of the same claim redundant.
+// supersedes reports whether the write makes an earlier one of the same claim redundant. That requires that the earlier
+// one has no other effect, and that this one cannot fail because of the caller's compares.
 func (w *write) supersedes(earlier *write) bool {
 	return w.isPlain() && earlier.isPlain() && !earlier.release
 }
@@ -64,8 +106,8 @@ func (w *write) supersedes(earlier *write) bool {
 //
 // "Nothing was written" does not hold if the error also matches [tenure.ErrOutcomeUnknown]: an earlier attempt may have
 // succeeded, and another writer may have overwritten it since.
-func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clientv3.Op) error {
-	return o.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
+func (c *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clientv3.Op) error {
+	return c.write(ctx, tenure.Checkpoint{Position: at}, false, ops)
 }
 
 // WriteCheckpoint is like [Claim.Checkpoint], but writes a whole checkpoint. The store sets OwnerID and
@@ -74,27 +116,29 @@ func (o *Claim) Checkpoint(ctx context.Context, at tenure.Position, ops ...clien
 //
 // The next owner believes Ahead, Ledger, Retries and Finished, and may skip events because of them. So build each
 // checkpoint from your own state, and do not copy fields that you do not maintain from [Claim.StartCheckpoint].
-func (o *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
-	return o.write(ctx, at, false, ops)
+func (c *Claim) WriteCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
+	return c.write(ctx, at, false, ops)
 }
 
-// write validates a checkpoint, and waits until etcd has applied or rejected its transaction, which is [write.cond].
-// With release, the same transaction deletes the ownership record.
-func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
-	s := o.store
+// write validates a checkpoint, and waits until etcd has applied or rejected it. With release, the same transaction
+// deletes the ownership record.
+func (c *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, ops []clientv3.Op) error {
+	s := c.store
 	began := time.Now()
+
 	namesPartition := at.Group != (tenure.Group{}) || at.PartitionID != ""
-	if namesPartition && (at.Group != o.record.Group || at.PartitionID != o.record.PartitionID) {
-		return &tenure.ArgumentError{Field: "at", Value: at.String(), Want: "a checkpoint of " + o.record.String()}
+	isClaimsPartition := at.Group == c.record.Group && at.PartitionID == c.record.PartitionID
+	if namesPartition && !isClaimsPartition {
+		return &tenure.ArgumentError{Field: "at", Value: at.String(), Want: "a checkpoint of " + c.record.String()}
 	}
 
-	at.Group = o.record.Group
-	at.PartitionID = o.record.PartitionID
-	at.OwnerID = o.record.OwnerID
-	w := &write{owner: o, queue: &o.queue, release: release}
+	at.Group = c.record.Group
+	at.PartitionID = c.record.PartitionID
+	at.OwnerID = c.record.OwnerID
 
 	// After a timeout, the caller may reuse its slices while the write is still being sent.
-	if err := w.add(txn.CloneOps(ops)); err != nil {
+	var user userOps
+	if err := user.add(txn.CloneOps(ops)); err != nil {
 		return err
 	}
 
@@ -102,11 +146,12 @@ func (o *Claim) write(ctx context.Context, at tenure.Checkpoint, release bool, o
 		return err
 	}
 
-	w.finish(s, at)
+	user.addFinished(s.session.Keys, at)
 	at.LastModifiedTime = began
-	w.at = cloneCheckpoint(at)
-	err := s.await(ctx, w)
+
+	err := s.await(ctx, &write{claim: c, at: cloneCheckpoint(at), user: user, release: release, queue: &c.queue})
 	s.meters.countCheckpoint(began, err)
+
 	return err
 }
 
@@ -120,111 +165,20 @@ func cloneCheckpoint(at tenure.Checkpoint) tenure.Checkpoint {
 	return at
 }
 
-// SetCheckpoint writes a checkpoint without owning the partition. It is meant for tools. The checkpoint needs a group,
-// a partition and a position. The last write wins. The owner only notices at its next checkpoint; see
-// [Claim.Checkpoint]. To write the checkpoint only if the partition is unowned, claim the partition instead and pass
-// the checkpoint to [Claim.Release].
-//
-// ops and errors are as for [Claim.Checkpoint]. The write is applied at most once, because it compares the revision of
-// the checkpoint that it replaces. If a response is lost and another client writes in the meantime, the error is
-// [tenure.ErrCheckpointConflict] with [tenure.ErrOutcomeUnknown]. The compare misses one case: a partition's first
-// checkpoint is deleted while a copy of its request is still in flight.
-func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...clientv3.Op) error {
-	var added userOps
-	if err := added.add(ops); err != nil {
-		return err
-	}
-
-	began := time.Now()
-	if err := s.validateCheckpoint(at); err != nil {
-		return err
-	}
-
-	ctx, leave, err := s.session.Enter(ctx)
-	if err != nil {
-		return err
-	}
-	defer leave()
-
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-
-	// Close waits for the writes in flight and admits no new ones.
-	if !s.writing.TryAcquire(1) {
-		return tenure.ErrClosed
-	}
-
-	defer s.writing.Release(1)
-
-	added.finish(s, at)
-	at.LastModifiedTime = began
-	err = s.replaceCheckpoint(ctx, at, &added)
-	s.meters.countCheckpoint(began, err)
-	return err
-}
-
-// replaceCheckpoint overwrites a partition's checkpoint, whatever its current value.
-func (s *Store) replaceCheckpoint(ctx context.Context, at tenure.Checkpoint, added *userOps) error {
-	key := s.session.Keys.Key(at.Group, record.KindCheckpoint, at.PartitionID)
-	id := s.session.NewID()
-	put := clientv3.OpPut(key, string(record.EncodeCheckpoint(at, id)))
-	found, err := s.session.Txn.Record(ctx, key)
-	if err != nil {
-		return err
-	}
-
-	for {
-		unchanged := txn.Unchanged(key, found.GetModRevision())
-		result, err := s.session.Txn.Commit(ctx, append([]clientv3.Cmp{unchanged}, added.compares...),
-			append([]clientv3.Op{put}, s.session.Txn.Limits.Nest(added.ops)...),
-			append([]clientv3.Op{clientv3.OpGet(key)}, added.checks()...))
-
-		if err != nil || result.Succeeded {
-			return err
-		}
-
-		if found = result.Record(0); record.WriteID(found) == id {
-			// An earlier copy was applied, and its response lost.
-			return nil
-		}
-
-		if err := added.failedCompares(result.Outcome, 1); err != nil {
-			return txn.UnknownIf(result.Repeated, err)
-		}
-
-		// The other writer may have replaced the checkpoint of an earlier copy.
-		if result.Repeated {
-			return txn.UnknownIf(true, fmt.Errorf("%w: partition %.128q", tenure.ErrCheckpointConflict, at.PartitionID))
-		}
-	}
-}
-
-// finish adds the operations that mark a finished partition for the planner.
-func (u *userOps) finish(s *Store, at tenure.Checkpoint) {
-	if !at.Finished {
-		return
-	}
-
-	finished := s.session.Keys.Control(at.Group, record.ControlFinished, at.PartitionID)
-	attempts := s.session.Keys.Control(at.Group, record.ControlAttempts, at.PartitionID)
-	u.ops = append(u.ops, clientv3.OpPut(finished, "{}"), clientv3.OpDelete(attempts))
-}
-
 // validateCheckpoint returns all problems with a checkpoint.
 func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
-	p := new(validate.Problems).At("checkpoint")
-	p.Group(c.Group)
-	s.session.Keys.CheckCheckpoint(p, c)
+	problems := new(validate.Problems).At("checkpoint")
+	problems.Group(c.Group)
+	s.session.Keys.CheckCheckpoint(problems, c)
+
 	if !record.HasPosition(c) {
-		p.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
+		problems.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
 	}
 
-	return p.Err()
+	return problems.Err()
 }
 
-// await submits a write to the pipeline and waits for its outcome. If ctx is canceled or the store is closed first, it
-// withdraws the write, unless it has already been sent.
+// await queues a write in the pipeline and waits for its outcome, until ctx is canceled or the store is closed.
 func (s *Store) await(ctx context.Context, w *write) error {
 	call, err := s.session.Begin(ctx)
 	if err != nil {
@@ -238,7 +192,7 @@ func (s *Store) await(ctx context.Context, w *write) error {
 	}
 
 	if w.release {
-		s.beginLastWrite(w.owner)
+		s.beginLastWrite(w.claim)
 	}
 
 	if err := s.enqueue(w); err != nil {
@@ -246,54 +200,58 @@ func (s *Store) await(ctx context.Context, w *write) error {
 		return err
 	}
 
-	closed := s.session.Context()
+	lifetime := s.session.Context()
 	select {
 	case err := <-w.done:
 		s.endWrite(w, err)
 		return err
 	case <-ctx.Done():
-	case <-closed.Done():
-		ctx = closed // so that the cause is ErrClosed
+		return s.abandon(w, context.Cause(ctx))
+	case <-lifetime.Done():
+		return s.abandon(w, context.Cause(lifetime))
 	}
+}
 
+// abandon returns the error for a caller that stops waiting for its write because of cause.
+func (s *Store) abandon(w *write, cause error) error {
+	// If the write is still queued, nothing was sent, so nothing will be written.
 	if s.pipeline.withdraw(w) {
-		s.endWrite(w, context.Cause(ctx))
-
-		// Nothing was sent, so nothing will be written.
-		return context.Cause(ctx)
+		s.endWrite(w, cause)
+		return cause
 	}
 
+	// The response may have arrived at the same time.
 	select {
 	case err := <-w.done:
-		// The response arrived at the same time.
 		s.endWrite(w, err)
 		return err
 	default:
 	}
 
-	// The pipeline keeps waiting for the response, and sends no other write of this claim until then.
-	answered := func() {
+	// The write is in flight. The claim's next write needs to know which revision to expect, so the pipeline keeps
+	// waiting for the response. Close and a pending release wait for it too.
+	awaitResponse := func() {
 		select {
 		case err := <-w.done:
 			s.endWrite(w, err)
-			s.session.Log.Debug("late checkpoint response", zap.Stringer("of", w.owner.record), zap.Error(err))
-		case <-closed.Done():
-			// A shared pipeline outlives the store.
+			s.session.Log.Debug("late checkpoint response", zap.Stringer("of", w.claim.record), zap.Error(err))
+		case <-s.session.Context().Done():
+			// A shared pipeline outlives the store, and may never deliver an outcome.
 			s.endWrite(w, tenure.ErrClosed)
 		}
 	}
 
-	if !s.session.Go(answered) {
+	if !s.session.Go(awaitResponse) {
 		s.endWrite(w, tenure.ErrClosed)
 	}
 
-	return fmt.Errorf("%w: checkpoint of %v: %w", tenure.ErrOutcomeUnknown, w.owner.record, context.Cause(ctx))
+	return fmt.Errorf("%w: checkpoint of %v: %w", tenure.ErrOutcomeUnknown, w.claim.record, cause)
 }
 
 // endWrite is called exactly once for each write that await accepted, when the store stops waiting for it.
 func (s *Store) endWrite(w *write, outcome error) {
 	if w.release {
-		s.endLastWrite(w.owner, outcome != nil)
+		s.endLastWrite(w.claim, outcome != nil)
 	}
 
 	s.writing.Release(1)
@@ -312,150 +270,4 @@ func (s *Store) enqueue(w *write) error {
 	}
 
 	return nil
-}
-
-// commitWrites returns the commit function for a pipeline. It sends [write.cond] for each write of a batch.
-func commitWrites(client *txn.Client) func(context.Context, []*write) []error {
-	return func(ctx context.Context, batch []*write) []error {
-		outcomes := make([]error, len(batch))
-		open := make([]int, 0, len(batch))
-		for i, w := range batch {
-			if outcomes[i] = w.prepare(); outcomes[i] == nil {
-				open = append(open, i)
-			}
-		}
-
-		for len(open) > 0 {
-			conds := make([]txn.Cond, len(open))
-			for n, i := range open {
-				conds[n] = batch[i].cond(&client.Limits)
-			}
-
-			for n, result := range client.CommitAll(ctx, conds) {
-				outcomes[open[n]] = batch[open[n]].complete(result)
-			}
-
-			open = slices.DeleteFunc(open, func(i int) bool { return !errors.Is(outcomes[i], errSendAgain) })
-		}
-
-		return outcomes
-	}
-}
-
-// prepare sets the revision to compare. It returns an error if the store already knows that etcd would reject the
-// write.
-func (w *write) prepare() error {
-	o := w.owner
-	o.store.mu.Lock()
-	defer o.store.mu.Unlock()
-
-	if o.rejected != nil {
-		return o.rejected
-	}
-
-	w.expected = o.expected
-	if w.release {
-		o.giveUp()
-	}
-
-	return nil
-}
-
-// cond returns the write's transaction. If a compare fails, it reads the current records: an earlier copy of the
-// request may have been applied, and its response lost.
-func (w *write) cond(limits *txn.Limits) txn.Cond {
-	o := w.owner
-	if w.id == "" {
-		w.id = o.store.session.NewID()
-	}
-
-	then := []clientv3.Op{clientv3.OpPut(o.checkpoint, string(record.EncodeCheckpoint(w.at, w.id)))}
-	if w.release {
-		then = append(then, clientv3.OpDelete(o.key))
-	}
-
-	return txn.Cond{
-		// The first compare rejects a former owner. The second one rejects late copies of earlier writes.
-		If:   append([]clientv3.Cmp{o.Fence(), txn.Unchanged(o.checkpoint, w.expected)}, w.compares...),
-		Then: append(then, limits.Nest(w.ops)...),
-		Else: func() []clientv3.Op {
-			return append([]clientv3.Op{clientv3.OpGet(o.key), clientv3.OpGet(o.checkpoint)}, w.checks()...)
-		},
-		Likely: w.isPlain(),
-	}
-}
-
-// errSendAgain is the outcome of a write that found the checkpoint of an earlier write of the same claim.
-var errSendAgain = errors.New("an earlier checkpoint with an unknown outcome was applied")
-
-// complete returns the outcome of a write and updates its claim.
-func (w *write) complete(result txn.Result) error {
-	s := w.owner.store
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	err := w.outcomeOf(result)
-	if err == nil {
-		// They all compare a revision that is gone.
-		w.owner.unsettled = nil
-	} else if errors.Is(err, tenure.ErrOutcomeUnknown) {
-		w.owner.unsettled = append(w.owner.unsettled, w.id)
-	}
-
-	return err
-}
-
-// outcomeOf interprets etcd's response. The caller must hold Store.mu.
-func (w *write) outcomeOf(result txn.Result) error {
-	o := w.owner
-	if result.Err != nil {
-		return result.Err
-	}
-
-	if result.Succeeded {
-		o.expected = result.Revision
-		return nil
-	}
-
-	owner := result.Record(0)
-	found := result.Record(1)
-	if record.WriteID(found) == w.id {
-		// An earlier copy of the request was applied, and its response lost. The compare failed because of its checkpoint.
-		o.expected = found.ModRevision
-		return nil
-	}
-
-	isOwned := owner.GetModRevision() == o.revision
-	isExpected := found.GetModRevision() == w.expected
-	if isOwned && isExpected {
-		// The store's compares succeeded and the caller's did not. A delayed copy of the request may still pass both.
-		return txn.UnknownIf(result.Repeated, w.failedCompares(result.Outcome, 2))
-	}
-
-	if isOwned && slices.Contains(o.unsettled, record.WriteID(found)) {
-		// The earlier write replaced the revision that this one compares, so no copy of this one can be applied as is.
-		o.expected, w.expected, o.unsettled = found.ModRevision, found.ModRevision, nil
-		return errSendAgain
-	}
-
-	var err error
-
-	// The store keeps the record, so that its owner can claim the partition again.
-	if isOwned {
-		err = fmt.Errorf("%w: partition %.128q has a checkpoint of revision %d, expected %d", tenure.ErrCheckpointConflict,
-			o.record.PartitionID, found.GetModRevision(), w.expected)
-	} else {
-		// Otherwise the owner has claimed the partition again.
-		if !o.store.isOwn(owner) {
-			o.store.observe(o.key, owner, found, result.Revision)
-		}
-
-		err = fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, o.whyLost(owner, found))
-	}
-
-	o.reject(err)
-
-	// If the request was repeated and the checkpoint is not the expected one, an earlier copy may have been applied, and
-	// another client has replaced its checkpoint since.
-	return txn.UnknownIf(result.Repeated && !isExpected, err)
 }

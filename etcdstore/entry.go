@@ -16,16 +16,19 @@ import (
 // entry is the store's view of the ownership record of a partition that it owns, has owned, or is claiming. All other
 // state of the partition is in its [Claim]. Guarded by Store.mu.
 //
-//	owner               the record
+//	claim               the record
 //	nil                 does not belong to the store
-//	a Claim             belongs to the store until the owner gives it up. The Claim may have ended after a lost
+//	a Claim             belongs to the store until the owner releases it. The Claim may have ended after a lost
 //	                    lease or a conflict, in which case its owner can claim the partition again
-//	a given-up Claim    may still exist. A release or an audit deletes it
+//	a released Claim    may still exist. A release or an audit deletes it
 //	an ownerless Claim  has no owner ID, and remains until the partition is claimed or the lease is gone
+//
+// Any operation that finds a different record, such as a claim, a rejected checkpoint or an audit, calls
+// [Store.observe], which ends the Claim.
 type entry struct {
-	owner *Claim // returned by the latest successful claim
+	claim *Claim // returned by the latest successful claim
 
-	revision int64       // the record's ModRevision or, without an owner, the revision at which it was last seen
+	revision int64       // the record's ModRevision or, without a claim, the revision at which it was last seen
 	term     *lease.Term // the term whose lease the record is attached to
 
 	requests int // requests in flight that may change the record; audits skip it while there are any
@@ -37,41 +40,41 @@ type entry struct {
 
 // replace stores the result of a successful claim. It ends the store's previous claim, because nothing else would. The
 // caller must hold Store.mu.
-func (k *entry) replace(o *Claim, revision int64, term *lease.Term) {
-	if k.owner != nil {
-		k.owner.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
-			o.record.PartitionID, o.record.OwnerID))
+func (e *entry) replace(claim *Claim, revision int64, term *lease.Term) {
+	if e.claim != nil {
+		e.claim.reject(fmt.Errorf("%w: partition %.128q has been claimed again, by %.128q", tenure.ErrOwnershipLost,
+			claim.record.PartitionID, claim.record.OwnerID))
 	}
 
-	k.owner = o
-	k.revision = revision
-	k.term = term
+	e.claim = claim
+	e.revision = revision
+	e.term = term
 }
 
-// mustStay reports whether the store must keep the record for its owner. k may be nil.
-func (k *entry) mustStay() bool {
-	return k != nil && k.owner != nil && !k.owner.givenUp && k.owner.record.OwnerID != ""
+// mustStay reports whether the store must keep the record for its owner. e may be nil.
+func (e *entry) mustStay() bool {
+	return e != nil && e.claim != nil && !e.claim.released && e.claim.record.OwnerID != ""
 }
 
-// revisionOnLease returns the ModRevision of the store's record, or 0 if there is none. k may be nil.
-func (k *entry) revisionOnLease() int64 {
-	if k == nil || k.owner == nil {
+// revisionOnLease returns the ModRevision of the store's record, or 0 if there is none. e may be nil.
+func (e *entry) revisionOnLease() int64 {
+	if e == nil || e.claim == nil {
 		return 0
 	}
 
-	return k.revision
+	return e.revision
 }
 
 // beginRequest registers a request that may change the record at key. The caller must hold Store.mu, and call
 // endRequest afterwards.
 func (s *Store) beginRequest(key string) {
-	k := s.entries[key]
-	if k == nil {
-		k = &entry{}
-		s.entries[key] = k
+	known := s.entries[key]
+	if known == nil {
+		known = &entry{}
+		s.entries[key] = known
 	}
 
-	k.requests++
+	known.requests++
 }
 
 // endRequest undoes beginRequest. The caller must hold Store.mu.
@@ -83,7 +86,13 @@ func (s *Store) endRequest(key string) {
 // forget deletes an entry that is no longer needed. Partitions, such as files, may come and go for the lifetime of the
 // process. The caller must hold Store.mu.
 func (s *Store) forget(key string) {
-	if k := s.entries[key]; k != nil && k.owner == nil && k.requests == 0 && k.late == nil {
+	known := s.entries[key]
+	if known == nil {
+		return
+	}
+
+	isNeeded := known.claim != nil || known.requests > 0 || known.late != nil
+	if !isNeeded {
 		delete(s.entries, key)
 	}
 }
@@ -91,36 +100,43 @@ func (s *Store) forget(key string) {
 // observe updates the store with the ownership record and the checkpoint that were read at revision at. If the record
 // no longer belongs to the store's claim, the claim ends. The caller must hold Store.mu.
 func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64) {
-	k := s.entries[key]
-	switch {
-	case k == nil || k.owner == nil || found.GetModRevision() == k.revision:
-	case k.revision > at:
-		// The store has more recent information.
-	default:
-		o := k.owner
-		why := k.owner.whyLost(found, checkpoint)
-
-		// Package balancer logs it itself.
-		if k.mustStay() && !s.session.IsManaged() {
-			s.log(o, zap.WarnLevel, "partition lost", why)
-		}
-
-		o.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
-		k.owner = nil
-		k.revision = at
-		s.forget(key)
+	known := s.entries[key]
+	if known == nil || known.claim == nil {
+		return
 	}
+
+	if found.GetModRevision() == known.revision {
+		return
+	}
+
+	// If the read was slow and the store has claimed the partition since, the read says nothing about that claim.
+	if known.revision > at {
+		return
+	}
+
+	claim := known.claim
+	why := claim.whyLost(found, checkpoint)
+
+	// A member of package balancer logs the loss itself.
+	if known.mustStay() && !s.session.IsManaged() {
+		s.log(claim, zap.WarnLevel, "partition lost", why)
+	}
+
+	claim.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
+	known.claim = nil
+	known.revision = at
+	s.forget(key)
 }
 
 // whyLost returns the reason a claim was lost, given the partition's current records. The caller must hold Store.mu.
-func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
+func (c *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 	var next tenure.Ownership
 	if found != nil {
 		// Corrupt records are unowned.
-		next, _ = record.ReadOwnership(o.record.Group, o.record.PartitionID, found)
+		next, _ = record.ReadOwnership(c.record.Group, c.record.PartitionID, found)
 	}
 
-	if o.term.Err() != nil && !o.store.isOwn(found) {
+	if c.term.Err() != nil && !c.store.isOwn(found) {
 		// The record may have expired, and any number of owners may have come and gone, so neither record is evidence
 		// of an operator's action.
 		if next.OwnerID != "" {
@@ -130,24 +146,29 @@ func (o *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 		return "the lease was lost"
 	}
 
+	// An operator who takes a partition to reset or delete its checkpoint leaves a trace in that checkpoint. Of the
+	// earlier checkpoint, it only matters whether there was one.
 	var before, after tenure.Checkpoint
-	if o.expected > 0 {
-		before.PartitionID = o.record.PartitionID
+	if c.expected > 0 {
+		before.PartitionID = c.record.PartitionID
 	}
 
 	if checkpoint != nil {
-		after, _ = record.ReadCheckpoint(o.record.Group, o.record.PartitionID, checkpoint)
+		after, _ = record.ReadCheckpoint(c.record.Group, c.record.PartitionID, checkpoint)
 	}
 
-	if checkpoint.GetModRevision() == o.expected || after.OwnerID == next.OwnerID && next.OwnerID != "" {
-		// It is unchanged, or only the next owner changed it.
+	isUnchanged := checkpoint.GetModRevision() == c.expected
+	isNextOwners := next.OwnerID != "" && after.OwnerID == next.OwnerID
+	if isUnchanged || isNextOwners {
 		before = after
 	}
 
-	switch why := record.WhyTaken(o.record.OwnerID, before, after); {
-	case why != "" && o.term.Err() == nil:
+	why := record.WhyTaken(c.record.OwnerID, before, after)
+
+	switch {
+	case why != "" && c.term.Err() == nil:
 		return why
-	case o.store.isOwn(found):
+	case c.store.isOwn(found):
 		return "claimed again by " + next.OwnerID
 	case next.OwnerID != "":
 		return "taken by " + next.OwnerID
@@ -167,11 +188,12 @@ func isOn(term *lease.Term, kv *mvccpb.KeyValue) bool {
 }
 
 // log logs a partition's change of state. It does so asynchronously, because the caller holds Store.mu.
-func (s *Store) log(o *Claim, level zapcore.Level, message, reason string) {
+func (s *Store) log(claim *Claim, level zapcore.Level, message, reason string) {
 	if line := s.session.Log.Check(level, message); line != nil {
 		s.session.Go(func() {
-			line.Write(zap.Stringer("group", o.record.Group), zap.String("partition", o.record.PartitionID),
-				zap.String("owner", o.record.OwnerID), zap.Int64("fencing_token", o.revision), zap.String("reason", reason))
+			line.Write(zap.Stringer("group", claim.record.Group), zap.String("partition", claim.record.PartitionID),
+				zap.String("owner", claim.record.OwnerID), zap.Int64("fencing_token", claim.revision),
+				zap.String("reason", reason))
 		})
 	}
 }

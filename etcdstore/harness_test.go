@@ -85,8 +85,8 @@ func kept(s *Store, group tenure.Group) map[string]int64 {
 	defer s.mu.Unlock()
 	kept := map[string]int64{}
 	for _, k := range s.entries {
-		if k.mustStay() && k.owner.record.Group == group {
-			kept[k.owner.record.PartitionID] = k.revision
+		if k.mustStay() && k.claim.record.Group == group {
+			kept[k.claim.record.PartitionID] = k.revision
 		}
 	}
 	return kept

@@ -377,7 +377,7 @@ func TestNothingIsWrittenOnceCloseHasWaited(t *testing.T) {
 	closed := make(chan error, 1)
 	go func() { closed <- s.Close(harness.Context(t)) }()
 	<-s.session.Context().Done()
-	require.ErrorIs(t, s.enqueue(&write{owner: o, queue: &o.queue}), tenure.ErrClosed)
+	require.ErrorIs(t, s.enqueue(&write{claim: o, queue: &o.queue}), tenure.ErrClosed)
 	call.Done()
 	require.NoError(t, <-closed)
 }

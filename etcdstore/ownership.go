@@ -18,29 +18,33 @@ import (
 // These methods deal in positions. Only a program that maintains the other fields of a [tenure.Checkpoint] needs their
 // counterparts [Claim.StartCheckpoint], [Claim.WriteCheckpoint] and [Claim.ReleaseWithCheckpoint].
 type Claim struct {
-	store    *Store
-	record   tenure.Ownership
-	key      string // the ownership record's key
-	revision int64  // its ModRevision, which is the fence
-	term     *lease.Term
+	store *Store
 
-	checkpoint string // the checkpoint's key
-	start      *tenure.Checkpoint
-	startErr   error
-	origin     origin
+	// The ownership that the claim has put. These fields never change.
+	record   tenure.Ownership
+	key      string      // the ownership record's key
+	revision int64       // its ModRevision, which is the fence
+	term     *lease.Term // the term whose lease it was attached to
+
+	// The checkpoint that the claim has read. These fields never change.
+	checkpointKey string
+	start         *tenure.Checkpoint // nil if there was none, or if it was corrupt
+	startErr      error              // why it was corrupt
+	origin        origin
 
 	ctx context.Context //nolint:containedctx // It is canceled when the claim ends.
 	end context.CancelCauseFunc
 
 	queue queue // pending checkpoints; guarded by pipeline.mu
 
-	// Guarded by Store.mu:
-	rejected error // why etcd rejects all checkpoints with this fence, as far as the store knows
-	givenUp  bool  // the owner has released the partition, or started to
-	expected int64 // ModRevision of the checkpoint that the owner last read or wrote
+	// The state of its checkpoints (checkpoint.go). Guarded by Store.mu.
+	expected  int64    // the ModRevision of the checkpoint that the owner last read or wrote
+	unsettled []string // IDs of checkpoints that returned with an unknown outcome; at most one is applied
+	rejected  error    // why etcd rejects all checkpoints with this fence, as far as the store knows
 
-	unsettled  []string // IDs of checkpoints that returned with an unknown outcome; at most one is applied
-	lastWrites int      // pending releases with a checkpoint; the record must remain until they complete
+	// The state of its release (release.go). Guarded by Store.mu.
+	released   bool // the owner has asked for a release, which may not be complete
+	lastWrites int  // pending releases with a checkpoint; the record must remain until they complete
 }
 
 // origin describes the records that a claim has found. The readers of a [ProcessorStore] outlive their claims, so it
@@ -52,12 +56,12 @@ type origin struct {
 }
 
 // Record returns the stored ownership record.
-func (o *Claim) Record() tenure.Ownership { return o.record }
+func (c *Claim) Record() tenure.Ownership { return c.record }
 
 // FencingToken returns a number that increases with each claim of the partition, even by the same owner. Send it with
 // writes to other systems, so that they can reject writes from former owners. Tokens from another etcd cluster may be
 // lower.
-func (o *Claim) FencingToken() int64 { return o.revision }
+func (c *Claim) FencingToken() int64 { return c.revision }
 
 // Start returns the position to resume after, or the zero position if there is no checkpoint. The position is read
 // atomically with the claim, so no previous owner's fenced write can change it afterwards. If the error is
@@ -66,38 +70,38 @@ func (o *Claim) FencingToken() int64 { return o.revision }
 // If package balancer/consumer has handled this group, it may have listed events after the position as handled
 // ([tenure.Checkpoint].Ahead). Before you handle them again, checkpoint the start position, which removes the list.
 // Otherwise you could repeat a key's older event and then crash, and the next consumer would skip the newer one.
-func (o *Claim) Start() (tenure.Position, error) {
-	if o.start == nil {
-		return tenure.Position{}, o.startErr
+func (c *Claim) Start() (tenure.Position, error) {
+	if c.start == nil {
+		return tenure.Position{}, c.startErr
 	}
 
-	return o.start.Position, nil
+	return c.start.Position, nil
 }
 
 // StartCheckpoint is like [Claim.Start], but returns the whole checkpoint. found is false if there is none, or if it is
 // corrupt.
-func (o *Claim) StartCheckpoint() (start tenure.Checkpoint, found bool, err error) {
-	if o.start == nil {
-		return tenure.Checkpoint{}, false, o.startErr
+func (c *Claim) StartCheckpoint() (start tenure.Checkpoint, found bool, err error) {
+	if c.start == nil {
+		return tenure.Checkpoint{}, false, c.startErr
 	}
 
-	return cloneCheckpoint(*o.start), true, nil
+	return cloneCheckpoint(*c.start), true, nil
 }
 
 // Fence returns an etcd compare for your own transactions that succeeds only while this claim owns the partition. The
 // transaction must contain an operation: an etcd node evaluates a compare-only transaction against its local state,
 // which may be stale.
-func (o *Claim) Fence() clientv3.Cmp { return txn.Unchanged(o.key, o.revision) }
+func (c *Claim) Fence() clientv3.Cmp { return txn.Unchanged(c.key, c.revision) }
 
 // Err returns nil while the claim can be trusted. Afterwards it returns the reason: the error of [lease.Term.Err] for a
 // lost lease, and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. Unlike [Claim.Context], it
 // reads the clock, so call it before each event.
-func (o *Claim) Err() error {
-	if err := o.term.Err(); err != nil {
-		o.end(err)
+func (c *Claim) Err() error {
+	if err := c.term.Err(); err != nil {
+		c.end(err)
 	}
 
-	return context.Cause(o.ctx)
+	return context.Cause(c.ctx)
 }
 
 // Context returns a context that is canceled when the claim ends. [context.Cause] returns the reason:
@@ -108,9 +112,9 @@ func (o *Claim) Err() error {
 //
 // The context is canceled by a timer, which may fire late after the process was paused. Call [Claim.Err] where that
 // matters.
-func (o *Claim) Context() context.Context { return o.ctx }
+func (c *Claim) Context() context.Context { return c.ctx }
 
-// Release gives up the partition, so that other owners can claim it immediately. If last is not zero, it is written as
+// Release releases the partition, so that other owners can claim it immediately. If last is not zero, it is written as
 // the final checkpoint in the same transaction, together with ops; see [Claim.Checkpoint]. It is ordered after all
 // earlier checkpoints, including those with an unknown outcome. Call Release even if the claim has ended: after a lost
 // lease, the store reserves the partition for its owner for a while. Release never affects a later claim of the same
@@ -125,38 +129,44 @@ func (o *Claim) Context() context.Context { return o.ctx }
 // If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
 // [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend
 // a deadline that was still in the future when Release was called.
-func (o *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
+func (c *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
 	if !last.IsZero() {
-		return o.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
+		return c.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)
 	}
 
 	if len(ops) > 0 {
 		return &tenure.ArgumentError{Field: "last", Value: "no position", Want: "a position to write together with ops"}
 	}
 
-	return o.store.Release(ctx, o)
+	return c.store.Release(ctx, c)
 }
 
 // ReleaseWithCheckpoint is like [Claim.Release], but writes a whole checkpoint, as [Claim.WriteCheckpoint] does. If
 // last is invalid, the error is [tenure.ErrInvalidArgument], and the partition is released without it.
-func (o *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoint, ops ...clientv3.Op) error {
-	ctx, cancel := o.store.releaseContext(ctx)
+func (c *Claim) ReleaseWithCheckpoint(ctx context.Context, last tenure.Checkpoint, ops ...clientv3.Op) error {
+	ctx, cancel := c.store.releaseContext(ctx)
 	defer cancel()
 
-	err := o.write(ctx, last, true, ops)
+	// If the checkpoint was certainly not written, the record was not deleted either, so release without the checkpoint.
+	// If the outcome is unknown, the transaction may still be in flight, and a deletion would fence it off.
+	err := c.write(ctx, last, true, ops)
 	if err != nil && !errors.Is(err, tenure.ErrOutcomeUnknown) {
 		// If it fails, an audit deletes the record.
-		_ = o.store.release(ctx, o)
+		_ = c.store.release(ctx, c)
 	}
 
 	return err
 }
 
+// isValid reports whether the claim can be trusted, and its checkpoints are accepted as far as the store knows. The
+// caller must hold Store.mu.
+func (c *Claim) isValid() bool { return c.rejected == nil && c.Err() == nil }
+
 // reject records that etcd rejects all checkpoints with this fence, and ends the claim. The caller must hold Store.mu.
-func (o *Claim) reject(cause error) {
-	if o.rejected == nil {
-		o.rejected = cause
+func (c *Claim) reject(cause error) {
+	if c.rejected == nil {
+		c.rejected = cause
 	}
 
-	o.end(cause)
+	c.end(cause)
 }

@@ -61,7 +61,7 @@ func (p *pipelineTest) fill(t *testing.T) (owners []queue, requests []request) {
 // write queues a write of the owner, with the caller's operations.
 func (p *pipelineTest) write(t *testing.T, owner *queue, ops ...clientv3.Op) *write {
 	t.Helper()
-	w := &write{queue: owner, done: make(chan error, 1), userOps: userOps{ops: ops}}
+	w := &write{queue: owner, done: make(chan error, 1), user: userOps{ops: ops}}
 	require.True(t, p.enqueue(w))
 	synctest.Wait()
 	return w

@@ -57,8 +57,8 @@ const (
 	// conflict.
 	overtaken
 
-	// behind means that the conflict was reported, but no reader has started at the new checkpoint.
-	behind
+	// reported means that the conflict was reported, but no reader has started at the new checkpoint.
+	reported
 
 	// recreated means that a listing has revealed a new hub, for which no checkpoint is stored yet.
 	recreated
@@ -88,8 +88,8 @@ func (s fenceState) next(in fenceInput) fenceState {
 		starting:  {overtaken, overtaken, starting, recreated, reading, starting},
 		reading:   {overtaken, edited, reading, recreated, reading, starting},
 		edited:    {overtaken, edited, edited, recreated, edited, starting},
-		overtaken: {overtaken, overtaken, starting, recreated, overtaken, behind},
-		behind:    {overtaken, overtaken, starting, recreated, reading, behind},
+		overtaken: {overtaken, overtaken, starting, recreated, overtaken, reported},
+		reported:  {overtaken, overtaken, starting, recreated, reading, reported},
 		recreated: {overtaken, overtaken, recreated, recreated, reading, stranded},
 		stranded:  {overtaken, overtaken, starting, recreated, reading, stranded},
 	}[s][in]
@@ -219,7 +219,7 @@ func (f *fence) admit(at tenure.Position) verdict {
 }
 
 func (f *fence) judge(at tenure.Position) verdict {
-	hasNotRestarted := f.state == overtaken || f.state == behind
+	hasNotRestarted := f.state == overtaken || f.state == reported
 
 	switch {
 	case isBefore(at, f.floor):

@@ -285,7 +285,7 @@ func (p *ProcessorStore) claimBatch(
 	return granted, errors.Join(failures...)
 }
 
-// claim claims partitions, each with the ETag that the Processor knows. The transaction is [attempt.cond].
+// claim claims partitions, each with the ETag that the Processor knows. The transaction is [attempt.transaction].
 func (p *ProcessorStore) claim(ctx context.Context, b processorBatch, wanted []tenure.Ownership) ([]*Claim, error) {
 	ids := make([]string, len(wanted))
 	known := make([]tenure.Ownership, len(wanted))

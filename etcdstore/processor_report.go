@@ -36,8 +36,8 @@ func statedSeconds(age time.Duration) int64 {
 	return int64(stated / time.Second)
 }
 
-// reported is a group's processor record as the store has written it.
-type reported struct {
+// processorRecord is a group's processor record as the store has written it.
+type processorRecord struct {
 	value string
 	term  *lease.Term
 }
@@ -46,7 +46,7 @@ type reported struct {
 func (p *ProcessorStore) report() {
 	ctx := p.session.Context()
 	name := p.session.NewID()
-	written := make(map[tenure.Group]reported)
+	written := make(map[tenure.Group]processorRecord)
 
 	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()
@@ -76,9 +76,9 @@ func (p *ProcessorStore) report() {
 		}
 
 		for group, statement := range p.statements() {
-			var want reported
+			var want processorRecord
 			if len(statement.Overdue)+len(statement.Unclaimed) > 0 {
-				want = reported{string(record.Encode(statement)), term}
+				want = processorRecord{string(record.Encode(statement)), term}
 			}
 
 			if want == written[group] {
@@ -87,7 +87,7 @@ func (p *ProcessorStore) report() {
 
 			if err := p.writeReport(ctx, p.session.Keys.Key(group, record.KindProcessor, name), want); err != nil {
 				// It may have been written anyway. No statement equals this one, so the next report writes or deletes it.
-				written[group] = reported{value: "unknown"}
+				written[group] = processorRecord{value: "unknown"}
 				p.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
 				continue
 			}
@@ -152,7 +152,7 @@ func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
 
 // writeReport writes a processor record, or deletes it if r is zero. It needs no compare: if a late copy restores an
 // older value, that names ownerships which have since been rewritten, or ages which the next step replaces.
-func (p *ProcessorStore) writeReport(ctx context.Context, key string, r reported) error {
+func (p *ProcessorStore) writeReport(ctx context.Context, key string, r processorRecord) error {
 	op := clientv3.OpDelete(key)
 	if r.term != nil {
 		op = clientv3.OpPut(key, r.value, clientv3.WithLease(r.term.ID()))

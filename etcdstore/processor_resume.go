@@ -71,7 +71,7 @@ func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag stri
 
 	case isResumed:
 		// The Processor knows that it has lost the partition.
-		f.state = behind
+		f.state = reported
 
 	default:
 		f.state = overtaken

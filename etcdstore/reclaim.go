@@ -31,14 +31,14 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 	}
 	defer leave()
 
-	// It waits for claims in flight, which may succeed under the old lease.
+	// Claims in flight may still win on the old lease. Wait for them, so that their records are moved too.
 	done, err := s.session.BeginReclaim(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 
-	// First the member's record, so that its partitions never lack a member.
+	// Move the member's record first. Otherwise the planner could see ownerships whose owner is not a member.
 	for _, r := range s.session.Leased() {
 		if err := r.Reclaim(ctx, term, cause); err != nil {
 			return fmt.Errorf("reclaiming %.128q: %w", r.Key(), err)
@@ -48,32 +48,41 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 	if errors.Is(cause, lease.ErrClusterChanged) {
 		s.forgetAll("etcd cluster was replaced or restored from a snapshot")
 
-		// In another cluster, the revisions that it watches from are meaningless.
+		// The watches continue from revisions that mean nothing in another cluster.
 		s.session.Resync(cause)
+
 		return nil
 	}
 
 	kept := 0
-	for claims := s.newReclaims(term); len(claims) > 0; claims = s.newReclaims(term) {
+	for {
+		attempts := s.newReclaims(term)
+		if len(attempts) == 0 {
+			break
+		}
+
 		var failures []error
-		for i, result := range s.sendClaims(ctx, term, claims) {
-			failures = append(failures, s.reclaimed(claims[i], term, result))
-			if claims[i].owned != nil {
+		for i, result := range s.sendClaims(ctx, term, attempts) {
+			isKept, err := s.completeReclaim(attempts[i], term, result)
+			failures = append(failures, err)
+
+			if isKept {
 				kept++
 			}
 		}
 
 		if err := session.JoinDistinct(failures); err != nil {
-			return fmt.Errorf("reclaiming %d partitions: %w", len(claims), err)
+			return fmt.Errorf("reclaiming %d partitions: %w", len(attempts), err)
 		}
 
-		// The next term reclaims the partitions from here.
+		// The new lease is lost too. The next term's reclaim continues from here.
 		if term.Err() != nil {
 			return term.Err()
 		}
 	}
 
 	s.forgetBefore(term)
+
 	if kept > 0 {
 		s.session.Log.Info("partitions reclaimed", zap.Int("partitions", kept), zap.NamedError("cause", cause))
 		s.session.Go(func() { s.releaseUnclaimed(term) })
@@ -82,60 +91,69 @@ func (s *Store) reclaim(ctx context.Context, term *lease.Term, cause error) erro
 	return nil
 }
 
-// newReclaims returns claims of the records that are still on an earlier lease.
+// newReclaims returns an attempt for each record that is still on an earlier lease. It renews the record, or creates it
+// if it has expired with that lease.
 func (s *Store) newReclaims(term *lease.Term) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	var claims []*attempt
-	for key, k := range s.entries {
-		if o := k.owner; k.mustStay() && k.term != term {
-			claims = append(claims, &attempt{
-				wanted: o.record, key: key, checkpoint: o.checkpoint, id: s.session.NewID(), replaces: k.revision, orNone: true,
-				continues: o,
+	var attempts []*attempt
+	for key, known := range s.entries {
+		if known.mustStay() && known.term != term {
+			attempts = append(attempts, &attempt{
+				wanted:        known.claim.record,
+				key:           key,
+				checkpointKey: known.claim.checkpointKey,
+				id:            s.session.NewID(),
+				plan:          claimPlan{kind: claimRenew, revision: known.revision, continues: known.claim},
 			})
 		}
 	}
 
-	return claims
+	return attempts
 }
 
-// reclaimed handles the result of one of reclaim's claims. On success, c.owned is the claim whose record the store
-// keeps.
-func (s *Store) reclaimed(c *attempt, term *lease.Term, result txn.Result) error {
+// completeReclaim handles the result of one of reclaim's attempts, and reports whether the record is now on the term's
+// lease. Unlike [Store.complete], it creates no new Claim: the record is only reserved for the owner of the ended one.
+func (s *Store) completeReclaim(a *attempt, term *lease.Term, result txn.Result) (isKept bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer s.endRequest(c.key)
+	defer s.endRequest(a.key)
 
-	k := s.entries[c.key]
-	o := c.continues
-	a, err := s.answerOf(c, term, result)
-	switch {
-	case err != nil:
-		return err
-	case a.won > 0:
-		k.owner = o
-		k.revision = a.won
-		k.term = term
-		c.owned = o
-		o.reject(fmt.Errorf("%w: the lease was lost, and another owner may have had partition %.128q: claim it again",
-			tenure.ErrOwnershipLost, c.wanted.PartitionID))
-	case s.isOwn(a.found):
-		// Written by an earlier attempt whose response was lost. The next attempt replaces it.
-		k.owner = o
-		k.revision = a.found.ModRevision
-	case term.Err() == nil:
-		// Otherwise the next term reclaims it.
-		s.observe(c.key, a.found, a.checkpoint, a.at)
+	response, err := s.responseTo(a, term, result)
+	if err != nil {
+		return false, err
 	}
 
-	// Since the claim was sent.
-	if k.owner != nil && k.owner.givenUp {
-		k.term = term
+	known := s.entries[a.key]
+	ended := a.plan.continues
+
+	switch {
+	case response.won > 0:
+		known.claim = ended
+		known.revision = response.won
+		known.term = term
+		ended.reject(fmt.Errorf("%w: the lease was lost, and another owner may have had partition %.128q: claim it again",
+			tenure.ErrOwnershipLost, a.wanted.PartitionID))
+
+	case s.isOwn(response.found):
+		// An earlier attempt wrote the record, and its response was lost. The next attempt replaces it.
+		known.claim = ended
+		known.revision = response.found.ModRevision
+
+	case term.Err() == nil:
+		// The partition has another owner. If this term has ended too, the next term's reclaim decides instead.
+		s.observe(a.key, response.found, response.checkpoint, response.revision)
+	}
+
+	// The owner released the partition while the attempt was in flight. That release deletes only the old record, so an
+	// audit must delete the new one.
+	if known.claim != nil && known.claim.released {
+		known.term = term
 		s.auditOn(term)
 	}
 
-	return nil
+	return response.won > 0, nil
 }
 
 // forgetBefore forgets the records that remain on earlier leases. etcd deletes them with those leases.
@@ -143,14 +161,15 @@ func (s *Store) forgetBefore(term *lease.Term) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for key, k := range s.entries {
-		if k.late != term {
-			k.late = nil // etcd rejects any copies that are still in flight.
+	for key, known := range s.entries {
+		// Late copies of claims under an earlier term put their records on that term's lease, which is about to be revoked.
+		if known.late != term {
+			known.late = nil
 		}
 
-		if k.owner != nil && k.term != term {
-			k.owner.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
-			k.owner = nil
+		if known.claim != nil && known.term != term {
+			known.claim.reject(fmt.Errorf("%w: the lease was lost", tenure.ErrOwnershipLost))
+			known.claim = nil
 		}
 
 		s.forget(key)
@@ -163,15 +182,15 @@ func (s *Store) forgetAll(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for key, k := range s.entries {
-		if k.owner != nil {
-			s.log(k.owner, zap.WarnLevel, "partition lost", why)
-			k.owner.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
+	for key, known := range s.entries {
+		if known.claim != nil {
+			s.log(known.claim, zap.WarnLevel, "partition lost", why)
+			known.claim.reject(fmt.Errorf("%w: %s", tenure.ErrOwnershipLost, why))
 		}
 
-		k.owner = nil
-		k.revision = 0
-		k.late = nil
+		known.claim = nil
+		known.revision = 0
+		known.late = nil
 		s.forget(key)
 	}
 }
@@ -189,9 +208,14 @@ func (s *Store) releaseUnclaimed(term *lease.Term) {
 
 	var unclaimed []*Claim
 	s.mu.Lock()
-	for _, k := range s.entries {
-		if k.mustStay() && k.term == term && k.revision != k.owner.revision {
-			unclaimed = append(unclaimed, k.owner)
+	for _, known := range s.entries {
+		if !known.mustStay() {
+			continue
+		}
+
+		// A reclaim changes the record's revision without creating a Claim. After a new claim, the two agree again.
+		if known.term == term && known.revision != known.claim.revision {
+			unclaimed = append(unclaimed, known.claim)
 		}
 	}
 

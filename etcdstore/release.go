@@ -9,6 +9,19 @@ import (
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
+// A release deletes the ownership record, on the condition that it is still the claim's. A late copy of the request
+// therefore cannot delete the record of a later claim. There are two ways:
+//
+//   - Without a checkpoint, [Store.release] ends the claim and then sends the deletion.
+//   - With a last checkpoint, the deletion is part of that checkpoint's transaction ([write.transaction]), so the next
+//     owner cannot start before the checkpoint is stored. The write queues behind the claim's earlier checkpoints, and
+//     the claim ends just before it is sent. Until its outcome is known (Claim.lastWrites), the store's other releases,
+//     its audits, and its claims without an ETag leave the record alone, because they would fence the write off.
+//
+// In both cases the claim ends before the record is deleted, so its context is canceled before another owner can start.
+// If the request fails, the claim still counts as released: a reclaim does not move its record to a new lease, and an
+// audit deletes it.
+
 // Release is like [Claim.Release], but releases many partitions in one request. It ignores partitions that now have
 // other owners or that the owner has claimed again. It does not wait for releases with a final checkpoint that are
 // still in flight.
@@ -31,80 +44,98 @@ func (s *Store) releaseContext(ctx context.Context) (context.Context, context.Ca
 }
 
 // release deletes the ownership records of claims.
-func (s *Store) release(ctx context.Context, owned ...*Claim) error {
+func (s *Store) release(ctx context.Context, claims ...*Claim) error {
 	ctx, leave, err := s.session.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
-	var conds []txn.Cond
+	var deletions []txn.Cond
 	var released []*Claim
+
 	s.mu.Lock()
-	for _, o := range owned {
-		if k := s.entries[o.key]; k != nil && k.owner == o && o.lastWrites == 0 {
-			o.giveUp()
-			s.beginRequest(o.key)
-			conds = append(conds, txn.DeleteIf(o.key, k.revision))
-			released = append(released, o)
+	for _, claim := range claims {
+		// The partition was lost, released or claimed again, so the record is not this claim's.
+		known := s.entries[claim.key]
+		if known == nil || known.claim != claim {
+			continue
 		}
+
+		// A program often defers a plain Release, which may run while its last checkpoint is still in flight. If we deleted
+		// the record first, etcd would reject that checkpoint.
+		if claim.lastWrites > 0 {
+			continue
+		}
+
+		claim.endAsReleased()
+		s.beginRequest(claim.key)
+
+		// After a reclaim, the record's revision is the entry's and no longer the claim's.
+		deletions = append(deletions, txn.DeleteIf(claim.key, known.revision))
+		released = append(released, claim)
 	}
 
 	s.mu.Unlock()
-	results, err := s.session.CommitEach(ctx, "releases", conds)
+
+	results, err := s.session.CommitEach(ctx, "releases", deletions)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for i, o := range released {
-		s.releaseCompleted(o, results[i].Err != nil)
+	for i, claim := range released {
+		s.releaseCompleted(claim, results[i].Err != nil)
 	}
 
 	return err
 }
 
-// giveUp ends a claim before its release is sent, so that a reclaim does not restore it even if the request fails. The
-// caller must hold Store.mu.
-func (o *Claim) giveUp() {
-	o.givenUp = true
-	o.reject(fmt.Errorf("%w: partition %.128q was released by its owner", tenure.ErrOwnershipLost, o.record.PartitionID))
+// endAsReleased ends a claim before its release is sent, so that a reclaim does not restore it even if the request
+// fails. The caller must hold Store.mu.
+func (c *Claim) endAsReleased() {
+	c.released = true
+	c.reject(fmt.Errorf("%w: partition %.128q was released by its owner", tenure.ErrOwnershipLost, c.record.PartitionID))
 }
 
-// beginLastWrite registers a release with a checkpoint. The claim does not end yet, because earlier checkpoints may
-// still be queued. The caller must call endLastWrite afterwards.
-func (s *Store) beginLastWrite(o *Claim) {
+// beginLastWrite registers a release with a checkpoint. The claim does not end yet, because the store would then reject
+// its earlier checkpoints that are still queued. The caller must call endLastWrite afterwards.
+func (s *Store) beginLastWrite(claim *Claim) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	o.givenUp = true
-	o.lastWrites++
-	s.beginRequest(o.key)
+	claim.released = true
+	claim.lastWrites++
+	s.beginRequest(claim.key)
 }
 
 // endLastWrite completes a release with a checkpoint, whether that was written, rejected or never sent.
-func (s *Store) endLastWrite(o *Claim, failed bool) {
+func (s *Store) endLastWrite(claim *Claim, failed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// Otherwise the store would reject the other pending release.
-	if o.lastWrites--; o.lastWrites == 0 {
-		o.giveUp()
+	// If this write was withdrawn while another release of the claim is still queued, ending the claim would make the
+	// store reject that one. So the last of them ends it.
+	claim.lastWrites--
+	if claim.lastWrites == 0 {
+		claim.endAsReleased()
 	}
 
-	s.releaseCompleted(o, failed)
+	s.releaseCompleted(claim, failed)
 }
 
 // releaseCompleted handles the result of a release. The caller must hold Store.mu.
-func (s *Store) releaseCompleted(o *Claim, failed bool) {
-	k := s.entries[o.key]
+func (s *Store) releaseCompleted(claim *Claim, failed bool) {
+	known := s.entries[claim.key]
+
 	switch {
-	case k.owner != o:
-		// The owner claimed the partition again, which replaced the record.
+	case known.claim != claim:
+		// The partition was lost or claimed again in the meantime, so the entry no longer describes this claim.
 	case failed:
-		// The record may still exist, and nothing else would delete it.
-		s.auditOn(k.term)
+		// The record may still exist, and the lease would keep it alive for as long as the process runs.
+		s.auditOn(known.term)
 	default:
-		k.owner = nil
+		known.claim = nil
 	}
 
-	s.endRequest(o.key)
+	s.endRequest(claim.key)
 }

@@ -44,71 +44,72 @@ func All() []Defect {
 `, ``),
 		}, simulation},
 		{"Checkpoints are not fenced", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `o.Fence(),`, `clientv3.Compare(clientv3.ModRevision(o.key), ">", -1),`),
+			edit("etcdstore", "checkpoint.go", `isOwner := claim.Fence()`,
+				`isOwner := clientv3.Compare(clientv3.ModRevision(claim.key), ">", -1)`),
 		}, simulation},
 		{"The fence compares the owner's lease instead of the ownership's ModRevision", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `[]clientv3.Cmp{o.Fence(), txn`,
-				`[]clientv3.Cmp{clientv3.Compare(clientv3.LeaseValue(o.key), "=", o.term.ID()), txn`),
+			edit("etcdstore", "checkpoint.go", `isOwner := claim.Fence()`,
+				`isOwner := clientv3.Compare(clientv3.LeaseValue(claim.key), "=", claim.term.ID())`),
 		}, simulation},
 		{"The fence only checks that the partition has an owner", []build.Edit{
-			edit("etcdstore", "ownership.go", `{ return txn.Unchanged(o.key, o.revision) }`,
+			edit("etcdstore", "ownership.go", `{ return txn.Unchanged(c.key, c.revision) }`,
 				`{
-	_ = txn.Unchanged("", o.revision)
-	return clientv3.Compare(clientv3.CreateRevision(o.key), ">", 0)
+	_ = txn.Unchanged("", c.revision)
+	return clientv3.Compare(clientv3.CreateRevision(c.key), ">", 0)
 }`),
 		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
 		{"A checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `txn.Unchanged(o.checkpoint, w.expected)`,
-				`clientv3.Compare(clientv3.ModRevision(o.checkpoint), ">", -1)`),
+			edit("etcdstore", "checkpoint.go", `txn.Unchanged(claim.checkpointKey, w.expected)`,
+				`clientv3.Compare(clientv3.ModRevision(claim.checkpointKey), ">", -1)`),
 		}, Finder{"etcdstore", "TestLateCheckpoints"}},
 		{"A tool's checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,
+			edit("etcdstore", "checkpoint_unfenced.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,
 				`unchanged := clientv3.Compare(clientv3.ModRevision(key), ">", -1)`),
 		}, Finder{"etcdstore", "TestSetCheckpointIsAppliedOnce"}},
 		{"An owner mistakes its own late checkpoint for another client's", []build.Edit{
-			edit("etcdstore", "checkpoint.go", `isOwned && slices.Contains(o.unsettled`, `false && slices.Contains(o.unsettled`),
+			edit("etcdstore", "checkpoint_outcome.go", `isOwner && slices.Contains(`, `false && slices.Contains(`),
 		}, Finder{"etcdstore", "TestALateCopyIsNoConflictForItsOwner"}},
 		{"A claim replaces a record whose last checkpoint is in flight", []build.Edit{
-			edit("etcdstore", "claim.go", ` && k.owner.lastWrites == 0`, ``),
+			edit("etcdstore", "claim_plan.go", ` && previous.lastWrites == 0`, ``),
 		}, Finder{"etcdstore", "TestNothingOvertakesTheLastCheckpoint"}},
 		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
 			edit("etcdstore", "processor_resume.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
 		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
 		{"A claim with an unknown outcome is not checked for having replaced a record", []build.Edit{
-			edit("etcdstore", "claim.go", `	if result.Repeated && (result.Err != nil || `,
-				`	if result.Repeated && result.Err == nil && (`),
+			edit("etcdstore", "claim_outcome.go", `result.Err != nil || acceptsNoRecord`,
+				`result.Err == nil && acceptsNoRecord`),
 		}, Finder{"etcdstore", "TestUnansweredRestartIsReleased"}},
 		{"The record of a claim with an unknown outcome is never deleted", []build.Edit{
 			edit("etcdstore", "audit.go", `s.isOrphan(d.key, found[i], term) {`,
 				`s.isOrphan(d.key, found[i], term) && false {`),
 		}, simulation},
 		{"A claim with an unknown outcome counts as successful", []build.Edit{
-			edit("etcdstore", "claim.go", `	if result.Err != nil {
-		return answer{}, result.Err
+			edit("etcdstore", "claim_outcome.go", `	if result.Err != nil {
+		return claimResponse{}, result.Err
 	}`, `	if result.Err != nil {
-		return answer{won: 1}, nil
+		return claimResponse{won: 1}, nil
 	}`),
 		}, simulation},
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
 			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
 		}, Finder{"balancer", "TestPartitionsGrow"}},
 		{"A claim does not detect that the owner has lost the partition", []build.Edit{
-			edit("etcdstore", "claim.go", `	if c.orNone {
-`, `	if c.continues != nil {
-		cond.If = nil
+			edit("etcdstore", "claim.go", `	if a.plan.createsIfDeleted() {
+`, `	if a.plan.continues != nil {
+		claim.If = nil
 	}
-	if c.orNone {
+	if a.plan.createsIfDeleted() {
 `),
 		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
 		{"A claim trusts an isolated etcd node", []build.Edit{
 			edit("internal/txn", "client.go", `	if len(then)+len(otherwise) == 0 && `, `	if false && `),
 		}, Finder{"etcdstore", "TestAnOutdatedMemberConfirmsNoClaim"}},
 		{"A member claims an assigned partition without checking that it is unowned", []build.Edit{
-			edit("etcdstore", "claim.go", `	if c.orNone {
-`, `	if c.replaces == 0 {
-		cond.If = nil
+			edit("etcdstore", "claim.go", `	if a.plan.createsIfDeleted() {
+`, `	if a.plan.kind == claimCreate {
+		claim.If = nil
 	}
-	if c.orNone {
+	if a.plan.createsIfDeleted() {
 `),
 		}, simulation},
 		{"A partition is released before its last checkpoint is written", []build.Edit{
@@ -133,12 +134,11 @@ func All() []Defect {
 			edit("balancer/internal/runstate", "checkpoint.go", `r.marked <= r.covered || r.sealed`, `r.marked <= r.covered`),
 		}, Finder{"balancer/balancertest", "TestNoMarkFollowsAnUnknownOutcome"}},
 		{"After a lost lease, ownerships are not reclaimed on the new one", []build.Edit{
-			edit("etcdstore", "reclaim.go", `	for claims := s.newReclaims(term); len`,
-				`	for claims := s.newReclaims(term)[:0]; len`),
+			edit("etcdstore", "reclaim.go", `attempts := s.newReclaims(term)`, `attempts := s.newReclaims(term)[:0]`),
 		}, Finder{"etcdstore", "TestReclaimedPartitionsAreClaimedOrReleased"}},
 		{"After a lost lease, the member record is not put on the new one", []build.Edit{
-			edit("etcdstore", "reclaim.go", `	for _, r := range s.session.Leased() { // First`,
-				`	for _, r := range s.session.Leased()[:0] { // First`),
+			edit("etcdstore", "reclaim.go", `	for _, r := range s.session.Leased() {`,
+				`	for _, r := range s.session.Leased()[:0] {`),
 		}, Finder{"internal/groups", "TestAPresenceIsMovedBeforeThePartitions"}},
 		{"A watch does not restart after a compaction", []build.Edit{
 			edit("internal/session", "watch.go", `			s.Log.Warn("watch lost (will list again)"`, `			<-ctx.Done()

@@ -1,0 +1,129 @@
+package etcdstore
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/validate"
+)
+
+// ClaimOptions configures [Store.Claim].
+type ClaimOptions struct {
+	// Steal lists records from [Store.ListOwnership] to steal, if they are unchanged. An entry without an ETag requires
+	// that the partition has no record. Entries for partitions that are not being claimed are ignored. Defaults to
+	// none, so partitions with other owners are not claimed.
+	Steal []tenure.Ownership
+
+	// Keep also returns the claims that the owner already holds, as the same pointers. Use it in a loop that claims all
+	// partitions that the process should own. Defaults to false, which reports them as [ErrAlreadyClaimed].
+	Keep bool
+
+	// Restart replaces the claims that the owner already holds with new ones. Use it when restarting a handler, to
+	// fence off checkpoints from anything that the previous run left behind. Defaults to false.
+	Restart bool
+
+	// Explain returns the reason a partition moves and its previous owner, or "" for either if it is unknown. Both are
+	// stored in the record and are informational. Defaults to what the store can infer.
+	Explain func(partition string) (reason, previousOwner string)
+
+	// Processor sets [tenure.Ownership].Processor in the records, which allows members of package balancer to steal
+	// their share of the partitions from this owner. Defaults to false, so they leave its partitions alone.
+	Processor bool
+
+	// Address is stored in the records, so that a balancer.Directory can find the owner. It has the same form as
+	// balancer.Options.Address. Defaults to none.
+	Address string
+
+	// Host is the owner's machine or pod. The tenure command and the monitor show it if the owner ID is a UUID.
+	// Defaults to none.
+	Host string
+}
+
+// wanted returns the ownerships to claim, or all problems with the arguments.
+func (s *Store) wanted(
+	group tenure.Group, owner string, partitions []string, options *ClaimOptions,
+) ([]tenure.Ownership, error) {
+	problems := validate.Group(group)
+	problems.At("owner").Text("", owner)
+	problems.At("ClaimOptions").Address(options.Address)
+	problems.At("ClaimOptions").Text("Host", options.Host)
+
+	now := time.Now().UTC()
+	seen := make(map[string]bool, len(partitions))
+	wanted := make([]tenure.Ownership, len(partitions))
+
+	for i, id := range partitions {
+		ownership := tenure.Ownership{
+			Group:            group,
+			PartitionID:      id,
+			OwnerID:          owner,
+			LastModifiedTime: now,
+			Since:            now,
+			Processor:        options.Processor,
+			Address:          options.Address,
+			Host:             options.Host,
+		}
+
+		if options.Explain != nil {
+			ownership.Reason, ownership.PreviousOwner = options.Explain(id)
+		}
+
+		problems.Element("partitions", i).Name("", id)
+		problems.Check(!seen[id], "", id, "each partition once")
+		problems.Text("Reason", ownership.Reason)
+		problems.Text("PreviousOwner", ownership.PreviousOwner)
+		s.session.Keys.CheckOwnership(problems, ownership)
+
+		seen[id] = true
+		wanted[i] = ownership
+	}
+
+	for i, listed := range options.Steal {
+		problems.Element("ClaimOptions.Steal", i).
+			Check(listed.Group == group, "Group", listed.Group, "the claimed group "+group.String())
+	}
+
+	return wanted, problems.Err()
+}
+
+// maxPreviousOwner limits the length of the previous owner's ID, because validation covers only the new owner's.
+const maxPreviousOwner = 4 << 10
+
+// explain fills in the informational fields of a new record: Since, PreviousOwner and Reason. continues is the owner's
+// existing claim, and listed is the record that the caller wants to steal. Either may be nil.
+func explain(wanted *tenure.Ownership, continues *Claim, listed *tenure.Ownership) {
+	// The partition does not move, so the record keeps the reason of its last move.
+	if continues != nil {
+		wanted.Since = continues.record.Since
+		wanted.PreviousOwner = continues.record.PreviousOwner
+		wanted.Reason = continues.record.Reason
+
+		return
+	}
+
+	reason := "taken from its owner"
+	switch {
+	case wanted.OwnerID == "":
+		reason = "relinquished"
+	case listed == nil || listed.ETag == "":
+		reason = "it was unowned"
+	case listed.LastModifiedTime.IsZero():
+		// The caller knows only the ETag, so any reason would be a guess.
+		reason = ""
+	case listed.OwnerID == "":
+		reason = "relinquished by its owner"
+	case listed.OwnerID == wanted.OwnerID:
+		reason = "restarted by its owner"
+		wanted.Since = listed.Since
+	}
+
+	// What ClaimOptions.Explain has returned takes precedence.
+	knowsPreviousOwner := listed != nil && len(listed.OwnerID) <= maxPreviousOwner
+	if wanted.PreviousOwner == "" && knowsPreviousOwner {
+		wanted.PreviousOwner = listed.OwnerID
+	}
+
+	if wanted.Reason == "" {
+		wanted.Reason = reason
+	}
+}
