@@ -75,7 +75,7 @@ type ProcessorOptions struct {
 	// without claims may then be open, and get a conflict unless that store wrote the checkpoint. Defaults to none.
 	PreviousSession string
 
-	// ConfirmRenewals answers a renewal that is not overdue with a linearizable read, so the ownership keeps its ETag.
+	// ConfirmRenewals makes a renewal that is not overdue a linearizable read, so the ownership keeps its ETag.
 	// Defaults to false: each renewal is written.
 	ConfirmRenewals bool
 
@@ -101,16 +101,18 @@ type partitionKey struct {
 	id    string
 }
 
-func partitionOf(o tenure.Ownership) partitionKey { return partitionKey{o.Group, o.PartitionID} }
+func partitionOf(o tenure.Ownership) partitionKey {
+	return partitionKey{group: o.Group, id: o.PartitionID}
+}
 
 // processorGroup is what the process has done in a consumer group.
 type processorGroup struct {
 	readers map[string]*reader // by partition ID
 
-	round time.Duration // of the ownership that was renewed last
+	round time.Duration // the length of the Processor's round, as measured by the latest renewal
 
 	hub      string // the latest result of ProcessorOptions.Stream that was not ""
-	hubAsked bool
+	hubAsked bool   // whether Stream has been called
 
 	// absent is the fence of all partitions without a reader. They had no checkpoint in any listing, but a listing may
 	// still have opened them. It is nil before the first listing.
@@ -120,21 +122,54 @@ type processorGroup struct {
 // reader stands for all readers that the process has, or has had, for one partition. It outlives renewals, lost leases,
 // and the loss of the partition.
 type reader struct {
-	fence fence
-
-	// isTool marks the temporary reader of a write by a process that has no readers.
-	isTool bool
-
-	// hasWritten is set by the first attempt to write. Until then, the partition may only have been listed with others.
-	hasWritten bool
-
-	// readsUnclaimed is set while the partition's checkpoints are accepted although the process has never claimed it.
-	readsUnclaimed bool
+	state     readerState
+	fence     fence              // decides which of their checkpoints may be written
+	ownership processorOwnership // zero before the first claim
 
 	// unowned is held during a write without a claim, so that the fence sees what each one has read, in order.
 	unowned *semaphore.Weighted
+}
 
-	ownership processorOwnership // zero before the first claim
+// readerState is what the store can tell from its calls about whether the process reads a partition.
+type readerState int
+
+const (
+	// readerIdle means that the process has not tried to write a checkpoint. It may only have listed the partition
+	// together with others.
+	readerIdle readerState = iota
+
+	// readerActive means that it has tried to write one, so a reader is open or has been.
+	readerActive
+
+	// readerUnclaimed is like readerActive, but the process has never claimed the partition, and its checkpoints are
+	// accepted because there is no owner. The store states that in its processor record.
+	readerUnclaimed
+
+	// readerTool is the temporary reader of a write by a process that has no readers, and only sets a position.
+	readerTool
+)
+
+// readerInput is something that happens to a reader.
+type readerInput int
+
+const (
+	triedToWrite      readerInput = iota // the process has passed a checkpoint to the fence
+	wroteWithoutClaim                    // a checkpoint was stored, and the process has never claimed the partition
+	gotOwner                             // this process or another one has claimed the partition
+)
+
+// next is the table of transitions. All other inputs leave the state as it is.
+func (s readerState) next(input readerInput) readerState {
+	switch {
+	case s == readerIdle && input == triedToWrite:
+		return readerActive
+	case s == readerActive && input == wroteWithoutClaim:
+		return readerUnclaimed
+	case s == readerUnclaimed && input == gotOwner:
+		return readerActive
+	}
+
+	return s
 }
 
 // NewProcessorStore returns the checkpoint store of one Processor. It sends no request. options may be nil.
@@ -164,7 +199,7 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 	return p
 }
 
-// SessionID returns the unique ID that marks this store's writes. If the Processor outlives the store, pass it to the
+// SessionID returns the unique ID that this store's writes carry. If the Processor outlives the store, pass it to the
 // next one as [ProcessorOptions].PreviousSession.
 func (p *ProcessorStore) SessionID() string { return p.session.ID() }
 
@@ -181,6 +216,8 @@ func (p *ProcessorStore) group(name tenure.Group) *processorGroup {
 func (g *processorGroup) reader(id string) *reader {
 	if g.readers[id] == nil {
 		g.readers[id] = &reader{unowned: semaphore.NewWeighted(1)}
+
+		// Earlier listings showed no checkpoint for the partition, and may have started a reader.
 		if g.absent != nil {
 			g.readers[id].fence = *g.absent
 		}

@@ -59,6 +59,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// The listing also concerns known partitions that it lacks: their checkpoints may have been deleted.
 	g := p.group(name)
 	for id := range before {
 		p.list(g, id, found[id], hub, before)
@@ -70,6 +71,7 @@ func (p *ProcessorStore) ListCheckpoints(ctx context.Context, name tenure.Group)
 		}
 	}
 
+	// In all other partitions, a reader may now start at the default position.
 	if g.absent == nil {
 		g.absent = &fence{}
 	}
@@ -174,7 +176,8 @@ func (p *ProcessorStore) versions(name tenure.Group) map[string]int {
 
 // list shows a partition's fence a listed checkpoint. before is the result of versions. The caller must hold the mutex.
 func (p *ProcessorStore) list(g *processorGroup, id string, s sighting, hub string, before map[string]int) {
-	// A slow listing may show an older checkpoint than the fence has seen since, so only its hub counts.
+	// Suppose that etcd lists checkpoint 10, and before the response arrives, a claim shows the fence 20. The fence would
+	// take the 10 for a reset. So if the fence has changed since the listing was sent, only the listing's hub counts.
 	version, existed := before[id]
 	if r := g.readers[id]; r != nil && (!existed || version != r.fence.version()) {
 		if hub == g.hub {
@@ -184,21 +187,23 @@ func (p *ProcessorStore) list(g *processorGroup, id string, s sighting, hub stri
 		return
 	}
 
-	// Without the hub's own answer, the reader is in the hub of the checkpoint at which it starts.
+	// Without the hub's own response, the reader is in the hub of the checkpoint at which it starts.
 	hub = cmp.Or(hub, s.position.Generation())
 	r := g.reader(id)
 
 	// A Processor lists all checkpoints to open one partition. It does not open those that it has lost. But the process
 	// may have gone on to read this one without a claim, and must not stay rejected then.
 	isLost := r.ownership.claim != nil && !r.ownership.isKept()
-	if isLost && !r.fence.isNewHub(hub) && r.fence.state != stranded {
+	needsListing := r.fence.isNewHub(hub) || r.fence.state == stranded
+	if isLost && !needsListing {
 		return
 	}
 
 	// An earlier listing had no checkpoint, so a reader without a claim may have started at the latest event. Nothing
 	// shows that this checkpoint moves it back.
 	isFirstCheckpoint := r.fence.known.IsZero() && s.revision != 0 && !s.isOwn
-	if r.ownership.claim == nil && g.absent != nil && isFirstCheckpoint {
+	mayReadUnclaimed := r.ownership.claim == nil && g.absent != nil
+	if mayReadUnclaimed && isFirstCheckpoint {
 		r.fence.lowerCeiling(tenure.Position{})
 	}
 
@@ -236,15 +241,7 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 	}
 
 	for {
-		p.mu.Lock()
-		var r *reader
-		var claim *Claim
-		if g := p.groups[at.Group]; g != nil && g.readers[at.PartitionID] != nil {
-			r = g.readers[at.PartitionID]
-			claim = r.ownership.claim
-		}
-
-		p.mu.Unlock()
+		r, claim := p.readerAndClaim(at)
 
 		// Python's receive with a partition ID never claims, and neither does a program that sets start positions.
 		if claim == nil {
@@ -256,6 +253,8 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 			return err
 		}
 
+		// A claim also ends when the Processor renews it, when the lease is lost, or when a tool writes the checkpoint. The
+		// process may still own the partition then, so try again under the next claim.
 		isReplaced, claimErr := p.claimAgain(ctx, r, claim, time.Now())
 		if claimErr != nil {
 			return errors.Join(err, claimErr)
@@ -267,6 +266,21 @@ func (p *ProcessorStore) UpdateCheckpoint(ctx context.Context, at tenure.Checkpo
 			return p.writeUnowned(ctx, at)
 		}
 	}
+}
+
+// readerAndClaim returns the reader of a checkpoint's partition and its latest claim. Either may be nil.
+func (p *ProcessorStore) readerAndClaim(at tenure.Checkpoint) (*reader, *Claim) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	g := p.groups[at.Group]
+	if g == nil || g.readers[at.PartitionID] == nil {
+		return nil, nil
+	}
+
+	r := g.readers[at.PartitionID]
+
+	return r, r.ownership.claim
 }
 
 // writeUnder writes a checkpoint under a claim. If hasEnded is true, nothing was written because the claim has ended or
@@ -312,7 +326,7 @@ func (p *ProcessorStore) withHub(at tenure.Checkpoint, f *fence) tenure.Position
 
 // admit returns an error if a reader may not write a checkpoint. The caller must hold the mutex.
 func (p *ProcessorStore) admit(r *reader, at tenure.Checkpoint) error {
-	r.hasWritten = true
+	r.state = r.state.next(triedToWrite)
 
 	// The reader's hub is gone. Only a listing starts one at the new hub's first event.
 	if !isSameHub(r.fence.hub, p.group(at.Group).hub) {
@@ -357,7 +371,6 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, at tenure.Checkpoint)
 	if r.unowned.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
-
 	defer r.unowned.Release(1)
 
 	return p.replaceUnowned(ctx, r, at)
@@ -372,7 +385,7 @@ func (p *ProcessorStore) unownedReader(at tenure.Checkpoint) *reader {
 	g := p.group(at.Group)
 	mayHaveReader := g.absent != nil || p.options.UnknownReaders || p.options.PreviousSession != ""
 	if g.readers[at.PartitionID] == nil && !mayHaveReader {
-		return &reader{isTool: true, unowned: semaphore.NewWeighted(1)}
+		return &reader{state: readerTool, unowned: semaphore.NewWeighted(1)}
 	}
 
 	return g.reader(at.PartitionID)
@@ -383,23 +396,25 @@ func (p *ProcessorStore) unownedReader(at tenure.Checkpoint) *reader {
 func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenure.Checkpoint) error {
 	ownershipKey, checkpointKey := p.session.Keys.Partition(at.Group, at.PartitionID)
 	reads := []clientv3.Op{clientv3.OpGet(ownershipKey), clientv3.OpGet(checkpointKey)}
-	answer, err := p.session.Txn.Commit(ctx, nil, reads, nil)
+
+	response, err := p.session.Txn.Commit(ctx, nil, reads, nil)
 	if err != nil {
 		return err
 	}
 
-	found := p.sightingOf(answer.Record(1))
+	hasOwnership := response.Record(0) != nil
+	found := p.sightingOf(response.Record(1))
 
 	p.mu.Lock()
-	if answer.Record(0) != nil {
-		r.readsUnclaimed = false
+	if hasOwnership {
+		r.state = r.state.next(gotOwner)
 		p.mu.Unlock()
 
 		return errOwned(at)
 	}
 
 	// A reader that is older than the store has opened the hub of its earlier checkpoints, not necessarily today's.
-	if !r.isTool && r.fence.hub == "" {
+	if r.state != readerTool && r.fence.hub == "" {
 		r.fence.hub = found.position.Generation()
 	}
 
@@ -413,6 +428,8 @@ func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenur
 		return err
 	}
 
+	// There is no claim to fence this write. If another process claimed the partition or wrote its checkpoint after our
+	// read, the verdict above would be out of date, so both records must be unchanged.
 	unchanged := []clientv3.Cmp{txn.Unchanged(ownershipKey, 0), txn.Unchanged(checkpointKey, found.revision)}
 	err = p.store.SetCheckpoint(ctx, at, clientv3.OpTxn(unchanged, nil, nil))
 	if failed, isCompare := errors.AsType[*tenure.CompareError](err); isCompare {
@@ -432,8 +449,8 @@ func (p *ProcessorStore) replaceUnowned(ctx context.Context, r *reader, at tenur
 	defer p.mu.Unlock()
 
 	r.fence.store(at.Position, changes)
-	if r.ownership.claim == nil && !r.isTool {
-		r.readsUnclaimed = true
+	if r.ownership.claim == nil && r.state != readerTool {
+		r.state = r.state.next(wroteWithoutClaim)
 		p.startBackground()
 	}
 
@@ -448,8 +465,10 @@ func (p *ProcessorStore) admitUnowned(r *reader, at tenure.Checkpoint) error {
 		return errMovesBack(at, r.fence.known)
 	}
 
-	// Readers move forward, so a position below the process's own latest one is not a reader's.
-	if r.isTool || (p.mayRewind(r) && isBefore(at.Position, r.fence.written)) {
+	// Readers move forward, so a position below the process's own latest one is not a reader's: the program rewinds the
+	// partition. It knows that the checkpoint changes, so the fence continues as after a reported conflict.
+	isRewind := p.mayRewind(r) && isBefore(at.Position, r.fence.written)
+	if r.state == readerTool || isRewind {
 		r.fence.reject()
 		return nil
 	}
@@ -463,6 +482,7 @@ func (p *ProcessorStore) writeUnfenced(ctx context.Context, at tenure.Checkpoint
 	at.Position = p.withHub(at, &p.group(at.Group).reader(at.PartitionID).fence)
 	p.mu.Unlock()
 
+	// A conflict means that another client has written after a copy whose response was lost. The last write must win.
 	for {
 		if err := p.store.SetCheckpoint(ctx, at); !errors.Is(err, tenure.ErrCheckpointConflict) {
 			return err

@@ -19,6 +19,12 @@ import (
 //	forward by another owner    move it back, and repeat events     a floor, until another writer moves it
 //	back, or to a new hub       move it forward, and skip events    a ceiling, until it is reached or reported
 //
+// For example, process A is at event 10 when B takes the partition and checkpoints 60. A claims the partition again and
+// finds 60, which becomes the floor, so its old reader's 11 is rejected. Or A is at 100 when an operator resets the
+// checkpoint to 2. Then 100 becomes the ceiling: a new reader's 3 is admitted, and the old one's 101 gets a conflict.
+//
+// [fence.judge] decides about a checkpoint, and [fenceState.next] is the table of transitions.
+//
 // A fence does no I/O and has no lock. Its zero value represents a partition without a checkpoint or a reader.
 type fence struct {
 	state fenceState
@@ -78,21 +84,61 @@ const (
 	listedNewHub                   // the same, and the hub is not the one that the readers have opened
 	stored                         // the process has written a checkpoint
 	rejected                       // the fence has rejected a checkpoint
-	fenceInputs
+	fenceInputs                    // the number of inputs
 )
 
-// next is the table of transitions.
-func (s fenceState) next(in fenceInput) fenceState {
-	return [...][fenceInputs]fenceState{
-		//          foundOwners, foundEdit, listed, listedNewHub, stored, rejected
-		starting:  {overtaken, overtaken, starting, recreated, reading, starting},
-		reading:   {overtaken, edited, reading, recreated, reading, starting},
-		edited:    {overtaken, edited, edited, recreated, edited, starting},
-		overtaken: {overtaken, overtaken, starting, recreated, overtaken, reported},
-		reported:  {overtaken, overtaken, starting, recreated, reading, reported},
-		recreated: {overtaken, overtaken, recreated, recreated, reading, stranded},
-		stranded:  {overtaken, overtaken, starting, recreated, reading, stranded},
-	}[s][in]
+// next is the table of transitions. For each state, the first line covers other writers, the second listings, and the
+// third the process's own checkpoints.
+func (s fenceState) next(input fenceInput) fenceState {
+	table := [...][fenceInputs]fenceState{
+		starting: {
+			foundOwners: overtaken, foundEdit: overtaken,
+			listed: starting, listedNewHub: recreated,
+			stored: reading, rejected: starting,
+		},
+
+		// A rejection tells the program to close its reader, so the next listing counts again.
+		reading: {
+			foundOwners: overtaken, foundEdit: edited,
+			listed: reading, listedNewHub: recreated,
+			stored: reading, rejected: starting,
+		},
+
+		// The process never lost the partition, so its reader is still open. If a listing for another partition cleared
+		// the conflict, that reader would undo the edit.
+		edited: {
+			foundOwners: overtaken, foundEdit: edited,
+			listed: edited, listedNewHub: recreated,
+			stored: edited, rejected: starting,
+		},
+
+		// A Processor that regains a partition lists the checkpoints and opens a new reader, which must not get a conflict.
+		// From then on, only the floor and the ceiling hold back a leftover one.
+		overtaken: {
+			foundOwners: overtaken, foundEdit: overtaken,
+			listed: starting, listedNewHub: recreated,
+			stored: overtaken, rejected: reported,
+		},
+		reported: {
+			foundOwners: overtaken, foundEdit: overtaken,
+			listed: starting, listedNewHub: recreated,
+			stored: reading, rejected: reported,
+		},
+
+		// Further listings show nothing new, because the one that revealed the hub has already started the new reader.
+		recreated: {
+			foundOwners: overtaken, foundEdit: overtaken,
+			listed: recreated, listedNewHub: recreated,
+			stored: reading, rejected: stranded,
+		},
+		stranded: {
+			foundOwners: overtaken, foundEdit: overtaken,
+			listed: starting, listedNewHub: recreated,
+			stored: reading, rejected: stranded,
+		},
+	}
+
+	return table[s][input]
 }
 
 // verdict is a fence's decision about a checkpoint.
@@ -112,10 +158,13 @@ type sighting struct {
 	isOwn    bool            // this store wrote it
 }
 
-// see accounts for a checkpoint. If another writer has changed it, as is foundOwners or foundEdit.
-func (f *fence) see(s sighting, as fenceInput) {
+// see accounts for a checkpoint that was found in etcd. If another writer has changed it, change tells which kind of
+// writer: foundOwners or foundEdit.
+func (f *fence) see(s sighting, change fenceInput) {
 	isDeleted := s.revision == 0 && !f.known.IsZero()
-	isForeign := s.revision != 0 && s.revision != f.foreign && !s.isOwn
+	isNewRecord := s.revision != 0 && s.revision != f.foreign
+	isForeign := isNewRecord && !s.isOwn
+
 	if !isDeleted && !isForeign {
 		f.known = s.position
 		return
@@ -129,15 +178,17 @@ func (f *fence) see(s sighting, as fenceInput) {
 		}
 	}
 
+	// Another owner has handled the events up to its checkpoint, so a lower one is a leftover reader's. A tool's
+	// checkpoint shows no such thing.
 	f.floor = tenure.Position{}
-	if as == foundOwners {
+	if change == foundOwners {
 		f.floor = s.position
 	}
 
 	f.known = s.position
 	f.foreign = s.revision
 	f.changes++
-	f.state = f.state.next(as)
+	f.state = f.state.next(change)
 }
 
 // list accounts for a listing, after which a new reader may start at the checkpoint in the given hub. The record does
@@ -147,16 +198,20 @@ func (f *fence) list(s sighting, hub string) {
 		reached := f.reached()
 		f.see(s, foundOwners)
 		f.enterHub(hub, reached)
+
 		return
 	}
 
 	f.hub = cmp.Or(f.hub, hub)
 
+	// A reader is open, so the listing is for another partition or for a lag metric.
 	if f.state == reading || f.state == edited {
 		return
 	}
 
 	f.see(s, foundOwners)
+
+	// The program has listed again after its reader was rejected, so we assume that it has replaced that reader.
 	if f.state == stranded {
 		f.ceiling = tenure.Position{}
 	}
@@ -186,6 +241,7 @@ func (f *fence) reached() tenure.Position {
 // enterHub accounts for a listing after the hub was recreated. From here on, checkpoints are stored as the new hub's.
 // If a reader of the old hub wrote its event 41, the next reader would skip the new hub's events up to 41.
 func (f *fence) enterHub(hub string, reached tenure.Position) {
+	// Sequence numbers start again in the new hub, so a floor from the old one would reject all of its first events.
 	isFloorInNewHub := f.floor == f.known && isSameHub(f.floor.Generation(), hub)
 	if !isFloorInNewHub {
 		f.floor = tenure.Position{}
@@ -218,15 +274,27 @@ func (f *fence) admit(at tenure.Position) verdict {
 	return v
 }
 
+// judge returns the verdict on a checkpoint, and changes nothing.
 func (f *fence) judge(at tenure.Position) verdict {
-	hasNotRestarted := f.state == overtaken || f.state == reported
-
-	switch {
-	case isBefore(at, f.floor):
+	// Another owner has come further, so this checkpoint would repeat its events.
+	if isBefore(at, f.floor) {
 		return belowFloor
-	case hasNotRestarted && !f.floor.IsZero() && !areComparable(at, f.floor):
+	}
+
+	// No reader has started since the other writer's checkpoint, so this one is a leftover reader's. It is harmless if it
+	// has passed the floor, but offsets alone cannot show that.
+	hasNotRestarted := f.state == overtaken || f.state == reported
+	mayBeBelowFloor := !f.floor.IsZero() && !areComparable(at, f.floor)
+	if hasNotRestarted && mayBeBelowFloor {
 		return incomparable
-	case f.state == overtaken, f.state == edited, f.jumpsToCeiling(at):
+	}
+
+	// The reader does not know yet that the checkpoint has changed. If that was a reset, it would silently undo it.
+	if f.state == overtaken || f.state == edited {
+		return conflicts
+	}
+
+	if f.jumpsToCeiling(at) {
 		return conflicts
 	}
 
@@ -251,6 +319,8 @@ func (f *fence) jumpsToCeiling(at tenure.Position) bool {
 // reject accounts for a rejected checkpoint.
 func (f *fence) reject() {
 	f.state = f.state.next(rejected)
+
+	// The ceiling causes one conflict, because a new reader that checkpoints in batches may jump to it too.
 	if f.state != stranded {
 		f.ceiling = tenure.Position{}
 	}
@@ -264,6 +334,7 @@ func (f *fence) store(at tenure.Position, changes int) {
 		return
 	}
 
+	// The stored checkpoint has reached the ceiling, so the events that a leftover reader would have skipped are handled.
 	if !isBefore(at, f.ceiling) {
 		f.ceiling = tenure.Position{}
 	}

@@ -36,7 +36,12 @@ type processorOwnership struct {
 // isKept reports whether the process owns the partition, as far as it knows. That includes a claim that has ended with
 // its lease, because the store then reclaims the partition.
 func (o *processorOwnership) isKept() bool {
-	if o.claim == nil || o.isGone || o.claim.Record().OwnerID == "" {
+	if o.claim == nil || o.isGone {
+		return false
+	}
+
+	// It was relinquished.
+	if o.claim.Record().OwnerID == "" {
 		return false
 	}
 
@@ -106,6 +111,8 @@ func (p *ProcessorStore) ListOwnershipAt(
 	}
 	defer leave()
 
+	// After a lost lease, the process's records may be missing until the store has reclaimed them. The Processor would
+	// conclude that it has lost its partitions.
 	if p.session.Keeper != nil {
 		if _, err := p.session.Term(ctx); err != nil {
 			return nil, at, err
@@ -113,16 +120,15 @@ func (p *ProcessorStore) ListOwnershipAt(
 	}
 
 	prefix := p.session.Keys.Key(group, record.KindOwnership, "")
-	answer, err := p.session.Txn.Commit(ctx, nil, []clientv3.Op{
+	response, err := p.session.Txn.Commit(ctx, nil, []clientv3.Op{
 		clientv3.OpGet(prefix, clientv3.WithPrefix()),
 		clientv3.OpGet(p.session.Keys.Key(group, record.KindProcessor, ""), clientv3.WithPrefix()),
 	}, nil)
-
 	if err != nil {
 		return nil, at, err
 	}
 
-	kvs := answer.Responses[0].GetResponseRange().GetKvs()
+	kvs := response.Responses[0].GetResponseRange().GetKvs()
 	listed = make([]tenure.Ownership, 0, len(kvs))
 	for _, kv := range kvs {
 		id, err := record.UnescapeSegment(string(kv.Key[len(prefix):]))
@@ -141,7 +147,7 @@ func (p *ProcessorStore) ListOwnershipAt(
 
 	// Take the time after the response, which may have been slow, so that the wait does not age other owners' records.
 	at = time.Now().UTC()
-	p.date(listed, at, answer.Responses[1].GetResponseRange().GetKvs())
+	p.date(listed, at, response.Responses[1].GetResponseRange().GetKvs())
 
 	return listed, at, nil
 }
@@ -172,7 +178,8 @@ func (p *ProcessorStore) ClaimOwnership(
 		return nil, err
 	}
 
-	// Created up front, so that no release outlasts a future deadline.
+	// A release goes on for a while if its context has already expired. If we derived that context only after the claims
+	// had used up ctx's time, the call would outlast its deadline.
 	releasing, cancel := p.store.releaseContext(ctx)
 	defer cancel()
 
@@ -236,7 +243,7 @@ func (p *ProcessorStore) batches(
 		own := *p.ownershipOf(partitionOf(o))
 		p.mu.Unlock()
 
-		// Package etcdstore lets an owner replace its own record, whatever the ETag. But a greedy Java Processor repeats a
+		// [Store.Claim] lets an owner replace its own record, whatever the ETag. But a greedy Java Processor repeats a
 		// claim before it has the response, and would start a reader for each one that it wins.
 		isRenewal := own.isValidFor(o.OwnerID)
 		if isRenewal && !own.matches(o.ETag) {
@@ -249,7 +256,7 @@ func (p *ProcessorStore) batches(
 
 		// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.
 		confirms := p.options.ConfirmRenewals && isRenewal && !own.isOverdue()
-		b := processorBatch{o.Group, o.OwnerID, confirms}
+		b := processorBatch{group: o.Group, owner: o.OwnerID, confirms: confirms}
 		batches[b] = append(batches[b], o)
 	}
 
@@ -260,26 +267,28 @@ func (p *ProcessorStore) batches(
 func (p *ProcessorStore) claimBatch(
 	ctx, releasing context.Context, b processorBatch, wanted []tenure.Ownership,
 ) (granted []tenure.Ownership, err error) {
-	unanswered := make(map[string]tenure.Ownership, len(wanted))
+	ungranted := make(map[string]tenure.Ownership, len(wanted))
 	for _, o := range wanted {
-		unanswered[o.PartitionID] = o
+		ungranted[o.PartitionID] = o
 	}
 
 	claims, claimErr := p.claim(ctx, b, wanted)
 	failures := []error{claimErr}
 	for _, claim := range claims {
 		id := claim.Record().PartitionID
-		if isGranted, err := p.grant(ctx, claim, unanswered[id].ETag); !isGranted {
+
+		// If the Processor does not get a partition that we have won, the record would block other owners.
+		if isGranted, err := p.grant(ctx, claim, ungranted[id].ETag); !isGranted {
 			failures = append(failures, err, p.store.release(releasing, claim))
 			continue
 		}
 
 		granted = append(granted, claim.Record())
-		delete(unanswered, id)
+		delete(ungranted, id)
 	}
 
 	if claimErr != nil {
-		p.releaseRelinquished(releasing, slices.Collect(maps.Values(unanswered)))
+		p.releaseRelinquished(releasing, slices.Collect(maps.Values(ungranted)))
 	}
 
 	return granted, errors.Join(failures...)
@@ -327,8 +336,10 @@ func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (
 	r := p.group(at.group).reader(at.id)
 	switch {
 	case claim == previous:
-	case previous == nil && !r.hasWritten:
-		// The process has at most listed the checkpoint while it opened other partitions.
+		// A confirmed renewal has not read the checkpoint.
+	case previous == nil && r.state == readerIdle:
+		// The process has at most listed the checkpoint while it opened other partitions, so the fence starts afresh. Its
+		// version must still increase, or a listing that is in flight would count as up to date.
 		first.changes += r.fence.version() + 1
 		r.fence = first
 	default:
@@ -342,7 +353,7 @@ func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (
 	}
 
 	p.renew(at, r, claim)
-	r.readsUnclaimed = false
+	r.state = r.state.next(gotOwner)
 	delete(p.resumed, at)
 	p.startBackground()
 
@@ -352,13 +363,13 @@ func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (
 // see shows the fence the checkpoint that a new claim has found.
 func (r *reader) see(claim *Claim) {
 	// If the claim has replaced our previous one, no other owner came in between.
-	as := foundOwners
+	change := foundOwners
 	previous := r.ownership.claim
 	if previous != nil && claim.origin.replaced == previous.FencingToken() {
-		as = foundEdit
+		change = foundEdit
 	}
 
-	r.fence.see(startOf(claim), as)
+	r.fence.see(startOf(claim), change)
 }
 
 // startOf returns the checkpoint that a claim has found.
@@ -375,11 +386,10 @@ func startOf(claim *Claim) sighting {
 // The Processor could not renew while etcd was unavailable, and must not see its ownerships expire because of that. So
 // the new claim counts as renewed at the given time.
 func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim, renewed time.Time) (bool, error) {
-	// A renewal may be in flight.
+	// A renewal that is in flight may be what has ended the claim. Wait for it, and then use its claim.
 	if p.claiming.Acquire(ctx, 1) != nil {
 		return false, context.Cause(ctx)
 	}
-
 	defer p.claiming.Release(1)
 
 	p.mu.Lock()
@@ -401,7 +411,11 @@ func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim
 	defer p.mu.Unlock()
 
 	if len(claims) == 0 {
-		r.ownership.isGone = r.ownership.isGone || err == nil
+		// Without an error, another owner has won.
+		if err == nil {
+			r.ownership.isGone = true
+		}
+
 		return false, err
 	}
 
@@ -445,7 +459,11 @@ func (p *ProcessorStore) release(ctx context.Context, ownerships ...tenure.Owner
 	p.mu.Lock()
 	for _, o := range ownerships {
 		own := p.ownershipOf(partitionOf(o))
-		if own.isKept() && own.matches(o.ETag) && !own.isReplacedBy(o.ETag) {
+		if !own.isKept() {
+			continue
+		}
+
+		if own.matches(o.ETag) && !own.isReplacedBy(o.ETag) {
 			own.isGone = true
 			claims = append(claims, own.claim)
 		}

@@ -36,7 +36,8 @@ func (p *ProcessorStore) renew(at partitionKey, r *reader, claim *Claim) {
 	own := &r.ownership
 	g := p.group(at.group)
 
-	// The time after which a skipped partition is claimed again is not the length of a round.
+	// The time between two renewals measures a round. But if the Processor skipped the partition and claims it again only
+	// after it has expired, that time is its expiration interval, and would delay the next overdue report.
 	if own.isContinuedBy(claim) && !p.wasSkipped(at.group, own) {
 		latest := time.Since(own.renewedAt)
 		own.round = min(latest, cmp.Or(own.interval, latest))
@@ -77,13 +78,14 @@ func (o *processorOwnership) isOverdue() bool {
 
 // date sets the LastModifiedTime of listed ownerships. processors are the group's records of that kind.
 func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processors []*mvccpb.KeyValue) {
+	// The ages that other processes have stated for their overdue ownerships.
 	type claimID struct{ partition, etag string }
 	ages := make(map[claimID]time.Duration)
 	for _, kv := range processors {
 		// A corrupt record states nothing.
 		stated, _ := record.Decode[record.Processor](kv.Value)
 		for id, overdue := range stated.Overdue {
-			ages[claimID{id, overdue.ETag}] = overdue.Age()
+			ages[claimID{partition: id, etag: overdue.ETag}] = overdue.Age()
 		}
 	}
 
@@ -91,9 +93,10 @@ func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processo
 	defer p.mu.Unlock()
 
 	for i, o := range listed {
-		age := ages[claimID{o.PartitionID, o.ETag}]
+		age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]
 
-		// After a lost lease, an ownership starts at age 0, because the Processor could not renew it during the outage.
+		// The store measures the age of its own ownerships. One whose claim has ended with the lease is not valid, and is
+		// listed as new, because the Processor could not renew it during the outage.
 		if own := p.ownershipOf(partitionOf(o)); own.isValidFor(o.OwnerID) && own.claim.Record().ETag == o.ETag {
 			age = time.Since(own.renewedAt)
 			if p.options.ExpireSkipped && p.wasSkipped(o.Group, own) {

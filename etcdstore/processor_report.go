@@ -21,7 +21,7 @@ const (
 	maxAgeStep = 30 * time.Second
 
 	// resumeAfter is how long after a lost lease the store claims the partitions that the Processor has not renewed.
-	// Package etcdstore would release them after a minute, which may be less than a round.
+	// [Store] would release them after reclaimedFor, which may be less than a round.
 	resumeAfter = 30 * time.Second
 )
 
@@ -76,9 +76,10 @@ func (p *ProcessorStore) report() {
 		}
 
 		for group, statement := range p.statements() {
+			// A process with nothing to state has no record.
 			var want processorRecord
 			if len(statement.Overdue)+len(statement.Unclaimed) > 0 {
-				want = processorRecord{string(record.Encode(statement)), term}
+				want = processorRecord{value: string(record.Encode(statement)), term: term}
 			}
 
 			if want == written[group] {
@@ -131,11 +132,13 @@ func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
 	for name, g := range p.groups {
 		statement := record.Processor{Host: p.options.Host, Overdue: make(map[string]record.Overdue)}
 		for id, r := range g.readers {
-			if r.readsUnclaimed {
+			if r.state == readerUnclaimed {
 				statement.Unclaimed = append(statement.Unclaimed, id)
 			}
 
-			if own := &r.ownership; own.isOverdue() && own.isKept() && own.claim.Err() == nil {
+			own := &r.ownership
+			isValid := own.isKept() && own.claim.Err() == nil
+			if isValid && own.isOverdue() {
 				statement.Overdue[id] = record.Overdue{
 					ETag:    own.claim.Record().ETag,
 					Seconds: statedSeconds(time.Since(own.renewedAt)),
@@ -177,10 +180,10 @@ func (p *ProcessorStore) releaseForMembers(ctx context.Context, group tenure.Gro
 		return
 	}
 
-	// After an error, the next report tries again.
 	prefix := p.session.Keys.Key(group, record.KindMember, "")
 	members, err := p.session.Txn.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil || members.Count == 0 {
+		// After an error, the next report tries again.
 		return
 	}
 

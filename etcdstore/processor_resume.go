@@ -53,6 +53,7 @@ func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag stri
 
 	switch {
 	case found.revision == 0:
+		// There is no checkpoint that a reader could undo.
 
 	case found.revision < previousClaim:
 		// The readers have started at this checkpoint or have written it.
@@ -65,7 +66,8 @@ func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag stri
 		}
 
 	case isOpen:
-		// It may be a reset, and we do not know how far the reader had come.
+		// Another writer has left a checkpoint while the reader was open. It may be a reset, and we do not know how far
+		// the reader had come.
 		f.state = overtaken
 		f.lowerCeiling(tenure.Position{})
 
@@ -74,6 +76,7 @@ func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim, etag stri
 		f.state = reported
 
 	default:
+		// The store knows nothing of the readers, so one of them may not have seen this checkpoint.
 		f.state = overtaken
 	}
 

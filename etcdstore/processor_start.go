@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] refuses a partition because of its checkpoint. It
+// IsUnclaimable reports whether [ProcessorStore.ClaimOwnership] rejects a partition because of its checkpoint. It
 // reports false if it cannot read the checkpoint.
 func (p *ProcessorStore) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
 	c, _, err := p.PeekCheckpoint(ctx, group, id)
@@ -57,7 +57,8 @@ func (p *ProcessorStore) lacksOffset(c tenure.Checkpoint) bool {
 // wouldStrand reports whether a claim would take a partition from its owner although the processor cannot start at its
 // checkpoint. The store would have to release it again, and it would stay unread until the owner's next round.
 func (p *ProcessorStore) wouldStrand(ctx context.Context, o tenure.Ownership) bool {
-	if !p.options.NeedsOffset || o.ETag == "" || o.OwnerID == "" {
+	replacesOwner := o.ETag != "" && o.OwnerID != ""
+	if !p.options.NeedsOffset || !replacesOwner {
 		return false
 	}
 
@@ -73,6 +74,7 @@ func (p *ProcessorStore) wouldStrand(ctx context.Context, o tenure.Ownership) bo
 	}
 
 	p.logMissingOffset(start)
+
 	return true
 }
 
@@ -102,15 +104,15 @@ func (p *ProcessorStore) startIn(hub string, c tenure.Checkpoint) tenure.Checkpo
 }
 
 // writeFirstCheckpoint applies [ProcessorOptions].FirstCheckpoint to a claimed partition that has no checkpoint.
-func (p *ProcessorStore) writeFirstCheckpoint(ctx context.Context, o *Claim) error {
-	owned := o.Record()
+func (p *ProcessorStore) writeFirstCheckpoint(ctx context.Context, claim *Claim) error {
+	owned := claim.Record()
 	if p.options.FirstCheckpoint == nil || owned.OwnerID == "" {
 		return nil
 	}
 
 	at, err := p.options.FirstCheckpoint(ctx, owned.Group, owned.PartitionID)
 	if err == nil && !at.IsZero() {
-		err = o.Checkpoint(ctx, at)
+		err = claim.Checkpoint(ctx, at)
 	}
 
 	if err != nil {

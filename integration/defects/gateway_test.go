@@ -19,13 +19,16 @@ func gateway() []Defect {
 			edit(store, "processor_fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
-			edit(store, "processor_fence.go", `reading, recreated, reading, starting}`, `reading, recreated, reading, reading}`),
+			edit(store, "processor_fence.go", `listed: reading, listedNewHub: recreated,
+			stored: reading, rejected: starting,`, `listed: reading, listedNewHub: recreated,
+			stored: reading, rejected: reading,`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"Another owner's checkpoint sets no floor", []build.Edit{
-			edit(store, "processor_fence.go", `if as == foundOwners {`, `if false {`),
+			edit(store, "processor_fence.go", `if change == foundOwners {`, `if false {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A hung owner's partitions never expire for the others", []build.Edit{
-			edit(store, "processor_renewal.go", `age := ages[claimID{o.PartitionID, o.ETag}]`, `age := time.Duration(0)`),
+			edit(store, "processor_renewal.go", `age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]`,
+				`age := time.Duration(0)`),
 		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
 			edit(serve, "gateway.go", `response = blobRejected("%s", response.Message)`, ``),
