@@ -46,12 +46,14 @@ func (s *Store) Audit(ctx context.Context) error {
 	return s.audit(ctx, term)
 }
 
+// audit audits the lease of one term.
 func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	attached, err := s.attachedKeys(ctx, term)
 	if err != nil {
 		return err
 	}
 
+	// Another client may have deleted one of the lease's other records, such as the member's.
 	for _, r := range s.session.Leased() {
 		if !slices.ContainsFunc(attached, func(key []byte) bool { return string(key) == r.Key() }) {
 			if err := r.Restore(ctx); err != nil {
@@ -68,7 +70,8 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	// The list may be stale if it came from a deposed leader. These reads are linearizable.
 	reads := make([]txn.Cond, len(all))
 	for i, d := range all {
-		// etcd 3.7 omits the lease from keys-only responses. The checkpoint shows who took the partition.
+		// Read the whole record, because etcd 3.7 omits the lease from keys-only responses. The checkpoint shows whether an
+		// operator took the partition.
 		reads[i].Then = []clientv3.Op{clientv3.OpGet(d.key), clientv3.OpGet(d.checkpointKey)}
 	}
 
@@ -88,6 +91,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 	}
 
 	var orphans []txn.Cond
+
 	s.mu.Lock()
 	for i, d := range all {
 		if s.entries[d.key].revisionOnLease() != d.revision {
@@ -96,38 +100,44 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 		}
 
 		if kv := found[i].Record(0); s.isOrphan(d.key, found[i], term) {
-			// Fails if the partition was claimed since.
+			// If the partition is claimed before this arrives, the record has another revision, and stays.
 			orphans = append(orphans, txn.DeleteIf(d.key, kv.ModRevision))
 		}
 	}
 
 	s.mu.Unlock()
+
 	_, err = s.session.CommitEach(ctx, "deletions of orphaned claims", orphans)
+
 	return err
 }
 
 // isOrphan reports whether a record that an audit has read is an orphaned claim. If the record does not belong to the
 // store's current claim, isOrphan ends that claim. The caller must hold Store.mu.
 func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
-	k := s.entries[key]
+	known := s.entries[key]
 	kv := read.Record(0)
-	if k != nil && k.requests > 0 {
+
+	if known != nil && known.requests > 0 {
 		// The response to the pending claim or release decides.
 		return false
 	}
 
 	s.observe(key, kv, read.Record(1), read.Revision)
 
-	// Otherwise another process may own it.
-	isOwned := k != nil && k.claim != nil
+	// A record on another lease belongs to another process, and is never ours to delete.
 	exists := kv != nil && isOn(term, kv)
-	switch {
-	case isOwned && !k.claim.released:
-		return false
-	case isOwned && !exists:
-		// It was released.
-		k.claim = nil
-		s.forget(key)
+
+	if known != nil && known.claim != nil {
+		if !known.claim.released {
+			return false
+		}
+
+		// The release has been applied, although its request failed.
+		if !exists {
+			known.claim = nil
+			s.forget(key)
+		}
 	}
 
 	if exists {
@@ -142,7 +152,7 @@ func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 
 // attachedKeys returns the keys on a lease. If the lease is gone, it ends the term and returns the term's error.
 func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, error) {
-	answer, err := txn.Retry(ctx, s.session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
+	response, err := txn.Retry(ctx, s.session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return s.session.Client.TimeToLive(ctx, term.ID(), clientv3.WithAttachedKeys())
 	})
 
@@ -150,22 +160,23 @@ func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, e
 		return nil, err
 	}
 
-	if answer.TTL < 0 {
+	if response.TTL < 0 {
 		term.ReportGone()
 		return nil, term.Err()
 	}
 
-	return answer.Keys, nil
+	return response.Keys, nil
 }
 
 // difference is an ownership record that an audit must reread.
 type difference struct {
-	key, checkpointKey string
-	revision           int64 // as cached by the store
+	key           string
+	checkpointKey string
+	revision      int64 // as cached by the store; 0 if it does not track the record
 }
 
 // differences returns the ownership records that are either on the lease or tracked by the store, but not both, and any
-// that an unanswered claim may have changed.
+// that a claim or release without a response may have changed.
 func (s *Store) differences(term *lease.Term, attached [][]byte) (all []difference) {
 	onLease := make(map[string]bool, len(attached))
 	for _, key := range attached {
@@ -177,24 +188,27 @@ func (s *Store) differences(term *lease.Term, attached [][]byte) (all []differen
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for key, k := range s.entries {
-		if k.claim == nil || k.term != term {
+	for key, known := range s.entries {
+		if known.claim == nil || known.term != term {
 			continue
 		}
 
-		// A delayed copy of a claim replaces a record without changing the list of keys, so read the record itself.
-		if !onLease[key] || k.late == term || k.claim.released {
-			all = append(all, difference{key, k.claim.checkpointKey, k.revision})
+		// A delayed copy of a claim replaces a record without changing the list of keys. And a record whose release has
+		// failed is both on the lease and tracked.
+		mayBeOrphaned := known.late == term || known.claim.released
+		if !onLease[key] || mayBeOrphaned {
+			all = append(all, difference{key: key, checkpointKey: known.claim.checkpointKey, revision: known.revision})
 		}
 
 		delete(onLease, key)
 	}
 
-	// If the store tracks this key under another term, a reclaim decides.
+	// The remaining keys are not tracked under this term. If the store tracks one under another term, its revision is not
+	// 0, so the audit skips it, and a reclaim decides.
 	for key := range onLease {
 		group, _, id, _ := s.session.Keys.Parse(key)
-		_, checkpoint := s.session.Keys.Partition(group, id)
-		all = append(all, difference{key, checkpoint, 0})
+		_, checkpointKey := s.session.Keys.Partition(group, id)
+		all = append(all, difference{key: key, checkpointKey: checkpointKey})
 	}
 
 	return all

@@ -62,6 +62,6 @@
 //   - etcd is restored from a snapshot: use "etcdutl snapshot restore --bump-revision N --mark-compacted". Otherwise
 //     old fences can become valid again.
 //
-// In the repository, docs/design.md states the guarantees, docs/wire-format.md specifies the records, and INTERNALS.md
-// describes the implementation.
+// In the repository, docs/design.md states the guarantees and docs/wire-format.md specifies the records. To read the
+// implementation, start with claim.go, checkpoint.go and release.go.
 package etcdstore

@@ -41,6 +41,7 @@ func list[T any](
 	all := make([]T, 0, len(kvs))
 	prefix := len(s.session.Keys.Key(group, kind, ""))
 	var corrupt []error
+
 	for _, kv := range kvs {
 		var value T
 		partition, err := record.UnescapeSegment(string(kv.Key[prefix:]))

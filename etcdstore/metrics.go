@@ -22,7 +22,7 @@ const (
 // meters are the metrics of a store.
 type meters struct{ metrics.Store }
 
-func newMeters() *meters { return &meters{metrics.NewStore()} }
+func newMeters() *meters { return &meters{Store: metrics.NewStore()} }
 
 // countBatch records the number of checkpoints in a request, and how many others they superseded.
 func (m *meters) countBatch(checkpoints, superseded int) {

@@ -61,6 +61,7 @@ func newPipeline(env pipelineEnv) *pipeline {
 // closed.
 func (p *pipeline) enqueue(w *write) bool {
 	w.done = make(chan error, 1)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -76,6 +77,7 @@ func (p *pipeline) enqueue(w *write) bool {
 
 	q.waiting = append(q.waiting, w)
 	p.dispatch()
+
 	return true
 }
 
@@ -104,7 +106,8 @@ func (p *pipeline) withdraw(w *write) bool {
 // dispatch starts a sender for the waiting writes if another request is allowed and no sender is about to take them.
 // The caller must hold the mutex.
 func (p *pipeline) dispatch() {
-	if p.taking == 0 && p.inFlight < writesInFlight && len(p.ready) > 0 {
+	needsSender := len(p.ready) > 0 && p.taking == 0
+	if needsSender && p.inFlight < writesInFlight {
 		p.inFlight++
 		p.taking++
 		p.running.Go(p.sendAll)
@@ -122,6 +125,8 @@ func (p *pipeline) sendAll() {
 		// See [commitWrites]. Each caller waits for its outcome in [Store.await].
 		outcomes := p.env.commit(p.lifetime, batch)
 		p.unblock(batch)
+
+		// A superseded write is only as durable as the one that replaced it, so its caller has waited until now.
 		for i, w := range batch {
 			for _, earlier := range w.superseded {
 				earlier.done <- outcomes[i]
@@ -139,15 +144,20 @@ func (p *pipeline) take() []*write {
 	defer p.mu.Unlock()
 
 	p.taking--
+
 	var batch []*write
 	superseded := 0
 
-	// Keeps the requests similar in size.
+	// If one request took all ready queues, the other two would stay idle. So each takes about its part.
 	evenPart := (p.active + writesInFlight - 1) / writesInFlight
-	for len(p.ready) > 0 && len(batch) < max(minBatchLimit, evenPart) {
+	limit := max(minBatchLimit, evenPart)
+
+	for len(p.ready) > 0 && len(batch) < limit {
 		q := p.ready[0]
 		w := q.next()
-		alone := !w.isPlain() // etcd may reject user operations, which must not fail other callers' writes.
+
+		// etcd may reject the whole request because of a caller's operations, which must not fail other callers' writes.
+		alone := !w.isPlain()
 		if alone && len(batch) > 0 {
 			break
 		}
@@ -156,6 +166,7 @@ func (p *pipeline) take() []*write {
 		q.remove(w)
 		superseded += len(w.superseded)
 		batch = append(batch, w)
+
 		if alone {
 			break
 		}
@@ -167,7 +178,9 @@ func (p *pipeline) take() []*write {
 		p.env.sent(len(batch), superseded)
 	}
 
-	p.dispatch() // for the remaining writes
+	// Another sender takes the writes that did not fit.
+	p.dispatch()
+
 	return batch
 }
 
@@ -180,6 +193,7 @@ func (q *queue) next() *write {
 
 	w := q.waiting[n]
 	w.superseded = q.waiting[:n:n]
+
 	return w
 }
 
@@ -218,9 +232,10 @@ func (p *pipeline) release(q *queue) {
 
 // close cancels the requests in flight and stops the pipeline.
 func (p *pipeline) close() {
-	// Nothing is queued after this.
+	// enqueue checks the lifetime under the mutex, so it starts no sender after we have begun to wait.
 	p.mu.Lock()
 	p.end(tenure.ErrClosed)
 	p.mu.Unlock()
+
 	p.running.Wait()
 }

@@ -137,8 +137,8 @@ func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
 			}
 
 			own := &r.ownership
-			isValid := own.isKept() && own.claim.Err() == nil
-			if isValid && own.isOverdue() {
+			isOverdue := own.isOverdue() && own.isKept()
+			if isOverdue && own.claim.Err() == nil {
 				statement.Overdue[id] = record.Overdue{
 					ETag:    own.claim.Record().ETag,
 					Seconds: statedSeconds(time.Since(own.renewedAt)),

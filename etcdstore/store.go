@@ -56,10 +56,10 @@ type Store struct {
 	// it exclusively.
 	writing *semaphore.Weighted
 
-	mu      sync.Mutex
+	mu      sync.Mutex        // guards the following fields, all entries, and the mutable fields of all Claims
 	entries map[string]*entry // by ownership key
-	scope   termScope
-	audited *lease.Term // see auditOn
+	scope   termScope         // see termContext
+	audited *lease.Term       // see auditOn
 }
 
 // New returns a store with its own lease, through which etcd detects that the process has died. New waits until etcd
@@ -73,9 +73,10 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 		options = &Options{}
 	}
 
+	// Validate the arguments before a lease is granted.
 	keys, err := session.KeysFor(client, options.Prefix)
 	if err != nil {
-		return nil, err // before a lease is granted
+		return nil, err
 	}
 
 	keeper, err := lease.NewKeeper(ctx, client, &lease.Options{
@@ -84,7 +85,6 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 		Logger:  options.Logger,
 		Clock:   options.Clock,
 	})
-
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,8 @@ func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Optio
 	shared := session.New(client, keeper, keys, loglimit.New(options.Logger))
 	meters := newMeters()
 	s := &Store{
-		session: shared, meters: meters,
+		session:  shared,
+		meters:   meters,
 		pipeline: newPipeline(pipelineEnv{commit: commitWrites(shared.Txn), sent: meters.countBatch}),
 	}
 
@@ -159,12 +160,14 @@ func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
 
 // open initializes the state that stores do not share, and attaches the store to its keeper.
 func (s *Store) open() error {
-	s.writing, s.entries = semaphore.NewWeighted(math.MaxInt64), make(map[string]*entry)
+	s.writing = semaphore.NewWeighted(math.MaxInt64)
+	s.entries = make(map[string]*entry)
+
 	if s.session.Keeper == nil {
 		return nil
 	}
 
-	if err := s.session.Keeper.Attach(dependent{s}); err != nil {
+	if err := s.session.Keeper.Attach(dependent{store: s}); err != nil {
 		s.session.End()
 		return fmt.Errorf("etcdstore: %w", err)
 	}
@@ -178,7 +181,7 @@ func (s *Store) open() error {
 // If ctx is canceled or has expired, Close still tries for up to 2 s, as [lease.Keeper.Close] does.
 func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
-		// It calls stop.
+		// The keeper calls stop before it revokes the lease.
 		return s.session.Keeper.Close(ctx)
 	}
 
@@ -194,27 +197,12 @@ func (s *Store) Close(ctx context.Context) error {
 // with [tenure.ErrOutcomeUnknown] if they were already sent.
 func (s *Store) stop(ctx context.Context) {
 	s.session.Refuse()
-	answered := s.writing.TryAcquire(math.MaxInt64)
-	if !answered {
-		waiting, cancel := context.WithCancel(ctx)
-		if end, bounded := ctx.Deadline(); bounded {
-			waiting, cancel = context.WithTimeout(ctx, time.Until(end)/2)
-		}
-
-		defer cancel()
-
-		if s.session.NoSpace(waiting) {
-			cancel() // etcd accepts no checkpoints until it has space again.
-		}
-
-		if answered = s.writing.Acquire(waiting, math.MaxInt64) == nil; !answered {
-			s.session.Log.Warn("checkpoints not confirmed", zap.Error(context.Cause(waiting)))
-		}
-	}
-
+	isIdle := s.awaitWrites(ctx)
 	s.session.End()
-	if answered {
-		// Only after End, because a call that started before Close may be about to write.
+
+	// A call that began before Close may be about to write. If it could acquire the semaphore before the session has
+	// ended, it would send a checkpoint that nothing waits for.
+	if isIdle {
 		s.writing.Release(math.MaxInt64)
 	}
 
@@ -223,6 +211,33 @@ func (s *Store) stop(ctx context.Context) {
 	}
 
 	s.session.Wait()
+}
+
+// awaitWrites acquires s.writing exclusively, and reports whether it has done so within half of ctx's time.
+func (s *Store) awaitWrites(ctx context.Context) bool {
+	if s.writing.TryAcquire(math.MaxInt64) {
+		return true
+	}
+
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	if deadline, ok := ctx.Deadline(); ok {
+		waiting, cancel = context.WithTimeout(waiting, time.Until(deadline)/2)
+		defer cancel()
+	}
+
+	// etcd accepts no checkpoints until it has space again, so waiting would only delay the revocation.
+	if s.session.NoSpace(waiting) {
+		cancel()
+	}
+
+	if err := s.writing.Acquire(waiting, math.MaxInt64); err != nil {
+		s.session.Log.Warn("checkpoints not confirmed", zap.Error(context.Cause(waiting)))
+		return false
+	}
+
+	return true
 }
 
 // dependent adapts the store to [lease.Dependent].
@@ -256,13 +271,14 @@ func (s *Store) Metrics() prometheus.Collector { //nolint:ireturn // Registries 
 	return all
 }
 
+// countOwned returns the number of partitions that the store keeps for their owners.
 func (s *Store) countOwned() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	n := 0
-	for _, k := range s.entries {
-		if k.mustStay() {
+	for _, known := range s.entries {
+		if known.mustStay() {
 			n++
 		}
 	}

@@ -40,7 +40,8 @@ func (u *userOps) add(ops []clientv3.Op) error {
 				return err
 			}
 
-			// Their failure would only be known after the checkpoint is written.
+			// These compares apply only if etcd takes this branch, so they cannot be hoisted. If one failed, the checkpoint
+			// would be written without its operations.
 			if len(inner.compares) > 0 {
 				return &tenure.ArgumentError{
 					Field: "ops", Value: "a nested transaction that writes nothing if its compares fail",
@@ -84,10 +85,10 @@ func (u *userOps) checks() []clientv3.Op {
 
 // failedCompares returns an error for each of the caller's compares that failed. at is the index of the first response
 // to checks.
-func (u *userOps) failedCompares(answer txn.Outcome, at int) error {
+func (u *userOps) failedCompares(response txn.Outcome, at int) error {
 	var failed []error
 	for i, compare := range u.compares {
-		if check, _ := answer.Nested(at + i); !check.Succeeded {
+		if check, _ := response.Nested(at + i); !check.Succeeded {
 			failed = append(failed, describeCompare(compare, check.Record(0)))
 		}
 	}
@@ -100,7 +101,9 @@ func describeCompare(compare clientv3.Cmp, found *mvccpb.KeyValue) error {
 	c := compare.GetCompare()
 	e := &tenure.CompareError{Key: string(c.Key)}
 	set := func(target string, want, is any) {
-		e.Target, e.Want, e.Found = target, fmt.Sprint(operator(c.Result), want), fmt.Sprint(is)
+		e.Target = target
+		e.Want = fmt.Sprint(operator(c.Result), want)
+		e.Found = fmt.Sprint(is)
 	}
 
 	switch c.Target {

@@ -73,12 +73,16 @@ func (c *CheckpointStore) Close(ctx context.Context) error {
 }
 
 func newStore(store *etcdstore.Store, options *Options) *CheckpointStore {
-	of := &etcdstore.ProcessorOptions{UnfencedCheckpoints: options.UnfencedCheckpoints, Host: identity.Host()}
-	if options.Stream != nil {
-		of.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
+	processorOptions := &etcdstore.ProcessorOptions{
+		UnfencedCheckpoints: options.UnfencedCheckpoints,
+		Host:                identity.Host(),
 	}
 
-	return &CheckpointStore{store: store, processor: etcdstore.NewProcessorStore(store, of)}
+	if options.Stream != nil {
+		processorOptions.Stream = func(context.Context, tenure.Group) string { return options.Stream() }
+	}
+
+	return &CheckpointStore{store: store, processor: etcdstore.NewProcessorStore(store, processorOptions)}
 }
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
@@ -100,13 +104,15 @@ func (c *CheckpointStore) ClaimOwnership(
 			claims[i].ETag = string(*o.ETag)
 		}
 
-		asked[partition{group, o.PartitionID}] = o
+		asked[partition{group: group, id: o.PartitionID}] = o
 	}
 
 	won, err := c.processor.ClaimOwnership(ctx, claims)
+
+	// The store folds the names, but the Processor expects its own spelling back.
 	claimed := make([]azeventhubs.Ownership, len(won))
 	for i, o := range won {
-		claimed[i] = asked[partition{o.Group, o.PartitionID}]
+		claimed[i] = asked[partition{group: o.Group, id: o.PartitionID}]
 		claimed[i].ETag = new(azcore.ETag(o.ETag))
 		claimed[i].LastModifiedTime = o.LastModifiedTime
 	}

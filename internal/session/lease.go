@@ -79,10 +79,13 @@ func (s *Session) Leased() []Leased {
 // ReadWithRenewals piggybacks a read on each renewal of the lease, every third of its TTL, until ctx is canceled. It
 // costs no extra request. seen is called with the record, or with nil if there is none. Neither function may block.
 func (s *Session) ReadWithRenewals(ctx context.Context, read func() clientv3.Op, seen func(*mvccpb.KeyValue)) {
-	r := &renewalRead{read, seen}
+	r := &renewalRead{read: read, seen: seen}
+
+	// A renewal uses the slice without the mutex until its response arrives, so it is never changed in place.
 	s.lease.mu.Lock()
 	s.lease.reads = append(slices.Clip(s.lease.reads), r)
 	s.lease.mu.Unlock()
+
 	context.AfterFunc(ctx, func() {
 		s.lease.mu.Lock()
 		defer s.lease.mu.Unlock()
@@ -94,21 +97,23 @@ func (s *Session) ReadWithRenewals(ctx context.Context, read func() clientv3.Op,
 // RenewalReads implements the Reads method of [lease.Dependent].
 func (s *Session) RenewalReads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 	s.lease.mu.Lock()
-	following := s.lease.reads
+	reads := s.lease.reads
 	s.lease.mu.Unlock()
-	if len(following) == 0 {
+
+	// The keeper needs some linearizable read to confirm the renewal, and the user may only have access to the prefix.
+	if len(reads) == 0 {
 		return []clientv3.Op{clientv3.OpGet(s.Keys.Prefix + "/")}, func(*clientv3.TxnResponse) {}
 	}
 
-	ops := make([]clientv3.Op, len(following))
-	for i, r := range following {
+	ops := make([]clientv3.Op, len(reads))
+	for i, r := range reads {
 		ops[i] = r.read()
 	}
 
-	return ops, func(answer *clientv3.TxnResponse) {
-		for i, r := range following {
+	return ops, func(response *clientv3.TxnResponse) {
+		for i, r := range reads {
 			var found *mvccpb.KeyValue
-			if kvs := answer.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
+			if kvs := response.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
 				found = kvs[0]
 			}
 
@@ -147,6 +152,8 @@ func (s *Session) HoldTerm(ctx context.Context) (*lease.Term, func(), error) {
 			return nil, nil, context.Cause(ctx)
 		}
 
+		// If the term ended while we waited, its reclaim may have run already, and would miss what the caller puts on the
+		// old lease. So wait for the next term.
 		release := func() { s.lease.held.Release(sharedWeight) }
 		if term.Err() == nil {
 			return term, release, nil

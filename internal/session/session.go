@@ -42,20 +42,24 @@ type Session struct {
 	// Resyncs counts listings by [Session.Follow] after the first one.
 	Resyncs *prometheus.CounterVec
 
-	nonce string // see NewID
+	// The IDs of claims and writes; see NewID.
+	nonce string
 	ids   atomic.Uint64
-	lease leaseState
 
+	lease   leaseState
 	managed atomic.Bool // see Manage
 
-	mu         sync.Mutex
-	refusing   bool
-	lifetime   context.Context // canceled when the session ends
-	end        context.CancelCauseFunc
-	watches    context.Context // see Resync
-	endWatches context.CancelCauseFunc
+	// The session closes in three steps: Refuse, End and Wait. Calls and goroutines are added to running under mu, so
+	// that none is added once Wait may have begun.
+	mu       sync.Mutex
+	refusing bool            // no new calls begin
+	lifetime context.Context // canceled when the session ends
+	end      context.CancelCauseFunc
+	running  sync.WaitGroup
 
-	running sync.WaitGroup
+	// The context of the current watches, which Resync replaces. Guarded by mu.
+	watches    context.Context
+	endWatches context.CancelCauseFunc
 }
 
 // KeysFor validates the arguments of a store, and returns the keys under its prefix.
@@ -88,10 +92,13 @@ func (s *Session) WithKeeper(keeper *lease.Keeper) *Session {
 	})
 }
 
+// open initializes the state that sessions do not share.
 func open(s *Session) *Session {
-	s.nonce, s.lease.held = rand.Text()+"-", semaphore.NewWeighted(exclusiveWeight)
+	s.nonce = rand.Text() + "-"
+	s.lease.held = semaphore.NewWeighted(exclusiveWeight)
 	s.lifetime, s.end = context.WithCancelCause(context.Background())
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
+
 	return s
 }
 
@@ -141,6 +148,7 @@ func (s *Session) Go(run func()) bool {
 	}
 
 	s.running.Go(run)
+
 	return true
 }
 
@@ -158,6 +166,7 @@ func (s *Session) Begin(ctx context.Context) (call *sync.WaitGroup, err error) {
 	}
 
 	s.running.Add(1)
+
 	return &s.running, nil
 }
 
@@ -172,6 +181,7 @@ func (s *Session) Enter(ctx context.Context) (context.Context, func(), error) {
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.lifetime, func() { cancel(tenure.ErrClosed) })
+
 	return ctx, func() {
 		stop()
 		cancel(nil)
@@ -194,23 +204,25 @@ func (s *Session) IsOwn(id string) bool { return strings.HasPrefix(id, s.nonce) 
 func (s *Session) Change(
 	ctx context.Context, key string, found *mvccpb.KeyValue, decide func(found *mvccpb.KeyValue) ([]clientv3.Op, error),
 ) (revision int64, err error) {
-	for pause := txn.NewBackoff(); ; {
+	pause := txn.NewBackoff()
+
+	for {
 		ops, err := decide(found)
 		if err != nil || ops == nil {
 			return 0, err
 		}
 
-		answer, err := s.Txn.Commit(ctx, []clientv3.Cmp{txn.Unchanged(key, found.GetModRevision())}, ops,
+		result, err := s.Txn.Commit(ctx, []clientv3.Cmp{txn.Unchanged(key, found.GetModRevision())}, ops,
 			[]clientv3.Op{clientv3.OpGet(key)})
 		if err != nil {
 			return 0, err
 		}
 
-		if answer.Succeeded {
-			return answer.Revision, nil
+		if result.Succeeded {
+			return result.Revision, nil
 		}
 
-		found = answer.Record(0)
+		found = result.Record(0)
 		if pause.Wait(ctx) != nil {
 			return 0, context.Cause(ctx)
 		}
@@ -231,8 +243,7 @@ func (s *Session) CommitEach(ctx context.Context, things string, conds []txn.Con
 		return results, nil
 	}
 
-	return results, fmt.Errorf("%d of %d %s failed: %w", len(failures), len(conds), things,
-		JoinDistinct(failures))
+	return results, fmt.Errorf("%d of %d %s failed: %w", len(failures), len(conds), things, JoinDistinct(failures))
 }
 
 // JoinDistinct joins errors and omits duplicates, because many requests usually fail for the same reason.

@@ -55,8 +55,13 @@ type Feed struct {
 func (s *Session) Follow(ctx context.Context, f Feed) error {
 	pause := txn.NewBackoff()
 	denied := retry.NewBackoff(time.Second, maxDeniedPause)
-	for listed := false; ; {
+	listed := false
+
+	for {
+		// Get this context before the listing. If the cluster changes in between, the listed revision is meaningless, and
+		// the watch must not wait for it.
 		current := s.untilResync()
+
 		found, err := s.Txn.Get(ctx, f.From, clientv3.WithRange(f.To))
 		if listed && errors.Is(err, tenure.ErrPermissionDenied) {
 			s.Log.Warn("listing denied (will retry)", zap.String("from", f.From), zap.Error(err))
@@ -74,13 +79,15 @@ func (s *Session) Follow(ctx context.Context, f Feed) error {
 		f.Reset(found.Kvs, found.Header.Revision)
 		listed = true
 		denied.Reset()
+
 		began := time.Now()
 		reason := resyncPeriodic
-		if err = s.followFrom(ctx, current, f, found.Header.Revision); err != nil {
+		if err := s.followFrom(ctx, current, f, found.Header.Revision); err != nil {
 			reason = resyncLost
 			s.Log.Warn("watch lost (will list again)", zap.String("from", f.From), zap.Error(err))
 		}
 
+		// If every watch fails immediately, the backoff keeps growing, so that we do not list the range in a tight loop.
 		if time.Since(began) > minWatchDuration {
 			pause.Reset()
 		}
@@ -116,7 +123,8 @@ func (s *Session) followFrom(ctx, current context.Context, f Feed, revision int6
 			return err
 		}
 
-		// The header's revision may be ahead of the events.
+		// The header's revision may be ahead of the events. With it, the feed would count as up to date with changes that
+		// it has yet to receive.
 		if len(resp.Events) > 0 {
 			f.Apply(resp.Events, resp.Events[len(resp.Events)-1].Kv.ModRevision)
 		}

@@ -58,6 +58,7 @@ type Client struct {
 	log     *zap.Logger
 	latency atomic.Int64 // of the latest response, in nanoseconds
 
+	// Requests that keep failing; see warnIfFailing.
 	mu          sync.Mutex
 	lastWarning time.Time // about failing requests
 	failure     error     // from the latest request that has been failing for warnInterval
@@ -67,6 +68,9 @@ type Client struct {
 // NewClient returns a client that sends its requests through etcd.
 func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	c := &Client{etcd: etcd, keys: etcd, log: log, Starvation: func() error { return nil }}
+
+	// etcd's client would authenticate again for each attempt whose token is rejected, and etcd completes every such
+	// request even after it has timed out. On this connection, only one request authenticates at a time.
 	if etcdrpc.HasPassword(etcd) {
 		c.keys = etcdrpc.KV(etcd, etcdrpc.ConnectionOf(etcd))
 	}
@@ -74,6 +78,7 @@ func NewClient(etcd *clientv3.Client, log *zap.Logger) *Client {
 	c.latency.Store(int64(initialLatency))
 	c.Limits.ops.Store(DefaultMaxOps)
 	c.Limits.bytes.Store(DefaultMaxBytes)
+
 	return c
 }
 
@@ -87,10 +92,10 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 		otherwise = []clientv3.Op{clientv3.OpGet(string(compares[0].KeyBytes()), clientv3.WithCountOnly())}
 	}
 
+	// A copy that times out may have been applied, or may be applied later. Only some errors rule that out.
 	repeated := false
 	extraTimeout := time.Duration(countOps(then)) * timeoutPerOp
 	response, err := retryWithTimeout(ctx, c, extraTimeout, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		// Client.Do would copy each compare twice, by reflection.
 		response, err := c.keys.Txn(ctx).If(compares...).Then(then...).Else(otherwise...).Commit()
 		if err != nil && !etcdrpc.NotApplied(err) {
 			repeated = true
@@ -98,13 +103,16 @@ func (c *Client) Commit(ctx context.Context, compares []clientv3.Cmp, then, othe
 
 		return response, err //nolint:wrapcheck // Retry classifies it.
 	})
-
 	if err != nil {
 		err = UnknownIf(repeated, err)
 		return Result{Repeated: repeated, Err: err}, err
 	}
 
-	return Result{Outcome{response.Succeeded, response.Responses}, response.Header.Revision, repeated, nil}, nil
+	return Result{
+		Outcome:  Outcome{Succeeded: response.Succeeded, Responses: response.Responses},
+		Revision: response.Header.Revision,
+		Repeated: repeated,
+	}, nil
 }
 
 // UnknownIf wraps err with [tenure.ErrOutcomeUnknown] if unknown is true. It returns nil if err is nil.
@@ -138,7 +146,6 @@ func (c *Client) Grant(ctx context.Context, seconds int64) (clientv3.LeaseID, er
 	granted, err := Retry(ctx, c, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
 		return c.etcd.Grant(ctx, seconds)
 	})
-
 	if err != nil {
 		return clientv3.NoLease, err
 	}
@@ -163,6 +170,7 @@ func retryWithTimeout[T any](
 	wait := NewBackoff()
 	first := time.Now()
 	timeout := min(c.timeout()+extraTimeout, MaxAttemptTimeout)
+
 	var last error
 	for {
 		response, err := attempt(ctx, c, timeout, request)
@@ -181,7 +189,7 @@ func retryWithTimeout[T any](
 
 		err = starvation.Explain(err, c.Starvation)
 
-		// If etcd is out of space and the caller gives up during an attempt, that attempt fails with the caller's error.
+		// If etcd is out of space and ctx is canceled during an attempt, that attempt fails with the context's error.
 		// It must not replace what etcd has responded before.
 		isInterrupted := ctx.Err() != nil && errors.Is(err, ctx.Err())
 		if last == nil || !isInterrupted {
@@ -211,8 +219,8 @@ var errClientClosed = errors.New("the etcd client is closed")
 func attempt[T any](
 	ctx context.Context, c *Client, timeout time.Duration, request func(context.Context) (T, error),
 ) (response T, err error) {
+	// If the program has closed the etcd client, no attempt can succeed, so the caller must not keep waiting.
 	if conn := c.etcd.ActiveConnection(); conn != nil && conn.GetState() == connectivity.Shutdown {
-		// Its requests would never return.
 		return response, errClientClosed
 	}
 
@@ -220,7 +228,8 @@ func attempt[T any](
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	if response, err = request(noDeadline{ctx}); err == nil {
+	response, err = request(noDeadline{Context: ctx})
+	if err == nil {
 		c.latency.Store(int64(time.Since(began)))
 	}
 
@@ -260,6 +269,7 @@ func (c *Client) warnIfFailing(failing time.Duration, err error) {
 	}
 
 	c.mu.Unlock()
+
 	if due {
 		c.log.Warn("requests to etcd fail (will retry)", zap.Duration("for", failing), zap.Error(err))
 	}

@@ -26,32 +26,35 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 	case 0:
 		return results
 	case 1:
-		if conds[0].Likely {
-			c.send(ctx, []Cond{{If: conds[0].If, Then: conds[0].Then}}, results, false)
-		}
-
-		if !results[0].Succeeded {
-			c.send(ctx, conds, results, results[0].Repeated)
-		}
-
+		c.commitOne(ctx, conds[0], results)
 		return results
 	}
 
 	merged, counts := c.Limits.merge(conds)
-	outcomes := make([]Result, len(merged))
-	c.sendAll(ctx, merged, outcomes, false)
-	var again errgroup.Group
-	again.SetLimit(MaxRequestsInFlight)
+	mergedResults := make([]Result, len(merged))
+	c.sendAll(ctx, merged, mergedResults, false)
+
+	var resending errgroup.Group
+	resending.SetLimit(MaxRequestsInFlight)
+
 	from := 0
-	for i, whole := range outcomes {
+	for i, whole := range mergedResults {
 		part := conds[from : from+counts[i]]
 		into := results[from : from+counts[i]]
 		from += counts[i]
+
+		// A flat transaction does not show which compare failed. It may even have failed because an earlier copy of it was
+		// applied. The nested transactions have the same compares, and their Else branches tell.
 		if !whole.Succeeded {
-			again.Go(func() error { c.sendAll(ctx, part, into, whole.Repeated); return nil })
+			resending.Go(func() error {
+				c.sendAll(ctx, part, into, whole.Repeated)
+				return nil
+			})
+
 			continue
 		}
 
+		// Each Cond gets the responses to its own operations.
 		responses := whole.Responses
 		for j := range part {
 			n := len(part[j].Then)
@@ -61,8 +64,20 @@ func (c *Client) CommitAll(ctx context.Context, conds []Cond) []Result {
 		}
 	}
 
-	_ = again.Wait() // sendAll returns no error.
+	_ = resending.Wait() // sendAll returns no error.
+
 	return results
+}
+
+// commitOne is CommitAll for a single Cond. It sets results[0].
+func (c *Client) commitOne(ctx context.Context, cond Cond, results []Result) {
+	if cond.Likely {
+		c.send(ctx, []Cond{{If: cond.If, Then: cond.Then}}, results, false)
+	}
+
+	if !results[0].Succeeded {
+		c.send(ctx, []Cond{cond}, results, results[0].Repeated)
+	}
 }
 
 // sendAll splits Conds into requests. repeated reports whether an earlier request with these Conds got no response.
@@ -76,11 +91,18 @@ func (c *Client) sendAll(ctx context.Context, conds []Cond, results []Result, re
 
 	var running errgroup.Group
 	running.SetLimit(MaxRequestsInFlight)
-	for from, to := 0, n; from < len(conds); to = from + c.Limits.fit(conds[from:]) {
-		part := conds[from:to]
-		into := results[from:to]
-		running.Go(func() error { c.send(ctx, part, into, repeated); return nil })
-		from = to
+
+	for len(conds) > 0 {
+		part := conds[:n]
+		into := results[:n]
+		running.Go(func() error {
+			c.send(ctx, part, into, repeated)
+			return nil
+		})
+
+		conds = conds[n:]
+		results = results[n:]
+		n = c.Limits.fit(conds)
 	}
 
 	_ = running.Wait() // send returns no error.
@@ -103,6 +125,7 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 	result, err := c.Commit(ctx, compares, then, otherwise)
 	result.Repeated = result.Repeated || repeated
 	result.Err = UnknownIf(result.Repeated, err)
+
 	switch {
 	case err == nil && len(conds) > 1:
 		for i := range conds {
@@ -110,13 +133,15 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 			results[i].Outcome, _ = result.Nested(i)
 		}
 	case len(conds) == 1, ctx.Err() != nil, errors.Is(err, tenure.ErrLeaseGone):
+		// Either there is nothing to split, or smaller requests would fail in the same way.
 		for i := range results {
 			results[i] = result
 		}
 	case c.Limits.Reduce(err, conds...):
+		// The request was too large for this server, and is split by the new limits.
 		c.sendAll(ctx, conds, results, result.Repeated)
 	default:
-		// The user may lack access to just one key. Bisect, so that the others succeed.
+		// etcd rejects the whole request if the user lacks access to just one key. Bisect, so that the others succeed.
 		half := len(conds) / 2
 		c.sendAll(ctx, conds[:half], results[:half], result.Repeated)
 		c.sendAll(ctx, conds[half:], results[half:], result.Repeated)
@@ -126,18 +151,30 @@ func (c *Client) send(ctx context.Context, conds []Cond, results []Result, repea
 // CommitSome sends one transaction for as many of n items as fit into it. build returns the transaction for the first n
 // items. CommitSome returns the number of items, at least one, and etcd's response.
 func (c *Client) CommitSome(ctx context.Context, n int, build func(n int) Cond) (int, Result, error) {
-	ops, _ := c.Limits.Get()
-	for n = min(n, ops*ops/4); ; { // as many as fit with nested transactions
+	// Start with as many as fit into nested transactions: half of the limit for each of two levels.
+	maxOps, _ := c.Limits.Get()
+	n = min(n, maxOps*maxOps/4)
+
+	for {
 		cond := build(n)
 		width := cond.width()
 		size := cond.size()
-		if ops, bytes := c.Limits.Get(); n > 1 && (width > ops || size > bytes) {
-			n = max(1, min(n-1, n*ops/width, n*bytes/size))
+
+		// Shrink in proportion to the excess, and by at least one item.
+		maxOps, maxBytes := c.Limits.Get()
+		isTooLarge := width > maxOps || size > maxBytes
+		if n > 1 && isTooLarge {
+			n = max(1, min(n-1, n*maxOps/width, n*maxBytes/size))
 			continue
 		}
 
 		result, err := c.Commit(ctx, cond.If, cond.Then, cond.otherwise())
-		if err == nil || n == 1 || !c.Limits.Reduce(err, cond) {
+		if err == nil || n == 1 {
+			return n, result, err
+		}
+
+		// If the server's limits are lower than we thought, try again with fewer items.
+		if !c.Limits.Reduce(err, cond) {
 			return n, result, err
 		}
 	}

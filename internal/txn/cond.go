@@ -26,6 +26,7 @@ type Cond struct {
 // width returns the number of operations on the longest path through the transaction, which etcd limits.
 func (c *Cond) width() int { return widthOf(c.If, c.Then, c.otherwise()) }
 
+// otherwise returns the operations of the Else branch.
 func (c *Cond) otherwise() []clientv3.Op {
 	if c.Else == nil {
 		return nil
@@ -34,6 +35,7 @@ func (c *Cond) otherwise() []clientv3.Op {
 	return c.Else()
 }
 
+// widthOf counts as etcd does: the longest of the three lists, plus the width of the widest nested transaction.
 func widthOf(compares []clientv3.Cmp, then, otherwise []clientv3.Op) int {
 	inner := 0
 	for _, branch := range [][]clientv3.Op{then, otherwise} {
@@ -92,7 +94,7 @@ func CloneOps(ops []clientv3.Op) []clientv3.Op {
 		if op.IsTxn() {
 			compares, then, otherwise := op.Txn()
 
-			// It copies the compares.
+			// OpTxn copies the compares itself.
 			op = clientv3.OpTxn(compares, CloneOps(then), CloneOps(otherwise))
 		} else {
 			op.WithKeyBytes(bytes.Clone(op.KeyBytes()))
@@ -114,6 +116,7 @@ func Unchanged(key string, revision int64) clientv3.Cmp {
 	target := compare.GetCompare()
 	target.Result = pb.Compare_EQUAL
 	target.TargetUnion = &pb.Compare_ModRevision{ModRevision: revision}
+
 	return compare
 }
 
@@ -130,18 +133,18 @@ type Outcome struct {
 }
 
 func outcomeOf(response *pb.TxnResponse) Outcome {
-	return Outcome{response.GetSucceeded(), response.GetResponses()}
+	return Outcome{Succeeded: response.GetSucceeded(), Responses: response.GetResponses()}
 }
 
 // Nested returns the outcome of the ith operation if that is a transaction, and whether it is one.
-func (d Outcome) Nested(i int) (Outcome, bool) {
-	response := d.Responses[i].GetResponseTxn()
+func (o Outcome) Nested(i int) (Outcome, bool) {
+	response := o.Responses[i].GetResponseTxn()
 	return outcomeOf(response), response != nil
 }
 
 // Record returns the record that the ith operation read, or nil if there was none.
-func (d Outcome) Record(i int) *mvccpb.KeyValue {
-	if kvs := d.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
+func (o Outcome) Record(i int) *mvccpb.KeyValue {
+	if kvs := o.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
 		return kvs[0]
 	}
 

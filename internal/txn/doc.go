@@ -12,4 +12,7 @@
 // because the first copy may still arrive. A Cond must therefore recognize its own effect: Then puts a unique value,
 // Else reads it, and If compares something that Then changes. [Result.Repeated] reports that an earlier copy may have
 // been applied.
+//
+// A copy that arrives much later fails if it compares a ModRevision, because revisions only increase. The exception is
+// a compare for a missing key, which can become true again. The caller must be able to undo the effect of such a copy.
 package txn

@@ -33,6 +33,7 @@ func (l *Limits) Reduce(err error, conds ...Cond) bool {
 	ops, bytes := measure(conds)
 	limit := &l.ops
 	exceeded := ops
+
 	switch {
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 	case etcdrpc.TooLarge(err):
@@ -42,12 +43,17 @@ func (l *Limits) Reduce(err error, conds ...Cond) bool {
 		return false
 	}
 
-	half := int64(1) << (bits.Len(uint(max(exceeded/2, 1))) - 1) // a power of two, as most limits are
-	for known := limit.Load(); half < known; known = limit.Load() {
-		limit.CompareAndSwap(known, half)
-	}
+	// etcd does not say what its limit is. Try half of what it has rejected, rounded down to a power of two, as most
+	// limits are.
+	half := int64(1) << (bits.Len(uint(max(exceeded/2, 1))) - 1)
 
-	return true
+	// Another request may lower the limit concurrently, and we must not raise it again.
+	for {
+		known := limit.Load()
+		if known <= half || limit.CompareAndSwap(known, half) {
+			return true
+		}
+	}
 }
 
 // Nest groups operations into nested transactions if they would not fit into one transaction together with three other
@@ -76,6 +82,7 @@ func (l *Limits) fit(conds []Cond) int {
 			break
 		}
 
+		// Shrink in proportion to the excess, and by at least one.
 		n = max(1, min(n-1, n*maxOps/ops, n*maxBytes/bytes))
 	}
 
@@ -87,15 +94,19 @@ func (l *Limits) fit(conds []Cond) int {
 func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 	maxOps, maxBytes := l.Get()
 	for len(conds) > 0 {
-		n := 0
-		ops := 0
-		bytes := 0
-		for ; n < len(conds); n++ {
+		var n, ops, bytes int
+		for n < len(conds) {
 			flat := Cond{If: conds[n].If, Then: conds[n].Then}
-			ops, bytes = ops+flat.width(), bytes+flat.size()
-			if n > 0 && (ops > maxOps-maxOps/16 || bytes > maxBytes) {
+			ops += flat.width()
+			bytes += flat.size()
+
+			// The first Cond is taken even if it is too large, so that etcd rejects it.
+			isFull := ops > maxOps-maxOps/16 || bytes > maxBytes
+			if n > 0 && isFull {
 				break
 			}
+
+			n++
 		}
 
 		all := Cond{If: make([]clientv3.Cmp, 0, ops), Then: make([]clientv3.Op, 0, ops)}
@@ -116,7 +127,8 @@ func (l *Limits) merge(conds []Cond) (merged []Cond, counts []int) {
 // approximate size.
 func measure(conds []Cond) (ops, bytes int) {
 	for i := range conds {
-		ops, bytes = max(ops, conds[i].width()), bytes+conds[i].size()
+		ops = max(ops, conds[i].width())
+		bytes += conds[i].size()
 	}
 
 	if len(conds) > 1 {
