@@ -34,7 +34,8 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 		return fmt.Errorf("%w: revision is %d, expected at least %d", ErrClusterChanged, header.GetRevision(), minRevision)
 	}
 
-	c.id, c.revision = header.GetClusterId(), max(c.revision, header.GetRevision())
+	c.id = header.GetClusterId()
+	c.revision = max(c.revision, header.GetRevision())
 	if linearizable {
 		c.raftTerm = max(c.raftTerm, header.GetRaftTerm())
 	}

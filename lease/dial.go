@@ -11,8 +11,9 @@ import (
 
 // The reconnect backoff, and the minimum timeout of a connection attempt.
 const (
-	minConnectDelay, maxConnectDelay = 100 * time.Millisecond, time.Second
-	minConnectTimeout                = 5 * time.Second
+	minConnectDelay   = 100 * time.Millisecond
+	maxConnectDelay   = time.Second
+	minConnectTimeout = 5 * time.Second
 )
 
 // DialOptions returns the recommended gRPC options for an etcd client that keeps leases. Call it once for each client.
@@ -33,10 +34,10 @@ func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay = minConnectDelay
 	delays.MaxDelay = maxConnectDelay
-	logins := &etcdrpc.Interceptor{}
+	auth := &etcdrpc.Interceptor{}
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
-		grpc.WithChainUnaryInterceptor(logins.InterceptRequest),
-		grpc.WithChainStreamInterceptor(logins.InterceptStream, closeOnShutdown),
+		grpc.WithChainUnaryInterceptor(auth.InterceptRequest),
+		grpc.WithChainStreamInterceptor(auth.InterceptStream, closeOnShutdown),
 	}
 }

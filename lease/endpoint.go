@@ -26,7 +26,10 @@ var (
 const minProxyTTL = 5 * time.Second
 
 // The oldest etcd release that Tenure is tested with. Older ones are no longer maintained.
-const oldestMajor, oldestMinor = 3, 5
+const (
+	oldestMajor = 3
+	oldestMinor = 5
+)
 
 // checkVersion returns an error if the server is too old. It returns nil if it cannot determine the version.
 func checkVersion(ctx context.Context, client *clientv3.Client) error {
@@ -34,15 +37,17 @@ func checkVersion(ctx context.Context, client *clientv3.Client) error {
 	defer cancel()
 
 	status, err := pb.NewMaintenanceClient(client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+
 	var major, minor int
-	if _, parseErr := fmt.Sscanf(status.GetVersion(), "%d.%d", &major, &minor); err != nil || parseErr != nil {
+	_, parseErr := fmt.Sscanf(status.GetVersion(), "%d.%d", &major, &minor)
+	if err != nil || parseErr != nil {
 		return nil
 	}
 
-	if major < oldestMajor || major == oldestMajor && minor < oldestMinor {
+	isTooOld := major < oldestMajor || (major == oldestMajor && minor < oldestMinor)
+	if isTooOld {
 		return fmt.Errorf("%w: it runs etcd %s, and Tenure needs %d.%d or newer",
-			tenure.ErrUnsupported, status.GetVersion(),
-			oldestMajor, oldestMinor)
+			tenure.ErrUnsupported, status.GetVersion(), oldestMajor, oldestMinor)
 	}
 
 	return nil
@@ -51,16 +56,17 @@ func checkVersion(ctx context.Context, client *clientv3.Client) error {
 // checkRenewable returns an error if a lease with this TTL cannot be kept alive through the client's endpoints. It
 // returns nil if it cannot determine that.
 func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error {
-	client := r.client
+	client := r.shared.client
 	if ttl >= minProxyTTL && client.Username == "" {
-		return nil // works through a proxy, too
+		// Such a lease can be kept alive through a proxy, too.
+		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, minAttemptTimeout)
 	defer cancel()
 
-	answer, err := client.MemberList(ctx)
-	if err != nil || !slices.ContainsFunc(answer.Members, isProxy) {
+	response, err := client.MemberList(ctx)
+	if err != nil || !slices.ContainsFunc(response.Members, isProxy) {
 		// The first renewal shows whether it works.
 		return nil
 	}
@@ -78,7 +84,7 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
 	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
 		// The proxy only responds to renewals on an open keepalive stream.
-		r.viaProxy.Store(true)
+		r.shared.viaProxy.Store(true)
 		return nil
 	}
 

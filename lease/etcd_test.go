@@ -372,7 +372,7 @@ func (b *busy) Recv() (*pb.LeaseKeepAliveResponse, error) {
 func TestABusyEtcdRenewsLeases(t *testing.T) {
 	t.Parallel()
 	r := &requests{shared: &shared{}, leases: &busy{}}
-	defer r.closeIdle()
+	defer r.shared.closeIdle()
 	answer, relayed, err := r.keepAlive(t.Context(), 7)
 	require.NoError(t, err)
 	require.EqualValues(t, 10, answer.GetTTL())

@@ -28,7 +28,7 @@ func (k *Keeper) Attach(d Dependent) error {
 	defer k.mu.Unlock()
 
 	switch {
-	case k.closing:
+	case k.state != keeperOpen:
 		return ErrKeeperClosed
 	case k.dependent != nil:
 		return ErrInUse

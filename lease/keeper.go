@@ -14,49 +14,66 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/retry"
 	"github.com/tenure-go/tenure/internal/starvation"
 	"github.com/tenure-go/tenure/internal/timelimit"
 )
 
-// Backoff between attempts to grant a lease.
-const (
-	grantMinBackoff = 100 * time.Millisecond
-	grantMaxBackoff = 2 * time.Second
-)
-
-// Timeouts of one attempt to grant or revoke. The timeout doubles with each attempt: early attempts fail over quickly
-// from an unresponsive etcd node, and later ones give a slow node time to respond.
-const (
-	minAttemptTimeout = time.Second
-	maxAttemptTimeout = 8 * time.Second
-)
-
 // Keeper grants an etcd lease, renews it, tracks how long it can be trusted, and replaces it when it is lost. Its
 // methods are safe for concurrent use.
 type Keeper struct {
+	// Dependencies and configuration.
 	etcd    etcd
 	ttl     time.Duration // requested; etcd may grant more. Constant after the first grant
 	readKey string        // see Options
 	log     *zap.Logger
 	now     func() time.Duration
+
+	// What the keeper has observed. Each of these is safe for concurrent use.
 	cluster cluster
-	meters  meters
+	meters  metrics.Lease
 	cpu     starvation.Meter
 
+	// The background goroutine, see run.
 	stop    context.CancelFunc
 	stopped chan struct{}       // closed when all goroutines have returned
 	closes  *semaphore.Weighted // held by the running Close
 
+	// mu guards the fields below. It may be held while a term's mutex is acquired, but not the other way around.
 	mu        sync.Mutex
+	state     keeperState
 	dependent Dependent
+	alive     func() bool        // see SetLivenessCheck
 	current   *Term              // latest published term
 	leases    []clientv3.LeaseID // granted leases that may still exist, including the current term's
 	termErr   error              // why there is no trusted term, if known
-	closing   bool               // Close was called; Attach returns ErrKeeperClosed
-	closed    bool               // no further terms
-	alive     func() bool        // see SetLivenessCheck
-	changed   chan struct{}      // closed and replaced when current or closed changes
+	changed   chan struct{}      // closed and replaced when current changes, or the keeper is closed
+}
+
+// keeperState is how far a keeper has got in closing. It only advances, see [Keeper.advance].
+type keeperState int
+
+const (
+	keeperOpen keeperState = iota
+
+	// keeperClosing means that Close was called. Attach fails, but the lease is still renewed, so that the dependent can
+	// use it while it closes.
+	keeperClosing
+
+	// keeperClosed means that the last term has ended. The leases may not be revoked yet.
+	keeperClosed
+)
+
+// advance moves the keeper to a state, unless it is already past it, as in a second call of Close.
+func (k *Keeper) advance(to keeperState) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.state = max(k.state, to)
+	if to == keeperClosed {
+		k.notify()
+	}
 }
 
 // NewKeeper grants the first lease and starts renewing it. It retries transient failures until ctx is canceled; ctx
@@ -103,8 +120,15 @@ func (k *Keeper) checkReadable(ctx context.Context) error {
 
 func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 	k := &Keeper{
-		etcd: e, ttl: options.TTL, readKey: options.ReadKey, log: options.Logger, now: options.Clock, meters: newMeters(),
-		stopped: make(chan struct{}), closes: semaphore.NewWeighted(1), changed: make(chan struct{}),
+		etcd:    e,
+		ttl:     options.TTL,
+		readKey: options.ReadKey,
+		log:     options.Logger,
+		now:     options.Clock,
+		meters:  metrics.NewLease(),
+		stopped: make(chan struct{}),
+		closes:  semaphore.NewWeighted(1),
+		changed: make(chan struct{}),
 	}
 
 	first, err := k.grant(ctx, retriableAtStart)
@@ -128,12 +152,6 @@ func newKeeper(ctx context.Context, e etcd, options Options) (*Keeper, error) {
 	}()
 
 	return k, nil
-}
-
-// retriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
-// configuration error. Later, it probably means that the password is being rotated.
-func retriableAtStart(err error) bool {
-	return etcdrpc.IsTransient(err) && !etcdrpc.PasswordRefused(err)
 }
 
 // Term returns the current term, or waits for the next one if the current one cannot be trusted. It returns
@@ -190,7 +208,7 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	defer k.mu.Unlock()
 
 	switch {
-	case k.closed:
+	case k.state == keeperClosed:
 		err = ErrKeeperClosed
 	case k.current != nil && k.current.Err() == nil:
 		return k.current, k.changed, nil
@@ -214,24 +232,23 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 // the keys even after a signal. The extra 2 s also apply if ctx has already expired, but never extend a deadline that
 // was still in the future when Close was called.
 func (k *Keeper) Close(ctx context.Context) error {
-	late, cancel := timelimit.ForCleanup(ctx)
+	cleanup, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 
 	if ctx.Err() != nil {
 		// Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
-		ctx = late
+		ctx = cleanup
 	}
 
 	// Even with no time left, Close stops everything that does not need etcd.
-	if !k.closes.TryAcquire(1) && k.closes.Acquire(late, 1) != nil {
-		return fmt.Errorf("lease: close: %w", context.Cause(late))
+	if !k.closes.TryAcquire(1) && k.closes.Acquire(cleanup, 1) != nil {
+		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
 
 	defer k.closes.Release(1)
 
-	k.mu.Lock()
-	k.closing = true
-	k.mu.Unlock()
+	k.advance(keeperClosing)
+
 	if d := k.attached(); d != nil {
 		d.Close(ctx)
 		k.mu.Lock()
@@ -242,12 +259,12 @@ func (k *Keeper) Close(ctx context.Context) error {
 	k.stop()
 	select {
 	case <-k.stopped:
-	case <-late.Done():
-		return fmt.Errorf("lease: close: %w", context.Cause(late))
+	case <-cleanup.Done():
+		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
 
 	// The leases expire by then.
-	bounded, cancel := context.WithTimeout(late, k.ttl)
+	bounded, cancel := context.WithTimeout(cleanup, k.ttl)
 	defer cancel()
 
 	return k.revokeAll(bounded, clientv3.NoLease)
@@ -268,25 +285,22 @@ func (k *Keeper) run(ctx context.Context, granted *Term) {
 		granted = k.grantNext(ctx, cause)
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
-	k.closed = true
-	k.notify()
+	k.advance(keeperClosed)
 }
 
 // runTerm renews a term, hands it over to the dependent and returns the reason it ended. cause is the reason the
 // previous term ended. ErrClusterChanged remains part of the cause until the dependent has reclaimed, even if further
 // terms end before that.
 func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
-	if t.clusterErr != nil && !errors.Is(cause, ErrClusterChanged) && cause != nil {
+	grantRevealsNewCluster := t.clusterErr != nil && !errors.Is(cause, ErrClusterChanged)
+	if cause != nil && grantRevealsNewCluster {
 		cause = fmt.Errorf("%w: %w", t.clusterErr, cause)
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	var activating sync.WaitGroup
+	var handingOver sync.WaitGroup
 	k.renew(ctx, t, 2*t.grantDuration, func() {
-		activating.Go(func() {
+		handingOver.Go(func() {
 			if k.handOver(ctx, t, cause) {
 				cause = nil
 			}
@@ -294,7 +308,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	})
 
 	cancel()
-	activating.Wait()
+	handingOver.Wait()
 
 	ended := t.Err()
 	if errors.Is(ended, ErrKeeperClosed) {
@@ -303,7 +317,7 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 
 	k.log.Warn("lease no longer trusted", leaseID(t.id), zap.Error(ended))
 	if t.wasActive() {
-		k.meters.countLoss(ended)
+		k.countLoss(ended)
 	}
 
 	if !t.wasActive() || errors.Is(ended, tenure.ErrLeaseGone) {
@@ -317,114 +331,6 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	}
 
 	return ended
-}
-
-// grantNext replaces a lost lease. It returns nil if ctx is canceled first.
-func (k *Keeper) grantNext(ctx context.Context, cause error) *Term {
-	if ctx.Err() != nil {
-		return nil
-	}
-
-	next, err := k.grant(ctx, func(err error) bool {
-		k.setTermErr(err)
-		return true
-	})
-
-	if err != nil {
-		return nil
-	}
-
-	k.log.Info("lost lease replaced", leaseID(next.id), zap.NamedError("cause", cause))
-	return next
-}
-
-// grant grants a lease. It retries retriable errors until ctx is canceled.
-func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, error) {
-	var t *Term
-	last := tenure.ErrUnreachable
-	err := persist(ctx, retry.NewBackoff(grantMinBackoff, grantMaxBackoff), func(ctx context.Context) (err error) {
-		t, err = k.grantOnce(ctx)
-		return err
-	}, func(err error) bool {
-		if !retriable(err) {
-			return false
-		}
-
-		// Log each reason once, not each attempt. The text of starvation has figures that change.
-		isStillStarved := errors.As(err, new(*starvation.Error)) && errors.As(last, new(*starvation.Error))
-		if err.Error() != last.Error() && !isStillStarved {
-			k.log.Warn("lease not granted (will retry)", zap.Error(err))
-		}
-
-		last = err
-		return true
-	})
-
-	return t, err
-}
-
-// persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
-// timeout doubles with each attempt.
-func persist(
-	ctx context.Context, wait *retry.Backoff, attempt func(context.Context) error, retriable func(error) bool,
-) error {
-	last := tenure.ErrUnreachable
-	for timeout := minAttemptTimeout; ; timeout = min(2*timeout, maxAttemptTimeout) {
-		bounded, cancel := context.WithTimeout(ctx, timeout)
-		err := attempt(bounded)
-		cancel()
-		if err == nil {
-			return nil
-		}
-
-		if ctx.Err() == nil {
-			last = err
-			if !retriable(err) {
-				return err
-			}
-		}
-
-		if wait.Wait(ctx) != nil {
-			return withReason(ctx, last)
-		}
-	}
-}
-
-func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
-	if err := k.chooseTTL(ctx); err != nil {
-		return nil, err
-	}
-
-	before, _ := k.cluster.latest()
-	sent := k.now()
-	granted, err := k.etcd.grant(ctx, k.ttl)
-	if err != nil {
-		return nil, starvation.Explain(err, k.Starvation)
-	}
-
-	if granted.GetHeader().GetClusterId() == 0 {
-		return nil, errKine
-	}
-
-	took := k.now() - sent
-	id := clientv3.LeaseID(granted.GetID())
-	ttl := time.Duration(granted.GetTTL()) * time.Second
-	k.mu.Lock()
-	k.leases = append(k.leases, id)
-	k.mu.Unlock()
-	k.meters.Granted.Inc()
-	k.log.Info("lease granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
-	t := newTerm(id, ttl, sent, k.now, k.Starvation)
-	t.grantDuration = took
-
-	// Only the Raft term of this response and later ones matter for the new lease.
-	k.cluster.forgetRaftTerm()
-	if t.clusterErr = k.cluster.observe(granted.GetHeader(), true, before); t.clusterErr != nil {
-		k.cluster.forget()
-		return t, k.cluster.observe(granted.GetHeader(), true, 0)
-	}
-
-	return t, nil
 }
 
 // publish makes t the term that Term returns.
@@ -449,19 +355,6 @@ func (k *Keeper) setTermErr(reason error) {
 func (k *Keeper) notify() {
 	close(k.changed)
 	k.changed = make(chan struct{})
-}
-
-// withReason returns ctx's error, combined with the error that kept the operation from completing, if there is one.
-func withReason(ctx context.Context, reason error) error {
-	if reason == nil {
-		return ctx.Err()
-	}
-
-	if reason = etcdrpc.Classify(reason); errors.Is(reason, ctx.Err()) {
-		return reason
-	}
-
-	return fmt.Errorf("%w: %w", ctx.Err(), reason)
 }
 
 func leaseID(id clientv3.LeaseID) zap.Field {

@@ -108,7 +108,7 @@ func WithLock(
 		return err
 	}
 
-	return c.run(ctx, lock, fn).err()
+	return c.hold(ctx, lock, fn).err()
 }
 
 // Lead campaigns for the lock until ctx is canceled, and calls fn each time it becomes the leader. fn's context is
@@ -140,7 +140,9 @@ func Lead(
 	c := newCandidate(etcd, key, options)
 	defer c.close(ctx)
 
-	for pause := retry.NewBackoff(grantMinBackoff, grantMaxBackoff); ; {
+	pause := retry.NewBackoff(grantMinBackoff, grantMaxBackoff)
+
+	for {
 		lock, err := c.acquire(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
@@ -158,12 +160,14 @@ func Lead(
 
 		pause.Reset()
 
-		result := c.run(ctx, lock, fn)
+		result := c.hold(ctx, lock, fn)
 		if ctx.Err() != nil && isOnlyCancellation(ctx, result.returned) {
 			return nil
 		}
 
-		if result.lost == nil && result.returned != nil && !result.isConfirmed && ctx.Err() == nil {
+		failedAsLeader := result.returned != nil && result.lost == nil
+		mayBeOutage := failedAsLeader && !result.isConfirmed
+		if mayBeOutage && ctx.Err() == nil {
 			lock.term.end(errNotConfirmed)
 			result.lost = errNotConfirmed
 		}
@@ -180,7 +184,8 @@ func Lead(
 func isOnlyCancellation(ctx context.Context, err error) bool {
 	// The function may return the cause itself. It is not enough that both wrap the same error, such as io.EOF.
 	cause := context.Cause(ctx)
-	if err == nil || (errors.Is(err, cause) && errors.Is(cause, err)) {
+	isCause := errors.Is(err, cause) && errors.Is(cause, err)
+	if err == nil || isCause {
 		return true
 	}
 
@@ -215,22 +220,22 @@ func Holder(ctx context.Context, etcd *clientv3.Client, key string) (string, err
 }
 
 func validateKey(etcd *clientv3.Client, key string) *validate.Problems {
-	p := new(validate.Problems)
-	p.At("etcd").Check(etcd != nil, "", "nil", "an etcd client")
-	p.At("key").Check(key != "", "", key, "a key in etcd, such as /labels/printer")
-	return p
+	problems := new(validate.Problems)
+	problems.At("etcd").Check(etcd != nil, "", "nil", "an etcd client")
+	problems.At("key").Check(key != "", "", key, "a key in etcd, such as /labels/printer")
+	return problems
 }
 
 func validateLock(
 	etcd *clientv3.Client, key string, fn func(context.Context, *Lock) error, options *LockOptions,
 ) *validate.Problems {
-	p := validateKey(etcd, key)
-	p.At("fn").Check(fn != nil, "", "nil", "a function")
+	problems := validateKey(etcd, key)
+	problems.At("fn").Check(fn != nil, "", "nil", "a function")
 	if options != nil {
-		p.At("options").Text("Holder", options.Holder)
-		p.Check(options.LeaseTTL == 0 || isValidTTL(options.LeaseTTL), "LeaseTTL", options.LeaseTTL,
+		problems.At("options").Text("Holder", options.Holder)
+		problems.Check(options.LeaseTTL == 0 || isValidTTL(options.LeaseTTL), "LeaseTTL", options.LeaseTTL,
 			"whole seconds, at least 1s")
 	}
 
-	return p
+	return problems
 }

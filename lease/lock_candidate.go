@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"golang.org/x/sync/semaphore"
@@ -39,8 +38,13 @@ var (
 	errClientClosed = errors.New("the etcd client is closed")
 )
 
-// candidate is the state of one call of [WithLock] or [Lead]. It has its own keeper, and one record on each of its
-// leases. If that record is changed or deleted, the candidate ends the term, so the next record is on a new lease.
+// candidate is the state of one call of [WithLock] or [Lead].
+//
+// A lock is a queue of records under its key, and the oldest record holds it. A candidate has its own keeper, and puts
+// one record on each of the keeper's leases. If that record is changed or deleted, the candidate ends the term, so the
+// next record is on a new lease.
+//
+// A call goes through acquire, hold and close. Lead repeats the first two.
 type candidate struct {
 	shared  *shared
 	keys    clientv3.KV
@@ -50,45 +54,31 @@ type candidate struct {
 
 	// Set by join.
 	keeper  *Keeper
-	process *identity.Lock
-	value   string
+	process *identity.Lock // shows a successor on this machine whether this process is alive; may be nil
+	value   string         // of the candidate's records
 
-	hasQueued, hasRun bool
+	// What has happened at least once, under any term.
+	hasQueued bool // a record was put, so the configuration works
+	hasHeld   bool // fn was called
 
-	running  *semaphore.Weighted // held from an acquisition until fn has returned
-	followed atomic.Pointer[followed]
-}
-
-// version identifies one revision of a record.
-type version struct {
-	key         string
-	modRevision int64
-}
-
-// isIn reports whether a read of the key found the record unchanged.
-func (v version) isIn(found []*mvccpb.KeyValue) bool {
-	return len(found) > 0 && found[0].ModRevision == v.modRevision
-}
-
-// followed is the record whose change a candidate waits for: the one ahead in the queue, or its own as the holder.
-type followed struct {
-	version
-
-	changed func()
+	// Shared with the keeper's goroutines, which call Reclaim and Reads.
+	holding  *semaphore.Weighted      // held from an acquisition until fn has returned
+	followed atomic.Pointer[followed] // nil unless awaitChange is running
 }
 
 func newCandidate(etcd *clientv3.Client, key string, options *LockOptions) *candidate {
-	c := &candidate{shared: share(etcd), key: key, running: semaphore.NewWeighted(1)}
+	c := &candidate{shared: share(etcd), key: key, holding: semaphore.NewWeighted(1)}
 	if options != nil {
 		c.options = *options
 	}
 
 	c.options.Holder = cmp.Or(c.options.Holder, defaults.OfClient(etcd).OwnerID)
-	c.keys, c.log = etcdrpc.KV(etcd, c.shared.conn), loglimit.New(c.options.Logger).With(zap.String("key", key))
+	c.keys = etcdrpc.KV(etcd, c.shared.conn)
+	c.log = loglimit.New(c.options.Logger).With(zap.String("key", key))
 	return c
 }
 
-// acquire waits for the lock. If it succeeds, the caller must call run.
+// acquire waits for the lock. If it succeeds, the caller must call hold.
 func (c *candidate) acquire(ctx context.Context) (*Lock, error) {
 	requests, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -134,7 +124,7 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 
 		lock, err := c.awaitTurn(ctx, waiting, term)
 		if err == nil {
-			if err := c.running.Acquire(ctx, 1); err != nil {
+			if err := c.holding.Acquire(ctx, 1); err != nil {
 				return nil, ctx.Err()
 			}
 
@@ -143,7 +133,7 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 				return lock, nil
 			}
 
-			c.running.Release(1)
+			c.holding.Release(1)
 		}
 
 		if errors.Is(err, tenure.ErrLeaseGone) {
@@ -163,7 +153,8 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 		return err
 	}
 
-	if queue = slices.DeleteFunc(queue, c.isDeadPredecessor); len(queue) > 0 && waiting.Err() != nil {
+	queue = slices.DeleteFunc(queue, c.isDeadPredecessor)
+	if len(queue) > 0 && waiting.Err() != nil {
 		return lockedBy(queue)
 	}
 
@@ -203,45 +194,63 @@ func (c *candidate) awaitTurn(ctx, waiting context.Context, term *Term) (*Lock, 
 	waiting, cancel = endWith(waiting, term)
 	defer cancel(nil)
 
-	own := recordKey(c.key, term.ID())
+	// If the response to the put is lost, list sends it again. A second put would change the record's ModRevision, which
+	// is the lock's fence, and a late copy could do so while fn runs. So the put applies only if there is no record.
+	ownKey := recordKey(c.key, term.ID())
+	putOnce := clientv3.OpTxn(
+		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(ownKey), "=", 0)},
+		[]clientv3.Op{clientv3.OpPut(ownKey, c.value, clientv3.WithLease(term.ID()))},
+		nil)
 
-	// If the record exists, an earlier copy was applied.
-	queue, revision, err := c.list(ctx, clientv3.OpTxn(
-		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(own), "=", 0)},
-		[]clientv3.Op{clientv3.OpPut(own, c.value, clientv3.WithLease(term.ID()))}, nil))
+	queue, revision, err := c.list(ctx, putOnce)
+	if err != nil {
+		return nil, err
+	}
 
-	for err == nil {
-		c.hasQueued = true
-		place := slices.IndexFunc(queue, func(r lockRecord) bool { return r.key == own && r.modRevision == r.createRevision })
-		switch {
-		case place < 0:
+	c.hasQueued = true
+
+	// The record is written only once, so any later revision is another client's.
+	isOwn := func(r lockRecord) bool { return r.key == ownKey && r.modRevision == r.createRevision }
+
+	for {
+		place := slices.IndexFunc(queue, isOwn)
+		if place < 0 {
 			term.end(errRecordLost)
 			return nil, term.Err()
-		case place == 0:
+		}
+
+		if place == 0 {
 			return &Lock{term: term, record: queue[0].version}, nil
-		case !c.revokeDeadPredecessors(ctx, queue[:place]):
+		}
+
+		if revoked := c.revokeDeadPredecessors(ctx, queue[:place]); !revoked {
 			c.log.Info("waiting for the lock", zap.String("holder", queue[0].Holder))
 			if !c.awaitChange(waiting, queue[place-1].version, revision) {
 				return nil, lockedBy(queue)
 			}
 		}
 
-		ahead := queue
-		if queue, revision, err = c.list(ctx); err != nil && waiting.Err() != nil && term.Err() == nil {
-			return nil, lockedBy(ahead)
+		// It need not be our turn yet: the record ahead may have been a waiter that has left the queue.
+		previous := queue
+		queue, revision, err = c.list(ctx)
+		if err != nil {
+			// If the time is up, the caller learns who has used it, not that the last request was cut short.
+			if waiting.Err() != nil && term.Err() == nil {
+				return nil, lockedBy(previous)
+			}
+
+			return nil, err
 		}
 	}
-
-	return nil, err
 }
 
 // list applies operations, and returns the queue after them and its revision.
 func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockRecord, revision int64, err error) {
 	err = persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
-		answer, err := c.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(append(ops, getRecords(c.key))...).Commit()
+		response, err := c.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(append(ops, getRecords(c.key))...).Commit()
 		if err == nil {
-			queue = queueOf(c.key, answer.Responses[len(ops)].GetResponseRange().Kvs)
-			revision = answer.Header.Revision
+			queue = queueOf(c.key, response.Responses[len(ops)].GetResponseRange().Kvs)
+			revision = response.Header.Revision
 		}
 
 		return etcdrpc.Classify(err)
@@ -268,60 +277,6 @@ func (c *candidate) revokeDeadPredecessors(ctx context.Context, ahead []lockReco
 	return revoked
 }
 
-// awaitChange reports whether a record changed after revision since, before ctx was canceled. If since is 0, it starts
-// with a read. Lease renewals also read the record, because a watch can stall, and some etcd releases have lost events.
-func (c *candidate) awaitChange(ctx context.Context, v version, since int64) bool {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	changed := func() { cancel(errRecordLost) }
-	c.followed.Store(&followed{v, changed})
-	defer c.followed.Store(nil)
-
-	for pause := retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff/2); ctx.Err() == nil; since = 0 {
-		unchanged := true
-		if since == 0 {
-			since, unchanged = c.check(ctx, v)
-		}
-
-		if !unchanged || since > 0 && c.watch(ctx, v.key, since) {
-			changed()
-		}
-
-		// The loop checks ctx.
-		_ = pause.Wait(ctx)
-	}
-
-	return errors.Is(context.Cause(ctx), errRecordLost)
-}
-
-// watch reports whether a key changed after a revision, before the watch ended.
-func (c *candidate) watch(ctx context.Context, key string, since int64) bool {
-	ctx, cancel := context.WithTimeout(ctx, etcdrpc.MaxWatchDuration)
-	defer cancel()
-
-	for response := range etcdrpc.Watch(ctx, c.shared.client, key, clientv3.WithRev(since+1)) {
-		if len(response.Events) > 0 {
-			return true
-		}
-	}
-
-	return false
-}
-
-// check reads a record once. If that fails, the revision is 0, and the record counts as unchanged.
-func (c *candidate) check(ctx context.Context, v version) (revision int64, unchanged bool) {
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), minAttemptTimeout)
-	defer cancel()
-
-	found, err := c.keys.Get(ctx, v.key)
-	if err != nil {
-		return 0, true
-	}
-
-	return found.Header.Revision, v.isIn(found.Kvs)
-}
-
 // outcome is the result of a call of fn.
 type outcome struct {
 	returned    error
@@ -340,11 +295,11 @@ func (o outcome) err() error {
 	return fmt.Errorf("%w: %w: %w", ErrLockLost, o.lost, o.returned)
 }
 
-// run calls fn with a context that is canceled when the lock can no longer be trusted.
-func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) outcome {
-	defer c.running.Release(1)
+// hold calls fn with a context that is canceled when the lock can no longer be trusted.
+func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Context, *Lock) error) outcome {
+	defer c.holding.Release(1)
 
-	c.hasRun = true
+	c.hasHeld = true
 	owned, disown := endWith(context.WithoutCancel(ctx), lock.term)
 	lock.owned = owned
 	var watching sync.WaitGroup
@@ -357,11 +312,11 @@ func (c *candidate) run(ctx context.Context, lock *Lock, fn func(context.Context
 		}
 	})
 
-	holding, cancel := endWith(ctx, lock.term)
+	ctx, cancel := endWith(ctx, lock.term)
 	defer cancel(nil)
 
 	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
-	returned := fn(holding, lock)
+	returned := fn(ctx, lock)
 
 	// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.
 	revision, unchanged := c.check(owned, lock.record)
@@ -384,7 +339,7 @@ func (c *candidate) close(ctx context.Context) {
 	defer cancel()
 
 	// The caller gave up waiting, so allow only the short cleanup timeout of a canceled context.
-	if !c.hasRun {
+	if !c.hasHeld {
 		cancel()
 	}
 
@@ -399,24 +354,10 @@ func (c *candidate) close(ctx context.Context) {
 	c.process.Release()
 }
 
-// Reads implements [Dependent].
-func (c *candidate) Reads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
-	f := c.followed.Load()
-	if f == nil {
-		return []clientv3.Op{clientv3.OpGet(c.key + "/")}, func(*clientv3.TxnResponse) {}
-	}
-
-	return []clientv3.Op{clientv3.OpGet(f.key)}, func(answer *clientv3.TxnResponse) {
-		if !f.isIn(answer.Responses[0].GetResponseRange().Kvs) {
-			f.changed()
-		}
-	}
-}
-
 // Reclaim implements [Dependent]. It keeps the keeper from revoking the lost lease while fn still runs.
 func (c *candidate) Reclaim(ctx context.Context, _ *Term, _ error) error {
-	if c.running.Acquire(ctx, 1) == nil {
-		c.running.Release(1)
+	if c.holding.Acquire(ctx, 1) == nil {
+		c.holding.Release(1)
 	}
 
 	return nil
@@ -424,39 +365,3 @@ func (c *candidate) Reclaim(ctx context.Context, _ *Term, _ error) error {
 
 // Close implements [Dependent].
 func (c *candidate) Close(context.Context) {}
-
-// termContext is canceled when a term ends. Its Err detects this even if no timer has fired yet.
-type termContext struct {
-	context.Context
-
-	term   *Term
-	cancel context.CancelCauseFunc
-}
-
-// endWith returns a termContext. Its cancel function waits for the goroutine that follows the term.
-func endWith(ctx context.Context, term *Term) (context.Context, context.CancelCauseFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	bound := termContext{ctx, term, cancel}
-	var following sync.WaitGroup
-	following.Go(func() {
-		select {
-		case <-term.Done():
-			_ = bound.Err()
-		case <-ctx.Done():
-		}
-	})
-
-	return bound, func(cause error) {
-		cancel(cause)
-		following.Wait()
-	}
-}
-
-// Err implements [context.Context].
-func (c termContext) Err() error {
-	if err := c.term.Err(); err != nil {
-		c.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))
-	}
-
-	return c.Context.Err()
-}

@@ -47,21 +47,22 @@ func getRecords(key string) clientv3.Op {
 func queueOf(key string, kvs []*mvccpb.KeyValue) []lockRecord {
 	var queue []lockRecord
 	for _, kv := range kvs {
-		r := lockRecord{
-			version: version{string(kv.Key), kv.ModRevision}, lease: clientv3.LeaseID(kv.Lease),
+		record := lockRecord{
+			version:        version{key: string(kv.Key), modRevision: kv.ModRevision},
+			lease:          clientv3.LeaseID(kv.Lease),
 			createRevision: kv.CreateRevision,
 		}
 
-		if r.lease == clientv3.NoLease || r.key != recordKey(key, r.lease) {
+		if record.lease == clientv3.NoLease || record.key != recordKey(key, record.lease) {
 			continue
 		}
 
-		if json.Unmarshal(kv.Value, &r.lockValue) != nil || r.Holder == "" {
+		if json.Unmarshal(kv.Value, &record.lockValue) != nil || record.Holder == "" {
 			// In etcd's concurrency package, the value is a candidate's name, or empty for a mutex.
-			r.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
+			record.lockValue = lockValue{Holder: cmp.Or(string(kv.Value), fmt.Sprintf("lease %x", kv.Lease))}
 		}
 
-		queue = append(queue, r)
+		queue = append(queue, record)
 	}
 
 	slices.SortFunc(queue, func(a, b lockRecord) int { return cmp.Compare(a.createRevision, b.createRevision) })
@@ -77,7 +78,8 @@ func readQueue(ctx context.Context, keys clientv3.KV, key string, log *zap.Logge
 			return nil
 		}
 
-		if err = etcdrpc.Classify(err); ctx.Err() == nil && retriableAtStart(err) {
+		err = etcdrpc.Classify(err)
+		if ctx.Err() == nil && retriableAtStart(err) {
 			log.Warn("etcd does not respond (will retry)", zap.Error(err))
 		}
 

@@ -6,17 +6,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/internal/metrics"
 	"github.com/tenure-go/tenure/internal/starvation"
 )
 
-// meters are the keeper's metrics.
-type meters struct{ metrics.Lease }
-
-func newMeters() meters { return meters{metrics.NewLease()} }
-
 // countLoss counts the end of an active term.
-func (m *meters) countLoss(err error) {
+func (k *Keeper) countLoss(err error) {
 	reason := "unreachable"
 	switch {
 	case errors.Is(err, tenure.ErrLeaseGone):
@@ -33,7 +27,7 @@ func (m *meters) countLoss(err error) {
 		reason = "starved"
 	}
 
-	m.Lost.WithLabelValues(reason).Inc()
+	k.meters.Lost.WithLabelValues(reason).Inc()
 }
 
 // Metrics returns the keeper's Prometheus metrics for registration. docs/operations.md describes them. A store's

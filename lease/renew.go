@@ -32,7 +32,8 @@ const (
 	hedgeDivisor = 12
 
 	// The backoff between retries grows from TTL/retryMinDivisor to TTL/retryMaxDivisor.
-	retryMinDivisor, retryMaxDivisor = 100, 10
+	retryMinDivisor = 100
+	retryMaxDivisor = 10
 
 	// maxAttempts limits concurrent renewals. This many are needed if one takes nearly the whole TTL.
 	maxAttempts = 8
@@ -50,28 +51,30 @@ var (
 	errNotRenewed = fmt.Errorf("%w: a gRPC proxy answered a renewal that etcd did not get", tenure.ErrUnreachable)
 )
 
-// renewer renews the lease of one term.
+// renewer renews the lease of one term. Only the goroutine of [Keeper.renew] changes its fields. Each attempt has its
+// own goroutine, which sends its outcome to results.
 type renewer struct {
 	k    *Keeper
 	term *Term
 
-	// onActivate is called when the term becomes active, and is nil afterwards.
-	onActivate func()
+	onActivate func() // called once, when the term becomes active
+	isActive   bool   // onActivate has been called
 
-	// lastDuration is the duration of the latest confirmed renewal.
-	lastDuration time.Duration
+	// The attempts in flight.
+	inFlight int
+	results  chan attempt
 
-	// warnedLate is set if starvation was logged since the latest confirmed renewal.
-	warnedLate bool
+	// The schedule, in the time base of the keeper's clock.
+	due     time.Duration // when the next regular renewal is due
+	next    time.Duration // when the next attempt is sent: at due, or earlier as a hedge or a retry
+	backoff *retry.Backoff
 
-	attempts  int // in flight
-	results   chan attempt
-	confirmed time.Duration // when the latest confirmed renewal was sent
-	failed    time.Duration // when the latest retry was scheduled
-	due       time.Duration // when the next renewal is due
-	next      time.Duration // when it is sent: at due, or earlier after a failure
-	raftTerm  uint64        // the Raft term that was known when the latest renewal was sent
-	retry     *retry.Backoff
+	// What earlier attempts have shown.
+	lastDuration     time.Duration // of the latest confirmed renewal
+	confirmedSentAt  time.Duration // when the latest confirmed renewal was sent
+	retryScheduledAt time.Duration // when the latest retry was scheduled
+	sentInRaftTerm   uint64        // the Raft term that was known when the latest renewal was sent
+	warnedLate       bool          // starvation was logged since the latest confirmed renewal
 }
 
 // attempt is one attempt to renew the lease.
@@ -87,9 +90,12 @@ type attempt struct {
 // grant took so long that trust could expire before the first renewal is confirmed.
 func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Duration, onActivate func()) {
 	r := &renewer{
-		k: k, term: t, lastDuration: expectedDuration, onActivate: onActivate,
-		results: make(chan attempt, maxAttempts),
-		retry:   retry.NewBackoff(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
+		k:            k,
+		term:         t,
+		onActivate:   onActivate,
+		lastDuration: expectedDuration,
+		results:      make(chan attempt, maxAttempts),
+		backoff:      retry.NewBackoff(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -98,7 +104,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 	defer cancel()
 
 	now := k.now()
-	abandon := now + 2*t.ttl
+	abandonAt := now + 2*t.ttl
 	r.due = now + r.interval()
 	r.next = r.due
 	if !r.activate(2 * expectedDuration) {
@@ -110,7 +116,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 
 	for t.Err() == nil {
 		now := k.now()
-		if r.onActivate != nil && now >= abandon {
+		if !r.isActive && now >= abandonAt {
 			t.abandon()
 			return
 		}
@@ -118,7 +124,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		if now >= r.next {
 			r.due = now + r.interval()
 			r.next = min(r.due, now+r.hedgeDelay())
-			if r.attempts < maxAttempts && r.k.isAlive() {
+			if r.inFlight < maxAttempts && r.k.isAlive() {
 				r.send(ctx, &sending, now)
 			}
 		}
@@ -129,8 +135,8 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		case <-ctx.Done():
 			t.end(ErrKeeperClosed)
 		case <-t.Done():
-		case a := <-r.results:
-			r.handleResult(a)
+		case result := <-r.results:
+			r.handleResult(result)
 		case <-wake.C:
 		}
 	}
@@ -158,12 +164,12 @@ func (r *renewer) warnIfStarved() {
 
 // activate makes the term active if more than minTrust remains. It reports whether the term is or was active.
 func (r *renewer) activate(minTrust time.Duration) bool {
-	if r.onActivate != nil && r.term.activate(minTrust) {
+	if !r.isActive && r.term.activate(minTrust) {
 		r.onActivate()
-		r.onActivate = nil
+		r.isActive = true
 	}
 
-	return r.onActivate == nil
+	return r.isActive
 }
 
 // interval returns the time between two renewals. It is a third of the TTL, or less if a slow link would otherwise
@@ -187,7 +193,7 @@ func (r *renewer) hedgeDelay() time.Duration {
 // suspended.
 func (r *renewer) sleep(now time.Duration) time.Duration {
 	wait := min(r.next-now, r.term.margin)
-	if r.onActivate == nil {
+	if r.isActive {
 		wait = min(wait, r.term.Remaining())
 	}
 
@@ -197,14 +203,14 @@ func (r *renewer) sleep(now time.Duration) time.Duration {
 // send starts a renewal. The renewal times out when its confirmation could no longer extend trust.
 func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Duration) {
 	_, raftTerm := r.k.cluster.latest()
-	r.raftTerm = raftTerm
-	r.attempts++
+	r.sentInRaftTerm = raftTerm
+	r.inFlight++
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
 		defer cancel()
 
 		renewed, err := r.k.renewOnce(ctx, r.term, now, raftTerm)
-		r.results <- attempt{now, raftTerm, renewed, err}
+		r.results <- attempt{sent: now, raftTerm: raftTerm, renewed: renewed, err: err}
 	})
 }
 
@@ -213,24 +219,27 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 // latest linearizable response before that, and must equal the Raft terms of the renewal and of the read. renewOnce
 // returns the earliest time at which the lease can have been renewed.
 func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raftTerm uint64) (time.Duration, error) {
-	answer, viaProxy, err := k.etcd.keepAlive(ctx, t.id)
+	response, viaProxy, err := k.etcd.keepAlive(ctx, t.id)
 	if err != nil {
 		return 0, err
 	}
 
-	if err := k.cluster.observe(answer.GetHeader(), false, 0); err != nil {
+	if err := k.cluster.observe(response.GetHeader(), false, 0); err != nil {
 		return 0, err
 	}
 
 	renewed := sent
-	answered := answer.GetHeader().GetRaftTerm()
-	switch left := time.Duration(answer.GetTTL()) * time.Second; {
+	renewalRaftTerm := response.GetHeader().GetRaftTerm()
+	left := time.Duration(response.GetTTL()) * time.Second
+
+	switch {
 	case left <= 0:
 		return 0, tenure.ErrLeaseGone
 	case left < t.ttl:
 		return 0, errNotRenewed
 	case viaProxy:
-		if renewed, answered, err = k.lastRenewed(ctx, t); err != nil {
+		renewed, renewalRaftTerm, err = k.lastRenewed(ctx, t)
+		if err != nil {
 			return 0, err
 		}
 	}
@@ -241,17 +250,18 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 		reads, observe = d.Reads()
 	}
 
-	before, _ := k.cluster.latest()
+	minRevision, _ := k.cluster.latest()
 	read, err := k.etcd.read(ctx, reads)
 	if err != nil {
 		return 0, err
 	}
 
-	if err := k.cluster.observe(read.Header, true, before); err != nil {
+	if err := k.cluster.observe(read.Header, true, minRevision); err != nil {
 		return 0, err
 	}
 
-	if answered != read.Header.GetRaftTerm() || read.Header.GetRaftTerm() != raftTerm {
+	hadOneLeader := raftTerm == renewalRaftTerm && renewalRaftTerm == read.Header.GetRaftTerm()
+	if !hadOneLeader {
 		return 0, errLeaderMoved
 	}
 
@@ -268,23 +278,23 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 	for range maxTTLQueries {
 		knownRaftTerms := k.cluster.nodeRaftTerms()
 		sent := k.now()
-		answer, err := k.etcd.timeToLive(ctx, t.id)
+		response, err := k.etcd.timeToLive(ctx, t.id)
 		if err != nil {
 			return 0, 0, err
 		}
 
-		header := answer.GetHeader()
+		header := response.GetHeader()
 		if err := k.cluster.observe(header, false, 0); err != nil {
 			return 0, 0, err
 		}
 
-		if answer.GetTTL() < 0 {
+		if response.GetTTL() < 0 {
 			return 0, 0, tenure.ErrLeaseGone
 		}
 
 		if knownRaftTerms[header.GetMemberId()] == header.GetRaftTerm() {
 			// A new leader reports more than the granted TTL, and a leader that is being promoted an unlimited one.
-			left := time.Duration(min(answer.GetTTL(), answer.GetGrantedTTL())) * time.Second
+			left := time.Duration(min(response.GetTTL(), response.GetGrantedTTL())) * time.Second
 			return sent + left - t.ttl, header.GetRaftTerm(), nil
 		}
 	}
@@ -293,61 +303,61 @@ func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duratio
 }
 
 // handleResult processes the result of an attempt.
-func (r *renewer) handleResult(a attempt) {
-	r.attempts--
+func (r *renewer) handleResult(result attempt) {
+	r.inFlight--
 	_, raftTerm := r.k.cluster.latest()
 	switch {
-	case a.err == nil:
-		r.handleConfirmed(a)
-	case errors.Is(a.err, tenure.ErrLeaseGone), errors.Is(a.err, ErrClusterChanged):
-		r.term.end(a.err)
-	case a.sent < r.confirmed:
+	case result.err == nil:
+		r.handleConfirmed(result)
+	case errors.Is(result.err, tenure.ErrLeaseGone), errors.Is(result.err, ErrClusterChanged):
+		r.term.end(result.err)
+	case result.sent < r.confirmedSentAt:
 		// A later attempt was confirmed first.
-	case errors.Is(a.err, errLeaderMoved) && a.raftTerm < raftTerm:
+	case errors.Is(result.err, errLeaderMoved) && result.raftTerm < raftTerm:
 		r.handleNewLeader(raftTerm)
 	default:
-		r.handleFailure(a)
+		r.handleFailure(result)
 	}
 }
 
-func (r *renewer) handleConfirmed(a attempt) {
-	r.lastDuration = r.k.now() - a.sent
+func (r *renewer) handleConfirmed(result attempt) {
+	r.lastDuration = r.k.now() - result.sent
 	r.k.meters.Renewals.Observe(r.lastDuration.Seconds())
-	r.term.confirm(a.renewed)
+	r.term.confirm(result.renewed)
 	r.warnedLate = false
 	r.activate(0)
 	r.next = r.due
-	r.confirmed = max(r.confirmed, a.sent)
-	r.retry.Reset()
+	r.confirmedSentAt = max(r.confirmedSentAt, result.sent)
+	r.backoff.Reset()
 }
 
 // handleNewLeader immediately repeats a renewal that was discarded because it revealed a new Raft term. That is not a
 // failure: etcd is available again, and after an election or a restart little trust may be left.
 func (r *renewer) handleNewLeader(raftTerm uint64) {
-	if r.raftTerm >= raftTerm {
+	if r.sentInRaftTerm >= raftTerm {
 		// A renewal has been sent in this Raft term.
 		return
 	}
 
 	r.k.log.Info("new etcd leader, renewing the lease again", leaseID(r.term.id),
 		zap.Duration("trusted_for", r.term.Remaining()))
-	r.retry.Reset()
+	r.backoff.Reset()
 	r.next = r.k.now()
 }
 
 // handleFailure records the failure and schedules a retry. Renewals often block together, for example until etcd has a
 // leader or the client has authenticated, and then fail together. They count as one failure, to keep the backoff short.
-func (r *renewer) handleFailure(a attempt) {
+func (r *renewer) handleFailure(result attempt) {
 	r.k.meters.Failures.Inc()
-	if r.term.recordFailure(a.err) {
-		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(starvation.Explain(a.err, r.k.Starvation)),
+	if r.term.recordFailure(result.err) {
+		r.k.log.Warn("lease renewal failed", leaseID(r.term.id), zap.Error(starvation.Explain(result.err, r.k.Starvation)),
 			zap.Duration("trusted_for", r.term.Remaining()))
 	}
 
-	if a.sent < r.failed {
+	if result.sent < r.retryScheduledAt {
 		return
 	}
 
-	r.failed = r.k.now()
-	r.next = min(r.due, r.failed+r.retry.Next())
+	r.retryScheduledAt = r.k.now()
+	r.next = min(r.due, r.retryScheduledAt+r.backoff.Next())
 }

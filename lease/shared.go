@@ -48,7 +48,10 @@ var clients = struct {
 
 	shared       map[*clientv3.Client]*shared
 	shortestTTLs map[*clientv3.Client]time.Duration // until the client is closed
-}{shared: make(map[*clientv3.Client]*shared), shortestTTLs: make(map[*clientv3.Client]time.Duration)}
+}{
+	shared:       make(map[*clientv3.Client]*shared),
+	shortestTTLs: make(map[*clientv3.Client]time.Duration),
+}
 
 // share returns the client's shared state. The caller must release it.
 func share(client *clientv3.Client) *shared {
@@ -70,7 +73,8 @@ func (s *shared) release() {
 	clients.Lock()
 	defer clients.Unlock()
 
-	if s.users--; s.users == 0 {
+	s.users--
+	if s.users == 0 {
 		delete(clients.shared, s.client)
 		s.closeIdle()
 	}

@@ -45,18 +45,21 @@ func closeOnShutdown(
 		}
 	}()
 
-	return &closableStream{opened, func() error { return context.Cause(ctx) }}, nil
+	return &closableStream{ClientStream: opened, cause: func() error { return context.Cause(ctx) }}, nil
 }
 
 // awaitReady returns false if ctx is canceled first. gRPC opens streams just before it reports the state Ready.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn) bool {
-	for state := conn.GetState(); state != connectivity.Ready; state = conn.GetState() {
+	for {
+		state := conn.GetState()
+		if state == connectivity.Ready {
+			return true
+		}
+
 		if !conn.WaitForStateChange(ctx, state) {
 			return false
 		}
 	}
-
-	return true
 }
 
 // closableStream reports errNoEndpoint instead of a cancellation, which etcd's client would take as final.

@@ -20,16 +20,21 @@ const (
 
 // Term is the period during which one lease can be trusted. Its methods are safe for concurrent use.
 type Term struct {
+	// The lease, as etcd has granted it.
 	id            clientv3.LeaseID
-	ttl, margin   time.Duration
-	now           func() time.Duration
-	starved       func() error // see Keeper.Starvation
-	done          chan struct{}
+	ttl           time.Duration
+	margin        time.Duration // trust expires this long before the lease can
 	grantDuration time.Duration // how long the grant request took
 	clusterErr    error         // ErrClusterChanged if the grant came from another cluster than earlier responses
 
+	now     func() time.Duration // see Options.Clock
+	starved func() error         // see Keeper.Starvation
+	done    chan struct{}        // closed when err is set
+
+	// A term starts inactive: nothing uses its lease yet, so there is no trust that could expire. It becomes active in
+	// activate, and ends in endLocked, whether or not it was active. Neither can be undone.
 	mu           sync.Mutex
-	active       bool          // whether the lease has been trusted at all; until then trust cannot expire
+	active       bool          // stays set after the term has ended
 	trustedUntil time.Duration // in the time base of now
 	lastErr      error         // from the latest failed renewal; nil once a later one is confirmed
 	err          error         // why the term ended
@@ -38,7 +43,12 @@ type Term struct {
 // newTerm returns the term of a lease with the given TTL, granted by a request that was sent at sent.
 func newTerm(id clientv3.LeaseID, ttl, sent time.Duration, now func() time.Duration, starved func() error) *Term {
 	t := &Term{
-		id: id, ttl: ttl, margin: max(ttl/marginDivisor, minMargin), now: now, starved: starved, done: make(chan struct{}),
+		id:      id,
+		ttl:     ttl,
+		margin:  max(ttl/marginDivisor, minMargin),
+		now:     now,
+		starved: starved,
+		done:    make(chan struct{}),
 	}
 
 	t.trustedUntil = t.expiryFor(sent)

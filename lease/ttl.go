@@ -29,13 +29,13 @@ func (k *Keeper) chooseTTL(ctx context.Context) error {
 // shortestTTL probes etcd's minimum TTL by granting and revoking a lease. That costs two Raft entries, and each call of
 // [WithLock] has its own keeper, so the result is cached until the client is closed.
 func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
-	if err := r.probing.Acquire(ctx, 1); err != nil {
+	if err := r.shared.probing.Acquire(ctx, 1); err != nil {
 		return 0, r.failure(ctx, err)
 	}
-	defer r.probing.Release(1)
+	defer r.shared.probing.Release(1)
 
 	clients.Lock()
-	shortest, known := clients.shortestTTLs[r.client]
+	shortest, known := clients.shortestTTLs[r.shared.client]
 	clients.Unlock()
 	if known {
 		return shortest, nil
@@ -49,7 +49,7 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 	// Otherwise it expires. It has no keys.
 	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID()))
 	shortest = time.Duration(granted.GetTTL()) * time.Second
-	rememberShortestTTL(r.client, shortest)
+	rememberShortestTTL(r.shared.client, shortest)
 	return shortest, nil
 }
 

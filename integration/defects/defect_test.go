@@ -26,17 +26,17 @@ func edit(of, file, before, after string) build.Edit {
 func All() []Defect {
 	return slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), directories(), gateway(), []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{
-			edit("lease", "renew.go", `r.term.confirm(a.renewed)`, `r.term.confirm(r.k.now())`),
+			edit("lease", "renew.go", `r.term.confirm(result.renewed)`, `r.term.confirm(r.k.now())`),
 		}, Finder{"lease", "TestTrustNeverOutlivesTheLease"}},
 		{"Trust has no margin for clocks that run at different rates", []build.Edit{
 			edit("lease", "term.go", `return sent + t.ttl - t.margin`, `return sent + t.ttl`),
 		}, simulation},
 		{"Renewals are not confirmed by a linearizable read", []build.Edit{
-			edit("lease", "renew.go", `	before, _ := k.cluster.latest()
+			edit("lease", "renew.go", `	minRevision, _ := k.cluster.latest()
 	read, err`, `	if err == nil {
 		return renewed, nil
 	}
-	before, _ := k.cluster.latest()
+	minRevision, _ := k.cluster.latest()
 	read, err`),
 		}, simulation},
 		{"When trust ends, only a timer cancels a handler's context, not the handler's own check", []build.Edit{

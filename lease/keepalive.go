@@ -1,0 +1,132 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func (r *requests) keepAlive(
+	ctx context.Context, id clientv3.LeaseID,
+) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
+	if r.hasPassword && !r.shared.viaProxy.Load() {
+		response, err := r.keepAliveWithoutStream(ctx, id)
+		return response, false, err
+	}
+
+	for {
+		stream := r.shared.takeIdle()
+		isReused := stream != nil
+
+		// Later renewals will reuse a new keepalive stream, so it must outlive ctx.
+		var opening context.Context
+		if !isReused {
+			stream = &keepAliveStream{}
+			opening, stream.cancel = context.WithCancel(clientv3.WithRequireLeader(context.WithoutCancel(ctx)))
+		}
+
+		// Canceling the keepalive stream is the only way to interrupt the wait for a response.
+		stop := context.AfterFunc(ctx, stream.cancel)
+		response, err := r.send(opening, stream, id)
+		isStillOpen := stop()
+
+		if err == nil {
+			viaProxy := r.shared.viaProxy.Load()
+			switch {
+			case viaProxy:
+				// While a keepalive stream is open, a proxy renews the lease on its own schedule and responds only then.
+				stream.cancel()
+			case isStillOpen:
+				r.shared.putIdle(stream)
+			}
+
+			return response, viaProxy, nil
+		}
+
+		// The idle keepalive streams probably use the same connection or etcd node, and would fail in the same way.
+		stream.cancel()
+		r.shared.closeIdle()
+
+		// A reused keepalive stream may have failed while it was idle: the connection broke, the etcd node stopped or the
+		// token expired. That says nothing about etcd now, so only the failure of a new one is reported.
+		if !isReused || ctx.Err() != nil {
+			return nil, false, r.failure(ctx, err)
+		}
+	}
+}
+
+// send sends one renewal on a keepalive stream. If opening is not nil, it opens the stream with that context first.
+//
+// On a new keepalive stream, it also renews a lease that cannot exist, to detect a proxy. etcd responds with a TTL of
+// 0. The gRPC proxy responds with the remaining TTL that etcd reports for such a lease, which is -1.
+func (r *requests) send(
+	opening context.Context, stream *keepAliveStream, id clientv3.LeaseID,
+) (*pb.LeaseKeepAliveResponse, error) {
+	ids := []clientv3.LeaseID{id}
+	if opening != nil {
+		opened, err := r.leases.LeaseKeepAlive(opening)
+		if err != nil {
+			return nil, fmt.Errorf("open a keepalive stream: %w", err)
+		}
+
+		stream.Lease_LeaseKeepAliveClient = opened
+		if !r.shared.viaProxy.Load() {
+			ids = append(ids, clientv3.NoLease)
+		}
+	}
+
+	for _, id := range ids {
+		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}); err != nil && !errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("send a keepalive: %w", err)
+		}
+	}
+
+	var renewed *pb.LeaseKeepAliveResponse
+	for range ids {
+		// If Send returned io.EOF, Recv returns the reason.
+		response, err := stream.Recv()
+		if renewed != nil && errors.Is(rpctypes.Error(err), rpctypes.ErrTimeoutWaitAppliedIndex) {
+			// An overloaded etcd closes the gRPC stream if it cannot determine yet whether the probe's lease exists.
+			// The renewal still counts. The error comes from etcd itself, because a proxy does not forward it.
+			return renewed, nil
+		}
+
+		if err != nil {
+			return nil, fmt.Errorf("receive a keepalive response: %w", err)
+		}
+
+		if clientv3.LeaseID(response.GetID()) != clientv3.NoLease {
+			renewed = response
+		} else if response.GetTTL() != 0 {
+			r.shared.viaProxy.Store(true)
+		}
+	}
+
+	return renewed, nil
+}
+
+// keepAliveWithoutStream renews the lease of a client with a password. The client would authenticate for each gRPC
+// stream that it opens, which costs etcd more than thousands of renewals, so each renewal is sent as a unary call. To
+// etcd, that looks like a keepalive stream that the client closes after one message. etcd's gRPC proxy closes it
+// without a response.
+func (r *requests) keepAliveWithoutStream(
+	ctx context.Context, id clientv3.LeaseID,
+) (*pb.LeaseKeepAliveResponse, error) {
+	response, err := hedge(ctx, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
+		response := &pb.LeaseKeepAliveResponse{}
+		request := &pb.LeaseKeepAliveRequest{ID: int64(id)}
+		err := r.shared.conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, request, response)
+		return response, err //nolint:wrapcheck // It is wrapped below.
+	})
+
+	if err != nil {
+		return nil, r.failure(ctx, fmt.Errorf("send a keepalive: %w", err))
+	}
+
+	return response, nil
+}

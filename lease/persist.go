@@ -1,0 +1,70 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/etcdrpc"
+	"github.com/tenure-go/tenure/internal/retry"
+)
+
+// Timeouts of one attempt to grant or revoke. The timeout doubles with each attempt: early attempts fail over quickly
+// from an unresponsive etcd node, and later ones give a slow node time to respond.
+const (
+	minAttemptTimeout = time.Second
+	maxAttemptTimeout = 8 * time.Second
+)
+
+// persist calls attempt until it succeeds, it fails with an error that is not retriable, or ctx is canceled. The
+// timeout doubles with each attempt.
+func persist(
+	ctx context.Context, wait *retry.Backoff, attempt func(context.Context) error, retriable func(error) bool,
+) error {
+	last := tenure.ErrUnreachable
+	timeout := minAttemptTimeout
+
+	for {
+		bounded, cancel := context.WithTimeout(ctx, timeout)
+		err := attempt(bounded)
+		cancel()
+		if err == nil {
+			return nil
+		}
+
+		if ctx.Err() == nil {
+			last = err
+			if !retriable(err) {
+				return err
+			}
+		}
+
+		if wait.Wait(ctx) != nil {
+			return withReason(ctx, last)
+		}
+
+		timeout = min(2*timeout, maxAttemptTimeout)
+	}
+}
+
+// retriableAtStart reports whether to retry a request during startup. At that point, a rejected password is a
+// configuration error. Later, it probably means that the password is being rotated.
+func retriableAtStart(err error) bool {
+	return etcdrpc.IsTransient(err) && !etcdrpc.PasswordRefused(err)
+}
+
+// withReason returns ctx's error, combined with the error that kept the operation from completing, if there is one.
+func withReason(ctx context.Context, reason error) error {
+	if reason == nil {
+		return ctx.Err()
+	}
+
+	reason = etcdrpc.Classify(reason)
+	if errors.Is(reason, ctx.Err()) {
+		return reason
+	}
+
+	return fmt.Errorf("%w: %w", ctx.Err(), reason)
+}
