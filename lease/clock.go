@@ -16,13 +16,16 @@ func wallClock() func() time.Duration {
 	var mu sync.Mutex
 	var elapsed time.Duration
 	last := time.Now()
+
 	return func() time.Duration {
 		mu.Lock()
 		defer mu.Unlock()
 
+		// Round(0) strips the monotonic reading, so the second difference is the wall clock's.
 		next := time.Now()
 		elapsed += elapsedBetween(next.Sub(last), next.Round(0).Sub(last.Round(0)))
 		last = next
+
 		return elapsed
 	}
 }

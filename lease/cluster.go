@@ -30,6 +30,8 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 		return fmt.Errorf("%w: cluster ID is %x, expected %x", ErrClusterChanged, header.GetClusterId(), c.id)
 	}
 
+	// The comparison is not with c.revision: responses to concurrent requests can arrive in any order, and the older one
+	// would look like a restore.
 	if linearizable && header.GetRevision() < minRevision {
 		return fmt.Errorf("%w: revision is %d, expected at least %d", ErrClusterChanged, header.GetRevision(), minRevision)
 	}
@@ -45,6 +47,7 @@ func (c *cluster) observe(header *pb.ResponseHeader, linearizable bool, minRevis
 	}
 
 	c.raftTerms[header.GetMemberId()] = max(c.raftTerms[header.GetMemberId()], header.GetRaftTerm())
+
 	return nil
 }
 

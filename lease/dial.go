@@ -34,7 +34,9 @@ func DialOptions() []grpc.DialOption {
 	delays := backoff.DefaultConfig
 	delays.BaseDelay = minConnectDelay
 	delays.MaxDelay = maxConnectDelay
+
 	auth := &etcdrpc.Interceptor{}
+
 	return []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: minConnectTimeout}),
 		grpc.WithChainUnaryInterceptor(auth.InterceptRequest),

@@ -123,7 +123,7 @@ Failures in each state:
     reports it, and the term ends immediately with [tenure.ErrLeaseGone]. Until then the term is still trusted. Only
     fences protect against that.
   - Leader change: etcd extends every lease to its full TTL. The keeper discards the first renewal afterwards, since the
-    old leader may have answered it, and renews again immediately. The default TTL outlasts an election without a
+    old leader may have sent the response, and renews again immediately. The default TTL outlasts an election without a
     split vote. If trust expires first, the keys may still exist on the old lease when the next term begins. The
     dependent reclaims them before that lease is revoked.
 
@@ -142,10 +142,10 @@ the second one is likely to avoid an unresponsive etcd node. If the client's tok
 authenticates and the others wait. Failed renewals are retried with a jittered backoff. Their errors do not end the term
 early. If trust expires, the term reports the last error as the reason.
 
-The response to a renewal does not extend trust on its own. A leader that was paused and resumed keeps answering
+The response to a renewal does not extend trust on its own. A leader that was paused and resumed keeps responding to
 renewals until it learns of its successor, which may already have expired those leases. Each renewal is therefore
-confirmed by a linearizable read that is sent after the renewal's response. Three Raft terms must be equal
-(docs/decisions/0005-three-raft-terms.md in the repository explains why two are not enough):
+confirmed by a linearizable read that is sent after the renewal's response. Three Raft terms must be equal,
+because a follower that forwards the renewal can put the new leader's Raft term on the old leader's response:
 
 	the Raft term of the latest linearizable response received before the renewal was sent
 	the Raft term in the renewal's response
@@ -153,10 +153,10 @@ confirmed by a linearizable read that is sent after the renewal's response. Thre
 
 # Behind etcd's gRPC proxy
 
-The proxy may answer a renewal with etcd's response to an earlier one, so the time at which the renewal was sent proves
-nothing. Instead, the keeper queries the remaining TTL after each renewal, and trusts the lease for that long, less the
-margin, from the time it sent the query. [NewKeeper] returns [tenure.ErrUnsupported] for a proxy through which leases
-cannot be kept alive.
+The proxy may respond to a renewal with etcd's response to an earlier one, so the time at which the renewal was sent
+proves nothing. Instead, the keeper queries the remaining TTL after each renewal, and trusts the lease for that long,
+less the margin, from the time it sent the query. [NewKeeper] returns [tenure.ErrUnsupported] for a proxy through which
+leases cannot be kept alive.
 
 # Clocks
 

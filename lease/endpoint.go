@@ -81,9 +81,10 @@ func (r *requests) checkRenewable(ctx context.Context, ttl time.Duration) error 
 		return nil
 	}
 
-	// Authenticate fails if etcd has authentication disabled. A client may have a user anyway.
+	// The proxy does not forward the user's token with a renewal. That matters only if etcd has authentication enabled,
+	// and a client may have a user although it is not. Authenticate fails in that case.
 	if _, err := client.Authenticate(ctx, client.Username, client.Password); err != nil {
-		// The proxy only responds to renewals on an open keepalive stream.
+		// A client with a password would renew without a keepalive stream, and the proxy does not respond to that.
 		r.shared.viaProxy.Store(true)
 		return nil
 	}

@@ -76,6 +76,7 @@ func (r *requests) read(ctx context.Context, reads []clientv3.Op) (*clientv3.Txn
 		return r.keys.Txn(clientv3.WithRequireLeader(ctx)).Then(reads...).Commit()
 	}
 
+	// These renewals do not stay on a connection that has responded, as those on a keepalive stream do. See hedge.
 	if r.hasPassword {
 		response, err := hedge(ctx, send)
 		return response, r.failure(ctx, err)
@@ -119,6 +120,7 @@ func hedge[T any](ctx context.Context, send func(context.Context) (T, error)) (T
 		err      error
 	}
 
+	// There is room for every copy, so the slower ones do not block after hedge has returned.
 	results := make(chan result, maxCopies)
 	delay := minCopyDelay
 

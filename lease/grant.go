@@ -66,11 +66,13 @@ func (k *Keeper) grant(ctx context.Context, retriable func(error) bool) (*Term, 
 	return granted, err
 }
 
+// grantOnce sends one grant, and returns the lease's term, which is not active yet.
 func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	if err := k.chooseTTL(ctx); err != nil {
 		return nil, err
 	}
 
+	// The revision and the clock are read before the request: the response cannot be older than either.
 	minRevision, _ := k.cluster.latest()
 	sent := k.now()
 	granted, err := k.etcd.grant(ctx, k.ttl)
@@ -85,18 +87,22 @@ func (k *Keeper) grantOnce(ctx context.Context) (*Term, error) {
 	took := k.now() - sent
 	id := clientv3.LeaseID(granted.GetID())
 	ttl := time.Duration(granted.GetTTL()) * time.Second
+
 	k.mu.Lock()
 	k.leases = append(k.leases, id)
 	k.mu.Unlock()
 	k.meters.Granted.Inc()
 	k.log.Info("lease granted", leaseID(id), zap.Duration("ttl", ttl), zap.Duration("asked", k.ttl))
+
 	t := newTerm(id, ttl, sent, k.now, k.Starvation)
 	t.grantDuration = took
 
-	// Only the Raft term of this response and later ones matter for the new lease.
+	// A restored cluster can have the same ID and a lower Raft term. If we kept the higher one, no renewal would ever
+	// match it. Only the Raft terms of this response and later ones matter for the new lease.
 	k.cluster.forgetRaftTerm()
 	t.clusterErr = k.cluster.observe(granted.GetHeader(), true, minRevision)
 	if t.clusterErr != nil {
+		// The lease is valid in the cluster that has granted it, so the keeper follows that cluster from now on.
 		k.cluster.forget()
 		return t, k.cluster.observe(granted.GetHeader(), true, 0)
 	}

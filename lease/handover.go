@@ -50,6 +50,9 @@ func (k *Keeper) attached() Dependent { //nolint:ireturn // The dependent is the
 // whether it published the term. ctx is canceled when the new term ends. cause is the reason the previous term ended,
 // or nil for the first term.
 func (k *Keeper) handOver(ctx context.Context, t *Term, cause error) bool {
+	// The order matters. After an outage, the dependent's keys may still exist on the old lease, because a new etcd leader
+	// extends all leases. If we revoked that lease first, we would delete them. If we published first, callers would use
+	// the new term while their keys are still on a lease that is not renewed.
 	if cause != nil && !k.reclaim(ctx, t, cause) {
 		return false
 	}
@@ -80,8 +83,7 @@ func (k *Keeper) reclaim(ctx context.Context, t *Term, cause error) bool {
 		k.log.Warn("reclaim failed (will retry)", leaseID(t.id), zap.Error(err))
 		k.setTermErr(err)
 
-		// The loop checks ctx.
-		_ = wait.Wait(ctx)
+		_ = wait.Wait(ctx) // The loop checks ctx.
 	}
 
 	return false
@@ -92,9 +94,10 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 	k.mu.Lock()
 	ids := slices.DeleteFunc(slices.Clone(k.leases), func(id clientv3.LeaseID) bool { return id == keep })
 	k.mu.Unlock()
+
 	var problems []error
 
-	// There is rarely more than one.
+	// There is rarely more than one lease, so they are revoked one after another.
 	for _, id := range ids {
 		if err := k.revoke(ctx, id); err != nil {
 			problems = append(problems, fmt.Errorf("lease: revoke %x; its keys stay until it expires: %w", int64(id), err))
@@ -107,6 +110,7 @@ func (k *Keeper) revokeAll(ctx context.Context, keep clientv3.LeaseID) error {
 // revoke revokes one lease. It retries transient failures until ctx is canceled.
 func (k *Keeper) revoke(ctx context.Context, id clientv3.LeaseID) error {
 	return persist(ctx, retry.NewBackoff(reclaimMinBackoff, reclaimMaxBackoff), func(ctx context.Context) error {
+		// A lease that is gone counts as revoked: it has expired, or the response to an earlier attempt was lost.
 		err := k.etcd.revoke(ctx, id)
 		if err != nil && !errors.Is(err, tenure.ErrLeaseGone) {
 			return err

@@ -11,6 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// keepAlive implements etcd. Unless the client has a password, it uses the keepalive streams that all keepers of the
+// client share.
 func (r *requests) keepAlive(
 	ctx context.Context, id clientv3.LeaseID,
 ) (response *pb.LeaseKeepAliveResponse, viaProxy bool, err error) {
@@ -80,6 +82,7 @@ func (r *requests) send(
 		}
 	}
 
+	// If the gRPC stream has broken, Send only returns io.EOF. Recv then returns the reason.
 	for _, id := range ids {
 		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}); err != nil && !errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("send a keepalive: %w", err)
@@ -88,11 +91,10 @@ func (r *requests) send(
 
 	var renewed *pb.LeaseKeepAliveResponse
 	for range ids {
-		// If Send returned io.EOF, Recv returns the reason.
 		response, err := stream.Recv()
 		if renewed != nil && errors.Is(rpctypes.Error(err), rpctypes.ErrTimeoutWaitAppliedIndex) {
-			// An overloaded etcd closes the gRPC stream if it cannot determine yet whether the probe's lease exists.
-			// The renewal still counts. The error comes from etcd itself, because a proxy does not forward it.
+			// The renewal has succeeded, but an overloaded etcd cannot determine yet whether the probe's lease exists, and
+			// closes the gRPC stream. The probe has still served its purpose: a proxy does not forward this error.
 			return renewed, nil
 		}
 

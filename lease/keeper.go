@@ -95,6 +95,8 @@ func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (
 		return nil, err
 	}
 
+	// A grant also succeeds where no renewal ever will. Without these checks, the keeper would start, and then lose one
+	// lease after another.
 	err = cmp.Or(checkVersion(ctx, client), requests.checkRenewable(ctx, k.ttl), k.checkReadable(ctx))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lease: %w", err), k.Close(ctx))
@@ -188,6 +190,7 @@ func (k *Keeper) isAlive() bool {
 	k.mu.Lock()
 	alive := k.alive
 	k.mu.Unlock()
+
 	return alive == nil || alive()
 }
 
@@ -215,7 +218,8 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 	case k.termErr != nil:
 		err = k.termErr
 	case k.current != nil:
-		err = k.current.Err() // it has just ended
+		// The term has just ended, and runTerm has not set termErr yet.
+		err = k.current.Err()
 	default:
 		err = fmt.Errorf("%w: the lease was not renewed yet", tenure.ErrUnreachable)
 	}
@@ -235,12 +239,14 @@ func (k *Keeper) Close(ctx context.Context) error {
 	cleanup, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 
+	// If ctx is canceled during the call, the dependent stops waiting, which leaves the extra time for revoking. If it
+	// was canceled before, the dependent would get no time at all, so it shares the extra time.
 	if ctx.Err() != nil {
-		// Otherwise the dependent stops waiting when ctx is canceled, which leaves the time for revoking.
 		ctx = cleanup
 	}
 
-	// Even with no time left, Close stops everything that does not need etcd.
+	// Even with no time left, Close must stop everything that does not need etcd. Acquire fails for a canceled context
+	// although the semaphore is available, so TryAcquire comes first.
 	if !k.closes.TryAcquire(1) && k.closes.Acquire(cleanup, 1) != nil {
 		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
@@ -249,6 +255,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 
 	k.advance(keeperClosing)
 
+	// The dependent closes while the lease is still renewed, because its last writes may need it.
 	if d := k.attached(); d != nil {
 		d.Close(ctx)
 		k.mu.Lock()
@@ -256,6 +263,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 		k.mu.Unlock()
 	}
 
+	// The goroutine must have returned before the leases are revoked. Otherwise it could grant another one.
 	k.stop()
 	select {
 	case <-k.stopped:
@@ -263,7 +271,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
 
-	// The leases expire by then.
+	// The leases are no longer renewed. After a TTL they expire, so there is no point in trying for longer.
 	bounded, cancel := context.WithTimeout(cleanup, k.ttl)
 	defer cancel()
 
@@ -275,6 +283,8 @@ func (k *Keeper) run(ctx context.Context, granted *Term) {
 	var cause error
 	for granted != nil {
 		cause = k.runTerm(ctx, granted, cause)
+
+		// A process that hangs gets no new lease either, or its dependent would reclaim keys for work that is not being done.
 		for !k.isAlive() && ctx.Err() == nil {
 			select {
 			case <-time.After(k.ttl / hedgeDivisor):
@@ -292,11 +302,15 @@ func (k *Keeper) run(ctx context.Context, granted *Term) {
 // previous term ended. ErrClusterChanged remains part of the cause until the dependent has reclaimed, even if further
 // terms end before that.
 func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
+	// If trust expired during an outage in which etcd was restored, the old term ended as unreachable, and only the new
+	// grant shows the restore. The dependent has to know, because the revisions that it remembers are no longer valid.
 	grantRevealsNewCluster := t.clusterErr != nil && !errors.Is(cause, ErrClusterChanged)
 	if cause != nil && grantRevealsNewCluster {
 		cause = fmt.Errorf("%w: %w", t.clusterErr, cause)
 	}
 
+	// The handover can take longer than a TTL, so it has its own goroutine while this one renews the lease. A renewal is
+	// two requests, so it is expected to take twice as long as the grant.
 	ctx, cancel := context.WithCancel(ctx)
 	var handingOver sync.WaitGroup
 	k.renew(ctx, t, 2*t.grantDuration, func() {
@@ -321,11 +335,14 @@ func (k *Keeper) runTerm(ctx context.Context, t *Term, cause error) error {
 	}
 
 	if !t.wasActive() || errors.Is(ended, tenure.ErrLeaseGone) {
-		// It does not exist, or was never used: there are no keys to delete by revoking it.
+		// The lease does not exist, or was never used: there are no keys to delete by revoking it.
 		k.removeLease(t.id)
 	}
 
 	k.setTermErr(ended)
+
+	// If this term has ended before its handover, cause is still set, and the dependent has yet to reclaim after the
+	// cluster change.
 	if errors.Is(cause, ErrClusterChanged) && !errors.Is(ended, ErrClusterChanged) {
 		return fmt.Errorf("%w: %w", ErrClusterChanged, ended)
 	}

@@ -149,6 +149,8 @@ func Lead(
 				return nil
 			}
 
+			// An error before the first record was put indicates a wrong configuration. Later, the same error is more likely to
+			// pass, for example while a password is rotated.
 			if !c.hasQueued || errors.Is(err, errClientClosed) {
 				return err
 			}
@@ -165,6 +167,8 @@ func Lead(
 			return nil
 		}
 
+		// If etcd goes down, fn may fail for that reason while the term is still trusted. Returning its error would end the
+		// campaign because of an outage. So unless etcd has confirmed the lock after fn returned, it counts as lost.
 		failedAsLeader := result.returned != nil && result.lost == nil
 		mayBeOutage := failedAsLeader && !result.isConfirmed
 		if mayBeOutage && ctx.Err() == nil {
@@ -203,9 +207,9 @@ func isOnlyCancellation(ctx context.Context, err error) bool {
 	return errors.Is(err, ctx.Err())
 }
 
-// Holder returns the name of the lock's current holder, or "" if it is free. A holder without a name, such as "etcdctl
-// lock", is named after its lease. The result is informational: the lock may have changed hands by the time it returns.
-// Holder retries until ctx is canceled while etcd is unavailable.
+// Holder returns the name of the lock's current holder, or "" if it is not held. A holder without a name, such as
+// "etcdctl lock", is named after its lease. The result is informational: the lock may have changed hands by the time it
+// returns. Holder retries until ctx is canceled while etcd is unavailable.
 func Holder(ctx context.Context, etcd *clientv3.Client, key string) (string, error) {
 	if err := validateKey(etcd, key).Err(); err != nil {
 		return "", fmt.Errorf("lease: %w", err)

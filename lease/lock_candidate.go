@@ -84,6 +84,8 @@ func (c *candidate) acquire(ctx context.Context) (*Lock, error) {
 	defer cancel()
 	defer context.AfterFunc(c.shared.client.Ctx(), cancel)()
 
+	// MaxWait limits the wait for other holders. If it limited the requests too, a caller with a short or negative MaxWait
+	// could not even acquire a lock that is not held.
 	waiting := requests
 	if limit := c.options.MaxWait; limit != 0 {
 		requests, cancel = context.WithTimeout(requests, max(limit, minResponseTime))
@@ -128,7 +130,8 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 				return nil, ctx.Err()
 			}
 
-			// From now on, Reclaim keeps this lease.
+			// If the term ended before Acquire, Reclaim may already have let the keeper revoke the lease. If it ends after
+			// this check, Reclaim waits for fn.
 			if term.Err() == nil {
 				return lock, nil
 			}
@@ -140,6 +143,7 @@ func (c *candidate) campaign(ctx, waiting context.Context) (*Lock, error) {
 			term.ReportGone()
 		}
 
+		// If the term has ended, the candidate queues again on the next lease. Any other failure is final.
 		if term.Err() == nil {
 			return nil, explainDenial(c.key, err)
 		}
@@ -153,6 +157,8 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 		return err
 	}
 
+	// A caller that does not wait needs no lease to learn that the lock is held. A dead predecessor does not count,
+	// because awaitTurn will revoke its lease.
 	queue = slices.DeleteFunc(queue, c.isDeadPredecessor)
 	if len(queue) > 0 && waiting.Err() != nil {
 		return lockedBy(queue)
@@ -170,7 +176,7 @@ func (c *candidate) join(ctx, waiting context.Context) error {
 	}
 
 	if c.options.Holder != "" {
-		// Without it, a successor waits until the lease has expired.
+		// The error is ignored: without a liveness lock, a successor merely waits until the lease has expired.
 		c.process, _ = identity.AcquireLock()
 	}
 
@@ -259,7 +265,8 @@ func (c *candidate) list(ctx context.Context, ops ...clientv3.Op) (queue []lockR
 	return queue, revision, err
 }
 
-// isDeadPredecessor reports whether a record belongs to a provably dead process with the same Holder.
+// isDeadPredecessor reports whether a record belongs to a provably dead process with the same Holder. The name alone is
+// not enough: two live processes may have been given the same one.
 func (c *candidate) isDeadPredecessor(r lockRecord) bool {
 	return r.Holder == c.options.Holder && identity.IsDead(r.Lock)
 }
@@ -302,6 +309,9 @@ func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Contex
 	c.hasHeld = true
 	owned, disown := endWith(context.WithoutCancel(ctx), lock.term)
 	lock.owned = owned
+
+	// If an operator deletes the record, the next waiter acquires the lock while our lease is still valid. Only the record
+	// shows that.
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer disown(nil)
@@ -318,7 +328,8 @@ func (c *candidate) hold(ctx context.Context, lock *Lock, fn func(context.Contex
 	c.log.Info("lock acquired", zap.Int64("fencing_token", lock.FencingToken()))
 	returned := fn(ctx, lock)
 
-	// fn may have returned because its fence failed. The outcome must not depend on whether the watch was faster.
+	// If the record is deleted and fn returns because its fence has failed, the watch may not have reported that yet.
+	// Without this read, it would depend on timing whether the error wraps ErrLockLost.
 	revision, unchanged := c.check(owned, lock.record)
 	if !unchanged {
 		lock.term.end(errRecordLost)
@@ -338,7 +349,8 @@ func (c *candidate) close(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	// The caller gave up waiting, so allow only the short cleanup timeout of a canceled context.
+	// If fn was never called, the caller has stopped waiting, perhaps because etcd is down. It should not wait for another
+	// TTL, so Close gets only the short cleanup timeout of a canceled context.
 	if !c.hasHeld {
 		cancel()
 	}
@@ -354,7 +366,10 @@ func (c *candidate) close(ctx context.Context) {
 	c.process.Release()
 }
 
-// Reclaim implements [Dependent]. It keeps the keeper from revoking the lost lease while fn still runs.
+// Reclaim implements [Dependent]. It waits until fn has returned.
+//
+// When trust expires, the lease may still exist in etcd. If the keeper revoked it as soon as it has a new one, the next
+// waiter would acquire the lock while fn is still stopping.
 func (c *candidate) Reclaim(ctx context.Context, _ *Term, _ error) error {
 	if c.holding.Acquire(ctx, 1) == nil {
 		c.holding.Release(1)

@@ -26,6 +26,7 @@ type lockRecord struct {
 	createRevision int64
 }
 
+// lockValue is the JSON value of a record.
 type lockValue struct {
 	Holder string `json:"holder"`
 
@@ -36,7 +37,8 @@ type lockValue struct {
 // recordKey returns the key of a lease's record, in the format of etcd's concurrency package.
 func recordKey(key string, id clientv3.LeaseID) string { return fmt.Sprintf("%s/%x", key, int64(id)) }
 
-// getRecords reads the keys under a lock's prefix that may start with a hexadecimal number.
+// getRecords reads the keys under a lock's prefix that may start with a hexadecimal number: from "-", the sign of a
+// negative lease ID, through "f".
 func getRecords(key string) clientv3.Op {
 	return clientv3.OpGet(key+"/-", clientv3.WithRange(key+"/g"))
 }

@@ -28,8 +28,8 @@ type followed struct {
 	changed func() // ends the wait
 }
 
-// awaitChange reports whether a record changed after revision since, before ctx was canceled. If since is 0, it starts
-// with a read. Lease renewals also read the record, because a watch can stall, and some etcd releases have lost events.
+// awaitChange waits until a record has changed after revision since, and returns false if ctx is canceled first. If
+// since is 0, it starts with a read. The change is detected by a watch, or by a lease renewal, see [candidate.Reads].
 func (c *candidate) awaitChange(ctx context.Context, v version, since int64) bool {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -90,14 +90,15 @@ func (c *candidate) check(ctx context.Context, v version) (revision int64, uncha
 	return found.Header.Revision, v.isIn(found.Kvs)
 }
 
-// Reads implements [Dependent].
+// Reads implements [Dependent]. It has each renewal read the followed record. Otherwise, if the watch stalled or lost
+// an event, a waiter would miss its turn, and a holder would not notice that its record is gone.
 func (c *candidate) Reads() ([]clientv3.Op, func(*clientv3.TxnResponse)) {
 	awaited := c.followed.Load()
 	if awaited == nil {
 		return []clientv3.Op{clientv3.OpGet(c.key + "/")}, func(*clientv3.TxnResponse) {}
 	}
 
-	return []clientv3.Op{clientv3.OpGet(awaited.record.key)}, func(answer *clientv3.TxnResponse) {
+	return []clientv3.Op{clientv3.OpGet(awaited.record.key)}, func(response *clientv3.TxnResponse) {
 		if !awaited.record.isIn(response.Responses[0].GetResponseRange().Kvs) {
 			awaited.changed()
 		}

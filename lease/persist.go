@@ -34,6 +34,7 @@ func persist(
 			return nil
 		}
 
+		// An attempt that ctx has cut short only reports the cancellation. The previous error says more about etcd.
 		if ctx.Err() == nil {
 			last = err
 			if !retriable(err) {

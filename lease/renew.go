@@ -44,7 +44,7 @@ const (
 )
 
 var (
-	// errLeaderMoved is returned for a renewal that a former leader may have answered.
+	// errLeaderMoved is returned for a renewal that a former leader may have responded to.
 	errLeaderMoved = fmt.Errorf("%w: the leader changed during the renewal", tenure.ErrNoLeader)
 
 	// errNotRenewed is returned for a renewal whose response has less than the lease's full TTL.
@@ -98,15 +98,21 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		backoff:      retry.NewBackoff(t.ttl/retryMinDivisor, t.ttl/retryMaxDivisor),
 	}
 
+	// When the term ends, the attempts in flight are canceled, and then awaited.
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer cancel()
 
 	now := k.now()
-	abandonAt := now + 2*t.ttl
 	r.due = now + r.interval()
 	r.next = r.due
+
+	// Trust cannot expire before the term is active. If no renewal is ever confirmed, only this deadline ends the term.
+	abandonAt := now + 2*t.ttl
+
+	// If the grant was slow, little trust is left from it, and the term could end right after it is published. It then
+	// stays inactive until a renewal is confirmed, which is sent immediately.
 	if !r.activate(2 * expectedDuration) {
 		r.next = now
 	}
@@ -121,6 +127,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 			return
 		}
 
+		// Each attempt schedules its own hedge. If it is confirmed in time, handleConfirmed moves next back to due.
 		if now >= r.next {
 			r.due = now + r.interval()
 			r.next = min(r.due, now+r.hedgeDelay())
@@ -130,6 +137,7 @@ func (k *Keeper) renew(ctx context.Context, t *Term, expectedDuration time.Durat
 		}
 
 		r.warnIfStarved()
+
 		wake.Reset(r.sleep(now))
 		select {
 		case <-ctx.Done():
@@ -175,9 +183,14 @@ func (r *renewer) activate(minTrust time.Duration) bool {
 // interval returns the time between two renewals. It is a third of the TTL, or less if a slow link would otherwise
 // confirm renewals too late.
 func (r *renewer) interval() time.Duration {
+	// A renewal must be confirmed before the trust from the previous one expires. The longer it takes, the earlier it has
+	// to be sent.
 	every := r.term.ttl / renewDivisor
 	spare := r.term.expiryFor(0) - r.lastDuration
 	every = max(min(every, spare*4/5), r.term.ttl/minRenewDivisor)
+
+	// Jitter spreads out processes that have started together, and rounding gathers them at a few instants, see
+	// alignDivisor.
 	every += retry.Jitter(2*every/jitterDivisor) - every/jitterDivisor
 	now := time.Now().Round(0)
 	return now.Add(every).Round(r.term.ttl / alignDivisor).Sub(now)
@@ -205,6 +218,7 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	_, raftTerm := r.k.cluster.latest()
 	r.sentInRaftTerm = raftTerm
 	r.inFlight++
+
 	sending.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.term.expiryFor(0))
 		defer cancel()
@@ -214,10 +228,9 @@ func (r *renewer) send(ctx context.Context, sending *sync.WaitGroup, now time.Du
 	})
 }
 
-// renewOnce renews the lease once and confirms the renewal with a linearizable read, because a paused leader still
-// answers renewals after it has been replaced. sent is the time the renewal is sent. raftTerm is the Raft term of the
-// latest linearizable response before that, and must equal the Raft terms of the renewal and of the read. renewOnce
-// returns the earliest time at which the lease can have been renewed.
+// renewOnce renews the lease once, and confirms the renewal with a linearizable read. sent is the time the renewal is
+// sent, and raftTerm the Raft term of the latest linearizable response before that. renewOnce returns the earliest time
+// at which the lease can have been renewed.
 func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raftTerm uint64) (time.Duration, error) {
 	response, viaProxy, err := k.etcd.keepAlive(ctx, t.id)
 	if err != nil {
@@ -236,14 +249,19 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 	case left <= 0:
 		return 0, tenure.ErrLeaseGone
 	case left < t.ttl:
+		// If the etcd node behind a gRPC proxy is silent, the proxy may respond with the time that is left.
 		return 0, errNotRenewed
 	case viaProxy:
+		// The proxy may have repeated etcd's response to an earlier renewal, so sent proves nothing.
 		renewed, renewalRaftTerm, err = k.lastRenewed(ctx, t)
 		if err != nil {
 			return 0, err
 		}
 	}
 
+	// The response alone does not extend trust. If etcd's leader is paused and replaced, it still responds to renewals
+	// when it resumes, although its successor may already have expired the lease. A linearizable read needs a quorum, so
+	// it returns the successor's Raft term. Any read will do, so the dependent may choose the keys.
 	reads := []clientv3.Op{clientv3.OpGet(k.readKey)}
 	observe := func(*clientv3.TxnResponse) {}
 	if d := k.attached(); d != nil {
@@ -260,6 +278,10 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 		return 0, err
 	}
 
+	// It is not enough to compare the renewal with the read. If a follower forwards the renewal to the old leader, and
+	// learns of the new one before the response arrives, it puts the new Raft term on the old leader's response, and the
+	// read matches. So the Raft term from before the renewal must be equal too. Raft terms only increase, so there was
+	// then no other leader in between.
 	hadOneLeader := raftTerm == renewalRaftTerm && renewalRaftTerm == read.Header.GetRaftTerm()
 	if !hadOneLeader {
 		return 0, errLeaderMoved
@@ -272,8 +294,9 @@ func (k *Keeper) renewOnce(ctx context.Context, t *Term, sent time.Duration, raf
 // lastRenewed uses the lease's remaining TTL to compute the earliest time at which it can have been renewed. It also
 // returns the Raft term of the leader that reported the TTL.
 //
-// The etcd node that forwards the request sets the Raft term after the leader has responded. The response therefore
-// counts only if an earlier response from this node had the same Raft term. Otherwise the request is repeated.
+// The etcd node that forwards the request sets the Raft term after the leader has responded. If it learns of a new
+// leader in between, the old leader's TTL carries the new Raft term. The response therefore counts only if an earlier
+// response from this node had the same Raft term. Otherwise the request is repeated.
 func (k *Keeper) lastRenewed(ctx context.Context, t *Term) (renewed time.Duration, raftTerm uint64, err error) {
 	for range maxTTLQueries {
 		knownRaftTerms := k.cluster.nodeRaftTerms()
@@ -312,7 +335,7 @@ func (r *renewer) handleResult(result attempt) {
 	case errors.Is(result.err, tenure.ErrLeaseGone), errors.Is(result.err, ErrClusterChanged):
 		r.term.end(result.err)
 	case result.sent < r.confirmedSentAt:
-		// A later attempt was confirmed first.
+		// A later attempt has been confirmed, so this failure is outdated.
 	case errors.Is(result.err, errLeaderMoved) && result.raftTerm < raftTerm:
 		r.handleNewLeader(raftTerm)
 	default:
@@ -320,12 +343,15 @@ func (r *renewer) handleResult(result attempt) {
 	}
 }
 
+// handleConfirmed extends trust, and returns to the regular schedule.
 func (r *renewer) handleConfirmed(result attempt) {
 	r.lastDuration = r.k.now() - result.sent
 	r.k.meters.Renewals.Observe(r.lastDuration.Seconds())
+
 	r.term.confirm(result.renewed)
 	r.warnedLate = false
 	r.activate(0)
+
 	r.next = r.due
 	r.confirmedSentAt = max(r.confirmedSentAt, result.sent)
 	r.backoff.Reset()
@@ -335,7 +361,7 @@ func (r *renewer) handleConfirmed(result attempt) {
 // failure: etcd is available again, and after an election or a restart little trust may be left.
 func (r *renewer) handleNewLeader(raftTerm uint64) {
 	if r.sentInRaftTerm >= raftTerm {
-		// A renewal has been sent in this Raft term.
+		// If several attempts were in flight during the election, each reveals the new Raft term. One repetition is enough.
 		return
 	}
 
@@ -345,8 +371,7 @@ func (r *renewer) handleNewLeader(raftTerm uint64) {
 	r.next = r.k.now()
 }
 
-// handleFailure records the failure and schedules a retry. Renewals often block together, for example until etcd has a
-// leader or the client has authenticated, and then fail together. They count as one failure, to keep the backoff short.
+// handleFailure records the failure and schedules a retry.
 func (r *renewer) handleFailure(result attempt) {
 	r.k.meters.Failures.Inc()
 	if r.term.recordFailure(result.err) {
@@ -354,6 +379,8 @@ func (r *renewer) handleFailure(result attempt) {
 			zap.Duration("trusted_for", r.term.Remaining()))
 	}
 
+	// Renewals often block together, for example until etcd has a leader or the client has authenticated, and then fail
+	// together. If each of them doubled the backoff, the retry would be late just when etcd is back. So they count as one.
 	if result.sent < r.retryScheduledAt {
 		return
 	}

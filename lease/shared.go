@@ -42,6 +42,9 @@ type keepAliveStream struct {
 
 // clients has an entry for each etcd client while a keeper or lock uses it.
 //
+// If each keeper had its own keepalive stream, a process with 150 locks behind a proxy that allows 128 gRPC streams
+// would have none left for its requests, and would lose its locks.
+//
 //nolint:gochecknoglobals // It stands in for a field of etcd's client, which is all that two locks have in common.
 var clients = struct {
 	sync.Mutex
@@ -80,6 +83,7 @@ func (s *shared) release() {
 	}
 }
 
+// takeIdle returns the most recently used keepalive stream, or nil if none is idle.
 func (s *shared) takeIdle() *keepAliveStream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,9 +95,11 @@ func (s *shared) takeIdle() *keepAliveStream {
 	last := len(s.idle) - 1
 	taken := s.idle[last]
 	s.idle = s.idle[:last]
+
 	return taken
 }
 
+// putIdle keeps a keepalive stream for a later renewal, or closes it if enough are idle.
 func (s *shared) putIdle(idle *keepAliveStream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,9 +16,11 @@ import (
 // lost connection.
 var errNoEndpoint = status.Error(codes.Unavailable, "no endpoint of etcd accepts requests")
 
-// closeOnShutdown closes watch and keepalive streams when no endpoint accepts new requests. An etcd node that is
-// shutting down rejects new requests but waits several seconds for open gRPC streams, and leases cannot be confirmed in
-// that time (docs/decisions/0068-close-streams-when-etcd-shuts-down.md).
+// closeOnShutdown closes watch and keepalive streams when no endpoint accepts new requests.
+//
+// After SIGTERM, an etcd node rejects new requests, and then waits 7 s for open gRPC streams, which these two kinds
+// never end by themselves. If it is the only node, no renewal can be confirmed in that time, and a restart would cost
+// the lease. While another endpoint is ready, the wait is harmless, and the gRPC streams stay open.
 //
 //nolint:ireturn // gRPC demands it.
 func closeOnShutdown(
@@ -38,7 +40,8 @@ func closeOnShutdown(
 		return nil, err
 	}
 
-	// Exits when the gRPC stream closes, like gRPC's own per-stream goroutine.
+	// A node announces its shutdown with an HTTP/2 GOAWAY, and the connection leaves the state Ready if it has no other
+	// node. The goroutine exits when the gRPC stream closes, like gRPC's own per-stream goroutine.
 	go func() {
 		if awaitReady(ctx, conn) && conn.WaitForStateChange(ctx, connectivity.Ready) {
 			cancel(errNoEndpoint)
@@ -48,7 +51,8 @@ func closeOnShutdown(
 	return &closableStream{ClientStream: opened, cause: func() error { return context.Cause(ctx) }}, nil
 }
 
-// awaitReady returns false if ctx is canceled first. gRPC opens streams just before it reports the state Ready.
+// awaitReady waits for the state Ready, and returns false if ctx is canceled first. gRPC opens streams just before it
+// reports that state. Without this wait, a new stream could find the connection not ready, and be closed immediately.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn) bool {
 	for {
 		state := conn.GetState()

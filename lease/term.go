@@ -93,6 +93,9 @@ func (t *Term) TTL() time.Duration {
 }
 
 // expiryFor returns when trust expires if the latest confirmed renewal was sent at sent.
+//
+// It counts from the request, because etcd cannot have renewed the lease earlier. If it counted from the response, and
+// that was delayed by 3 s, we would trust the lease for 3 s longer than etcd keeps it.
 func (t *Term) expiryFor(sent time.Duration) time.Duration {
 	return sent + t.ttl - t.margin
 }
@@ -123,7 +126,11 @@ func (t *Term) confirm(renewed time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// If trust has expired and the confirmation arrives before anything has called Err, the term must still end.
+	// Otherwise it would depend on timing whether a term survives a gap in its trust.
 	t.checkExpiry()
+
+	// Renewals overlap, so an older one may be confirmed after a newer one. It must not shorten trust.
 	if t.err == nil && t.expiryFor(renewed) > t.trustedUntil {
 		t.trustedUntil = t.expiryFor(renewed)
 		t.lastErr = nil
@@ -138,6 +145,7 @@ func (t *Term) recordFailure(err error) bool {
 
 	first := t.lastErr == nil
 	t.lastErr = err
+
 	return first
 }
 

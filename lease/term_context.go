@@ -18,6 +18,8 @@ type termContext struct {
 func endWith(ctx context.Context, term *Term) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	bound := termContext{Context: ctx, term: term, cancel: cancel}
+
+	// Err cancels the context with the right cause, so the goroutine only has to call it.
 	var following sync.WaitGroup
 	following.Go(func() {
 		select {
@@ -33,7 +35,8 @@ func endWith(ctx context.Context, term *Term) (context.Context, context.CancelCa
 	}
 }
 
-// Err implements [context.Context].
+// Err implements [context.Context]. If the process was paused until the lease expired, fn may call Err before any other
+// goroutine has resumed. So Err checks the term, which reads the clock.
 func (c termContext) Err() error {
 	if err := c.term.Err(); err != nil {
 		c.cancel(fmt.Errorf("%w: %w", ErrLockLost, err))

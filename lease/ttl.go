@@ -29,6 +29,7 @@ func (k *Keeper) chooseTTL(ctx context.Context) error {
 // shortestTTL probes etcd's minimum TTL by granting and revoking a lease. That costs two Raft entries, and each call of
 // [WithLock] has its own keeper, so the result is cached until the client is closed.
 func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
+	// If many locks start concurrently, one of them probes, and the others find its result.
 	if err := r.shared.probing.Acquire(ctx, 1); err != nil {
 		return 0, r.failure(ctx, err)
 	}
@@ -37,6 +38,7 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 	clients.Lock()
 	shortest, known := clients.shortestTTLs[r.shared.client]
 	clients.Unlock()
+
 	if known {
 		return shortest, nil
 	}
@@ -46,8 +48,9 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 
-	// Otherwise it expires. It has no keys.
+	// If the revocation fails, the lease expires. It has no keys.
 	_ = r.revoke(ctx, clientv3.LeaseID(granted.GetID()))
+
 	shortest = time.Duration(granted.GetTTL()) * time.Second
 	rememberShortestTTL(r.shared.client, shortest)
 	return shortest, nil
