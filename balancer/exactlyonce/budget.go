@@ -29,9 +29,43 @@ var budgets = struct {
 
 // reserve waits for a unit of the pool's budget. release may be called more than once.
 func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error) {
+	b, leave := db.joinBudget()
+
+	var held []*semaphore.Weighted
+	release = sync.OnceFunc(func() {
+		for _, s := range held {
+			s.Release(1)
+		}
+
+		leave()
+	})
+
+	// A serialized call waits for its turn first, so that it does not occupy a unit that another database could use.
+	needed := []*semaphore.Weighted{b.units}
+	if db.isSerialized() {
+		needed = []*semaphore.Weighted{b.serial, b.units}
+	}
+
+	for _, s := range needed {
+		if s.Acquire(ctx, 1) != nil {
+			release()
+			return nil, context.Cause(ctx)
+		}
+
+		held = append(held, s)
+	}
+
+	return release, nil
+}
+
+// joinBudget returns the pool's budget, which it creates for the first user. The caller must call leave once.
+func (db *Database[Tx]) joinBudget() (b *budget, leave func()) {
 	pool := db.driver.key()
+
 	budgets.Lock()
-	b := budgets.byPool[pool]
+	defer budgets.Unlock()
+
+	b = budgets.byPool[pool]
 	if b == nil {
 		units := int64(math.MaxInt64)
 		if connections := db.driver.connections(); connections > 0 {
@@ -43,37 +77,16 @@ func (db *Database[Tx]) reserve(ctx context.Context) (release func(), err error)
 	}
 
 	b.users++
-	budgets.Unlock()
 
-	var held []*semaphore.Weighted
-	release = sync.OnceFunc(func() {
-		for _, s := range held {
-			s.Release(1)
-		}
-
+	return b, func() {
 		budgets.Lock()
 		defer budgets.Unlock()
 
-		if b.users--; b.users == 0 {
+		b.users--
+		if b.users == 0 {
 			delete(budgets.byPool, pool)
 		}
-	})
-
-	needed := []*semaphore.Weighted{b.serial, b.units}
-	if !db.isSerialized() {
-		needed = needed[1:]
 	}
-
-	for i, s := range needed {
-		if s.Acquire(ctx, 1) != nil {
-			release()
-			return nil, context.Cause(ctx)
-		}
-
-		held = needed[:i+1]
-	}
-
-	return release, nil
 }
 
 // disconnectAfter is how long a function may keep its connection after its context is canceled.

@@ -28,7 +28,8 @@ type Database[Tx any] struct {
 	driver          driverPool[Tx]
 	serializedUntil atomic.Pointer[time.Time] // see isSerialized
 
-	identity, stream, events, forget, part string // schema-qualified table names
+	// The schema-qualified names of the tables, see findTables.
+	identity, stream, events, forget, part string
 }
 
 // driverPool is a connection pool of any Postgres driver.
@@ -58,7 +59,7 @@ type driverPool[Tx any] interface {
 // connection is a connection of the pool, for one transaction.
 type connection[Tx any] interface {
 	// begin starts the transaction at READ COMMITTED, and returns the value to pass to the function. The first statement
-	// is guard, which must change or return a row. Otherwise another run has replaced this one, and begin returns
+	// is guard, which must change or return a row. Otherwise another epoch has replaced this one, and begin returns
 	// errReplaced. After any error, the caller must roll back.
 	begin(ctx context.Context, guard statement) (Tx, error)
 
@@ -116,7 +117,11 @@ func open[Tx any](ctx context.Context, d driverPool[Tx]) (*Database[Tx], error) 
 	}
 	defer release()
 
-	err = db.findTables(ctx)
+	err = db.checkServer(ctx)
+	if err == nil {
+		err = db.findTables(ctx)
+	}
+
 	if err == nil {
 		err = d.checkPooler(ctx)
 	}
@@ -155,9 +160,8 @@ func checkPooler(execute func(query string) error, inTx func(f func() error) err
 // minVersion is the first version of Postgres with multiranges.
 const minVersion = 14
 
-// findTables locates the tables, and creates them if necessary. Later statements use schema-qualified names, because a
-// function may change the search_path of its connection.
-func (db *Database[Tx]) findTables(ctx context.Context) error {
+// checkServer returns an error unless the server is a primary of a supported version.
+func (db *Database[Tx]) checkServer(ctx context.Context) error {
 	var version int
 	var isStandby bool
 	server := statement{sql: `select cast(current_setting('server_version_num') as int) / 10000, pg_is_in_recovery()`}
@@ -174,45 +178,68 @@ func (db *Database[Tx]) findTables(ctx context.Context) error {
 			"target_session_attrs=read-write")
 	}
 
+	return nil
+}
+
+// findTables locates the tables, and creates them if necessary.
+//
+// Later statements use schema-qualified names. Otherwise, if a function changed the search_path of its connection, the
+// next transaction on that connection could find another record, and apply events again.
+func (db *Database[Tx]) findTables(ctx context.Context) error {
 	if err := db.driver.exec(ctx, Schema); err != nil {
 		return fmt.Errorf("create the tables of the record (if this user cannot, execute exactlyonce.Schema as one who "+
 			"can, and grant select, insert, update, delete on them): %w", err)
 	}
 
-	for _, table := range []struct {
-		full          *string
+	tables := []struct {
+		qualified     *string
 		name, columns string
 	}{
-		{&db.identity, "tenure_identity", "id"},
-		{&db.stream, "tenure_stream", "id, handler, consumer_group, partition, generation, run"},
-		{&db.events, "tenure_events", "id, stream_id, run, version, events"},
-		{&db.forget, "tenure_forget", "request"},
-		{&db.part, "tenure_part", "id, handler, consumer_group, part, run, steps, position, done"},
-	} {
-		name := table.name
-		full := table.full
-		var schema string
-		var may bool
-		find := statement{`select quote_ident(nspname), has_table_privilege(c.oid, 'select')
-				and has_table_privilege(c.oid, 'insert') and has_table_privilege(c.oid, 'update')
-				and has_table_privilege(c.oid, 'delete')
-			from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = to_regclass($1)`, []any{name}}
+		{qualified: &db.identity, name: "tenure_identity", columns: "id"},
+		{qualified: &db.stream, name: "tenure_stream", columns: "id, handler, consumer_group, partition, generation, run"},
+		{qualified: &db.events, name: "tenure_events", columns: "id, stream_id, run, version, events"},
+		{qualified: &db.forget, name: "tenure_forget", columns: "request"},
+		{qualified: &db.part, name: "tenure_part", columns: "id, handler, consumer_group, part, run, steps, position, done"},
+	}
 
-		if err := db.driver.row(ctx, find, &schema, &may); err != nil {
-			return fmt.Errorf("find the table %s: %w", name, err)
+	for _, table := range tables {
+		qualified, err := db.findTable(ctx, table.name, table.columns)
+		if err != nil {
+			return err
 		}
 
-		*full = schema + "." + name
-		if !may {
-			return fmt.Errorf("missing privileges on the table %s: grant select, insert, update, delete on %[1]s", *full)
-		}
-
-		if err := db.driver.exec(ctx, "select "+table.columns+" from "+*full+" limit 0"); err != nil {
-			return fmt.Errorf("check that the table %s has the columns of exactlyonce.Schema: %w", *full, err)
-		}
+		*table.qualified = qualified
 	}
 
 	return nil
+}
+
+// findTable returns a table's schema-qualified name, after checking the user's privileges and the table's columns.
+func (db *Database[Tx]) findTable(ctx context.Context, name, columns string) (string, error) {
+	find := statement{
+		sql: `select quote_ident(nspname), has_table_privilege(c.oid, 'select')
+				and has_table_privilege(c.oid, 'insert') and has_table_privilege(c.oid, 'update')
+				and has_table_privilege(c.oid, 'delete')
+			from pg_class c join pg_namespace n on n.oid = relnamespace where c.oid = to_regclass($1)`,
+		args: []any{name},
+	}
+
+	var schema string
+	var hasPrivileges bool
+	if err := db.driver.row(ctx, find, &schema, &hasPrivileges); err != nil {
+		return "", fmt.Errorf("find the table %s: %w", name, err)
+	}
+
+	qualified := schema + "." + name
+	if !hasPrivileges {
+		return "", fmt.Errorf("missing privileges on the table %s: grant select, insert, update, delete on %[1]s", qualified)
+	}
+
+	if err := db.driver.exec(ctx, "select "+columns+" from "+qualified+" limit 0"); err != nil {
+		return "", fmt.Errorf("check that the table %s has the columns of exactlyonce.Schema: %w", qualified, err)
+	}
+
+	return qualified, nil
 }
 
 // sql replaces :identity, :stream, :events, :forget and :part in text with the table names.

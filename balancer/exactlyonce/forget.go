@@ -17,25 +17,36 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 	log := l.partition.Logger()
 
 	// If an earlier owner is paused just before this transaction, it sends it after we have applied new events with the
-	// same numbers. They must not be forgotten, so the request is recorded in the same transaction.
-	register := statement{l.db.sql(`with added as (
+	// same numbers. They must not be forgotten, so the request is recorded in the same transaction, and runs only once.
+	register := statement{
+		sql: l.db.sql(`with added as (
 			insert into :forget (request) values ($1) on conflict do nothing returning 1)
-		select exists (select from added)`), []any{request}}
+		select exists (select from added)`),
+		args: []any{request},
+	}
 
-	// A checkpoint is about to replace the request, so a crash of Postgres must not lose the COMMIT. And as in beginRun,
-	// :events is locked before :stream.
-	prepare := statement{sql: l.db.sql(`select 1 from (select count(*) from :events where false) locked where true`) +
-		durable}
+	// A checkpoint is about to replace the request, so a crash of Postgres must not lose the COMMIT. And as in
+	// beginEpoch, :events is locked before :stream.
+	prepare := statement{
+		sql: l.db.sql(`select 1 from (select count(*) from :events where false) locked where true`) + durable,
+	}
 
-	// The previous runs can add no rows after the first of these statements, and the second one waits for their
-	// transactions. They can then write none of their rows either.
-	run := rand.Int64()
-	endRuns := statement{l.db.sql(`with ended as (update :stream set run = $4 where ` + isPartition + ` returning 1)
-		select count(*) from ended`), []any{key.handler, key.group, key.partition, run}}
-	cut := statement{l.db.sql(`with cut as (
+	// A previous epoch still remembers the forgotten events, and could write them back. So all epochs of the partition
+	// are replaced by a number that no process has. After endEpochs they can add no rows. cut waits for their
+	// transactions, and they can then write none of their rows either.
+	unusedEpoch := rand.Int64()
+	endEpochs := statement{
+		sql: l.db.sql(`with ended as (update :stream set run = $4 where ` + isPartition + ` returning 1)
+		select count(*) from ended`),
+		args: []any{key.handler, key.group, key.partition, unusedEpoch},
+	}
+	cut := statement{
+		sql: l.db.sql(`with cut as (
 			update :events set run = $4, events = events * int8multirange(int8range(null, $5, '(]'))
 			where stream_id in (select id from :stream where ` + isPartition + `) returning 1)
-		select count(*) from cut`), []any{key.handler, key.group, key.partition, run, after}}
+		select count(*) from cut`),
+		args: []any{key.handler, key.group, key.partition, unusedEpoch, after},
+	}
 
 	return l.db.retry(ctx, log, causeOf, func() error {
 		err := l.db.takeOver(ctx, log, l.db.lockOfPartition(key), func(conn connection[Tx]) error {
@@ -45,7 +56,7 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 			}
 
 			var rows int64
-			for _, next := range []statement{prepare, endRuns, cut} {
+			for _, next := range []statement{prepare, endEpochs, cut} {
 				if err := conn.row(ctx, next, &rows); err != nil {
 					return err
 				}
@@ -65,9 +76,12 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 // Records implements [consumer.Ledger].
 func (l *eventLedger[Tx, T]) Records(ctx context.Context) ([]consumer.Record, error) {
 	key := l.key
-	query := statement{l.db.sql(`select cast(coalesce(json_object_agg(generation, cast(events as text)), '{}') as text)
+	query := statement{
+		sql: l.db.sql(`select cast(coalesce(json_object_agg(generation, cast(events as text)), '{}') as text)
 		from (select generation, range_agg(r) events from :stream s join :events e on e.stream_id = s.id, unnest(e.events) r
-			where ` + isPartition + ` group by generation) records`), []any{key.handler, key.group, key.partition}}
+			where ` + isPartition + ` group by generation) records`),
+		args: []any{key.handler, key.group, key.partition},
+	}
 
 	var text string
 	err := l.db.retry(ctx, l.partition.Logger(), causeOf, func() error {

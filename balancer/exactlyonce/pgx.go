@@ -21,7 +21,7 @@ import (
 // Pgx returns an error if the server is unreachable, older than Postgres 14 or a standby, if the user lacks a
 // privilege, or if a pooler such as PgBouncer loses prepared statements.
 func Pgx(ctx context.Context, pool *pgxpool.Pool) (*Database[pgx.Tx], error) {
-	return open(ctx, pgxDriver{pool})
+	return open(ctx, pgxDriver{pool: pool})
 }
 
 type pgxDriver struct{ pool *pgxpool.Pool }
@@ -139,7 +139,7 @@ func (c *pgxConnection) commit(ctx context.Context) error {
 }
 
 // rollbackTimeout bounds a rollback on a dead connection. Postgres rolls back when it detects the disconnect, or when
-// the next run terminates the transaction.
+// the next epoch terminates the transaction.
 const rollbackTimeout = 5 * time.Second
 
 func (c *pgxConnection) rollback(ctx context.Context) error {

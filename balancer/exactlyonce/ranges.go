@@ -15,8 +15,9 @@ func merge(ranges []seqset.Range, more ...seqset.Range) []seqset.Range {
 	for _, r := range more {
 		first := sort.Search(len(ranges), func(i int) bool { return ranges[i].To >= r.From-1 })
 		end := first
-		for ; end < len(ranges) && ranges[end].From-1 <= r.To; end++ {
+		for end < len(ranges) && ranges[end].From-1 <= r.To {
 			r = seqset.Range{From: min(r.From, ranges[end].From), To: max(r.To, ranges[end].To)}
+			end++
 		}
 
 		ranges = slices.Replace(ranges, first, end, r)
@@ -33,8 +34,11 @@ func multirange(ranges []seqset.Range) string {
 			text = append(text, ',')
 		}
 
-		text = strconv.AppendInt(append(text, '['), r.From, 10)
-		text = append(strconv.AppendInt(append(text, ','), r.To, 10), ']')
+		text = append(text, '[')
+		text = strconv.AppendInt(text, r.From, 10)
+		text = append(text, ',')
+		text = strconv.AppendInt(text, r.To, 10)
+		text = append(text, ']')
 	}
 
 	return string(append(text, '}'))

@@ -24,23 +24,29 @@ func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
 	return lockOf(db.stream, key.handler, key.group, key.partition)
 }
 
-// run is the right to write a record. It ends when another run begins, in any process.
-type run struct {
+// epoch is the right to write a record. It ends when another epoch begins, in any process.
+//
+// Its number is random, and is stored in the column "run". Epochs need no order: each one reads the record before it
+// writes, so even a former owner that begins one late cannot apply an event twice.
+type epoch struct {
+	// The record.
 	key      recordKey
 	identity string // of the tables
 	id       int64  // of the row in :stream
-	number   int64
-	lock     int64 // the key of the record's advisory lock
+	lock     int64  // the key of the record's advisory lock
 
-	rows []*row // the first one holds everything that earlier runs recorded
+	number int64
+
+	// The epoch's rows in :events. One that is in neither free nor full is used by a transaction.
+	rows []*row // the first one holds everything that earlier epochs recorded
 	free []*row // not used by any transaction
 	full []*row // also unused, but with too many ranges
 
-	update, fill string // the statements that record events, see [run.write]
+	update, fill string // the statements that record events, see [epoch.write]
 }
 
-// row is a row of the record, as the run last read or wrote it. Each concurrent transaction writes a different row, so
-// they do not wait for each other.
+// row is a row of the record, as the epoch last read or wrote it. Each concurrent transaction writes a different row,
+// so they do not wait for each other.
 type row struct {
 	id, version int64
 	covers      []seqset.Range // the events in the row
@@ -62,15 +68,18 @@ type foundRecord struct {
 	identity string // of the tables
 
 	key    recordKey // the key that was asked for, or that of another generation
-	exists bool      // a run has begun on that record
+	exists bool      // an epoch has begun on that record
 }
 
 // findRecord finds the record with the given key, or else the partition's most recent record of another generation.
 func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key recordKey) (foundRecord, error) {
-	query := statement{db.sql(`select cast(i.id as text), coalesce(s.generation, $4), s.generation is not null
+	query := statement{
+		sql: db.sql(`select cast(i.id as text), coalesce(s.generation, $4), s.generation is not null
 		from (select generation from :stream where handler = $1 and consumer_group = $2 and partition = $3
 			order by generation = $4 desc, id desc limit 1) s
-		right join :identity i on true`), key.args()}
+		right join :identity i on true`),
+		args: key.args(),
+	}
 
 	found := foundRecord{key: key}
 	into := []any{&found.identity, &found.key.generation, &found.exists}
@@ -97,17 +106,18 @@ func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key rec
 // storage is an SQL expression that builds the condition that a row of :events is still in the same file on the same
 // server.
 //
-// A restore does not change a row that no call has used since the backup, but this condition still ends the run.
+// A restore does not change a row that no call has used since the backup, but this condition still ends the epoch.
 // Otherwise a call could use that row to apply an event ahead of an earlier event of the same key that the restore has
 // lost.
 const storage = `format('pg_postmaster_start_time() = timestamptz %L and concat(pg_relation_filepath(tableoid)) = %L',
 	to_char(pg_postmaster_start_time() at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00'),
 	concat(pg_relation_filepath(tableoid)))`
 
-// beginRun replaces the previous run, in any process, waits for its transactions, and reads what they have recorded.
-func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recordKey) (*run, error) {
+// beginEpoch replaces the previous epoch, in any process, waits for its transactions, and reads what they have
+// recorded.
+func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key recordKey) (*epoch, error) {
 	first := &row{}
-	begun := &run{
+	begun := &epoch{
 		key:    key,
 		number: rand.Int64(),
 		lock:   db.lockOfPartition(key),
@@ -118,9 +128,12 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 	var isDurable bool
 	var sameStorage, applied string
 	err := db.takeOver(ctx, log, begun.lock, func(conn connection[Tx]) error {
-		// pg_restore locks :events before :stream. In another order, a deadlock could abort it.
-		err := conn.row(ctx, statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
-			from (select count(*) from :events where false) locked, :identity i`)}, &begun.identity, &isDurable)
+		// pg_restore locks :events before :stream. If we locked them in the other order, a deadlock could abort the
+		// restore. So the first statement refers to :events, although it needs none of its rows.
+		inspect := statement{sql: db.sql(`select cast(i.id as text), current_setting('synchronous_commit') <> 'off'
+			from (select count(*) from :events where false) locked, :identity i`)}
+
+		err := conn.row(ctx, inspect, &begun.identity, &isDurable)
 		if errors.Is(err, errNoRows) {
 			return errNoIdentity
 		}
@@ -129,22 +142,31 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 			return err
 		}
 
-		// From here on, the previous run can add no rows.
-		err = conn.row(ctx, statement{db.sql(`insert into :stream (handler, consumer_group, partition, generation, run)
+		// From here on, the previous epoch can add no rows, see [Database.takeRow].
+		register := statement{
+			sql: db.sql(`insert into :stream (handler, consumer_group, partition, generation, run)
 				values ($1, $2, $3, $4, $5)
 			on conflict (handler, consumer_group, partition, generation) do update set run = excluded.run
-			returning id`), append(key.args(), begun.number)}, &begun.id)
+			returning id`),
+			args: append(key.args(), begun.number),
+		}
 
-		if err != nil {
+		if err := conn.row(ctx, register, &begun.id); err != nil {
 			return err
 		}
 
-		// The previous run's transactions lock its rows. This waits for them, and reads what they committed.
-		return conn.row(ctx, statement{db.sql(`with old as (delete from :events where stream_id = $1 returning events)
+		// If the previous owner is in the middle of a transaction and we only read the record, both of us would apply its
+		// events. But that transaction has locked its row. So deleting the rows waits for it, and at READ COMMITTED
+		// returns what it has committed. The previous epoch's later transactions find no row, and fail.
+		replaceRows := statement{
+			sql: db.sql(`with old as (delete from :events where stream_id = $1 returning events)
 			insert into :events (stream_id, run, events)
 				select $1, $2, coalesce(range_agg(e), '{}') from old, unnest(old.events) e
-			returning id, cast(events as text), `) + storage, []any{begun.id, begun.number}},
-			&first.id, &applied, &sameStorage)
+			returning id, cast(events as text), `) + storage,
+			args: []any{begun.id, begun.number},
+		}
+
+		return conn.row(ctx, replaceRows, &first.id, &applied, &sameStorage)
 	})
 
 	if err == nil {
@@ -155,10 +177,12 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 		return nil, recordFailed("take over the partition's record", err)
 	}
 
+	// The update replaces all events of the row with those that this process remembers. If a restore has reset the row,
+	// that would record events whose effects are gone. So it compares the version as well as the epoch.
 	begun.update = db.sql(`update :events set events = cast($4 as text)::int8multirange, version = version + 1
 		where run = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
 
-	// A checkpoint in etcd will cover the events, so a crash of Postgres must not lose the COMMIT.
+	// With synchronous_commit off, a crash of Postgres can lose a COMMIT that a checkpoint in etcd already covers.
 	if !isDurable {
 		begun.update += durable
 	}
@@ -171,9 +195,9 @@ func (db *Database[Tx]) beginRun(ctx context.Context, log *zap.Logger, key recor
 // durable is a condition that makes the COMMIT of its transaction durable.
 const durable = ` and set_config('synchronous_commit', 'on', true) <> ''`
 
-// hasVersions returns the condition that the given rows of run $1 exist with at least the given versions. Its
-// parameters take the results of [run.versions]. Rows only gain events, so such a row contains everything that the run
-// knows of it.
+// hasVersions returns the condition that the given rows of epoch $1 exist with at least the given versions. Its
+// parameters take the results of [epoch.versions]. Rows only gain events, so such a row contains everything that the
+// epoch knows of it.
 func (db *Database[Tx]) hasVersions(ids, versions string) string {
 	return db.sql(`not exists (
 		select from unnest(cast(` + ids + ` as text)::bigint[], cast(` + versions + ` as text)::bigint[]) known (id, version)
@@ -181,9 +205,9 @@ func (db *Database[Tx]) hasVersions(ids, versions string) string {
 }
 
 // versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from.
-func (r *run) versions(from int64) (ids, versions string) {
+func (e *epoch) versions(from int64) (ids, versions string) {
 	var idList, versionList []string
-	for _, known := range r.rows {
+	for _, known := range e.rows {
 		if n := len(known.covers); n > 0 && known.covers[n-1].To >= from {
 			idList = append(idList, strconv.FormatInt(known.id, 10))
 			versionList = append(versionList, strconv.FormatInt(known.version, 10))
@@ -193,10 +217,10 @@ func (r *run) versions(from int64) (ids, versions string) {
 	return "{" + strings.Join(idList, ",") + "}", "{" + strings.Join(versionList, ",") + "}"
 }
 
-// isIntact reports whether the record still contains everything that the run has read and written.
-func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ error) {
+// isIntact reports whether the record still contains everything that the epoch has read and written.
+func (db *Database[Tx]) isIntact(ctx context.Context, of *epoch) (is bool, _ error) {
 	ids, versions := of.versions(0)
-	query := statement{`select ` + db.hasVersions("$2", "$3"), []any{of.number, ids, versions}}
+	query := statement{sql: `select ` + db.hasVersions("$2", "$3"), args: []any{of.number, ids, versions}}
 	if err := db.read(ctx, query, &is); err != nil {
 		return false, recordFailed("read the partition's record", err)
 	}
@@ -205,30 +229,35 @@ func (db *Database[Tx]) isIntact(ctx context.Context, of *run) (is bool, _ error
 }
 
 // write returns the statement that adds spans to a row if the row is unchanged, and the row's resulting ranges.
-//
-// Concurrent calls leave holes in each other's rows. From time to time, the statement fills them with the applied
-// events. It then also checks the rows that contain those events, because nothing may be written from memory alone.
-func (r *run) write(to *row, spans, applied []seqset.Range) (statement, []seqset.Range) {
+func (e *epoch) write(to *row, spans, applied []seqset.Range) (statement, []seqset.Range) {
 	covers := merge(slices.Clone(to.covers), spans...)
+
+	// Concurrent calls leave holes in each other's rows. From time to time, the statement fills them with the applied
+	// events. If a restore has reset one of the other rows but not this one, that would record events whose effects are
+	// gone. So the statement then also checks the rows that contain those events.
 	if len(covers) > minSaving {
-		if filled := seqset.Fill(covers, applied); len(covers)-len(filled) >= minSaving {
-			ids, versions := r.versions(filled[0].From)
-			return statement{r.fill, []any{r.number, to.id, to.version, multirange(filled), r.lock, ids, versions}}, filled
+		filled := seqset.Fill(covers, applied)
+		if len(covers)-len(filled) >= minSaving {
+			ids, versions := e.versions(filled[0].From)
+			args := []any{e.number, to.id, to.version, multirange(filled), e.lock, ids, versions}
+			return statement{sql: e.fill, args: args}, filled
 		}
 	}
 
-	return statement{r.update, []any{r.number, to.id, to.version, multirange(covers), r.lock}}, covers
+	args := []any{e.number, to.id, to.version, multirange(covers), e.lock}
+	return statement{sql: e.update, args: args}, covers
 }
 
 // takeRow returns an unused row with room for a batch of the given size, or errReplaced.
-func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.Range, events int) (*row, error) {
+func (db *Database[Tx]) takeRow(ctx context.Context, of *epoch, applied []seqset.Range, events int) (*row, error) {
 	hasRoom := func(r *row) bool {
 		return len(r.covers) <= maxRanges+events || len(seqset.Fill(r.covers, applied)) <= maxRanges+events
 	}
 
-	for n := len(of.free); n > 0; n-- {
-		taken := of.free[n-1]
-		of.free = of.free[:n-1]
+	for len(of.free) > 0 {
+		last := len(of.free) - 1
+		taken := of.free[last]
+		of.free = of.free[:last]
 		if hasRoom(taken) {
 			return taken, nil
 		}
@@ -242,10 +271,14 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *run, applied []seqset.R
 		return taken, nil
 	}
 
-	// There are more concurrent calls or more holes than ever before in this run.
+	// There are more concurrent calls or more holes than ever before in this epoch.
 	taken := &row{}
-	insert := statement{db.sql(`insert into :events (stream_id, run, events)
-		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`), []any{of.id, of.number}}
+	insert := statement{
+		sql: db.sql(`insert into :events (stream_id, run, events)
+		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`),
+		args: []any{of.id, of.number},
+	}
+
 	err := db.tryWithLock(ctx, of.lock, 0, func(conn connection[Tx]) error { return conn.row(ctx, insert, &taken.id) })
 	if errors.Is(err, errNoRows) {
 		err = errReplaced

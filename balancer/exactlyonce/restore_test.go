@@ -74,7 +74,7 @@ func (p *process) duringACall(f func()) {
 // takeLastRow keeps further calls from the row that was used last, as a call that waits for a connection does.
 func (p *process) takeLastRow() {
 	l := p.pgxLedger()
-	l.run.free = l.run.free[:len(l.run.free)-1]
+	l.epoch.free = l.epoch.free[:len(l.epoch.free)-1]
 }
 
 func (p *process) pgxLedger() *eventLedger[pgx.Tx, int64] {

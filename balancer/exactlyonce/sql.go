@@ -20,7 +20,7 @@ import (
 // SQL returns the same errors as [Pgx]. Pgx is faster: it begins a transaction in one round trip instead of two, and
 // the function can send its statements in one [pgx.Batch].
 func SQL(ctx context.Context, pool *sql.DB) (*Database[*sql.Tx], error) {
-	return open(ctx, sqlDriver{pool})
+	return open(ctx, sqlDriver{pool: pool})
 }
 
 type sqlDriver struct{ pool *sql.DB }
@@ -64,7 +64,8 @@ type sqlConnection struct {
 
 func (c *sqlConnection) begin(ctx context.Context, guard statement) (*sql.Tx, error) {
 	var err error
-	if c.tx, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted}); err != nil {
+	c.tx, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
 		return nil, err
 	}
 

@@ -45,7 +45,9 @@ func Steps[Tx, C any](
 		return job.Handler{} // job.New rejects it.
 	}
 
-	if len(cursor.Check[C]()) > 0 { // job.New rejects this handler too, and lists the problems.
+	// If JSON dropped the cursor, the first step would be committed over and over. Such a handler is passed to job.Steps
+	// only so that job.New rejects it, and lists the problems.
+	if len(cursor.Check[C]()) > 0 {
 		return job.Steps(func(context.Context, job.Part, *C) (bool, error) { return false, errors.ErrUnsupported })
 	}
 
@@ -62,20 +64,20 @@ type partLedger[Tx, C any] struct {
 	step func(ctx context.Context, tx Tx, part job.Part, cursor *C) (done bool, err error)
 
 	owner driver.LedgerOwner // see Attach
-	run   *partRun           // nil if the next step must begin one
+	epoch *partEpoch         // nil if the next step must begin one
 }
 
 // Attach implements [driver.Ledger].
 func (l *partLedger[Tx, C]) Attach(owner driver.LedgerOwner) { l.owner = owner }
 
-// partRun is the right to commit steps of a part. It ends when another run begins, in any process.
-type partRun struct {
+// partEpoch is the right to commit steps of a part. It ends when another epoch begins, in any process.
+type partEpoch struct {
 	id     int64 // of the row in :part
 	number int64
 	lock   int64  // the key of the record's advisory lock
 	guard  string // the statement that begins each step
 
-	// The row, as the run last read or wrote it.
+	// The row, as the epoch last read or wrote it.
 	steps  int64
 	cursor string // in JSON, empty before the first step
 	isDone bool
@@ -92,22 +94,23 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 	defer stop()
 
 	err = l.db.retry(waiting, l.part.Logger(), causeInJob, func() (err error) {
-		if l.run == nil {
-			if l.run, err = l.beginRun(waiting); err != nil {
+		if l.epoch == nil {
+			l.epoch, err = l.beginEpoch(waiting)
+			if err != nil {
 				return err
 			}
 
-			l.explain()
+			l.warnIfNotAtCheckpoint()
 		}
 
-		if l.run.isDone {
+		if l.epoch.isDone {
 			return nil
 		}
 
-		result, err := l.transact(ctx, waiting, l.run)
+		result, err := l.transact(ctx, waiting, l.epoch)
 		if result == unknown {
-			// The next run reads the cursor.
-			l.run = nil
+			// The next epoch reads the cursor.
+			l.epoch = nil
 		}
 
 		return err
@@ -122,14 +125,15 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 		return false, "", err
 	}
 
-	return l.run.isDone, fmt.Sprintf(stepFormat, l.run.steps) + " " + l.run.cursor, nil
+	return l.epoch.isDone, fmt.Sprintf(stepFormat, l.epoch.steps) + " " + l.epoch.cursor, nil
 }
 
 // stepFormat is the prefix of the progress text in a checkpoint.
 const stepFormat = "step %d:"
 
-// explain logs a warning if the new run does not continue at the checkpoint. Nothing else depends on the checkpoint.
-func (l *partLedger[Tx, C]) explain() {
+// warnIfNotAtCheckpoint logs a warning if the new epoch does not continue at the checkpoint. Nothing else depends on
+// the checkpoint.
+func (l *partLedger[Tx, C]) warnIfNotAtCheckpoint() {
 	if l.owner.Position == nil {
 		return
 	}
@@ -137,8 +141,8 @@ func (l *partLedger[Tx, C]) explain() {
 	log := l.part.Logger()
 	var steps int64
 	if _, err := fmt.Sscanf(l.owner.Position().Offset(), stepFormat, &steps); err == nil {
-		if steps > l.run.steps {
-			log.Warn("database has lost steps, continuing from its cursor", zap.Int64("steps", steps-l.run.steps))
+		if steps > l.epoch.steps {
+			log.Warn("database has lost steps, continuing from its cursor", zap.Int64("steps", steps-l.epoch.steps))
 		}
 
 		return
@@ -150,16 +154,16 @@ func (l *partLedger[Tx, C]) explain() {
 		" and consumer_group = "+quoted(l.part.Group.String())))
 
 	switch {
-	case l.run.isDone:
+	case l.epoch.isDone:
 		log.Warn("part is already done in the database, not repeating it")
-	case l.run.steps > 0:
+	case l.epoch.steps > 0:
 		log.Warn("part already has steps in the database, continuing from its cursor")
 	}
 }
 
 // Done reads the record without taking it over.
 func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
-	query := statement{l.db.sql(`select done from :part where ` + isPart), l.key()}
+	query := statement{sql: l.db.sql(`select done from :part where ` + isPart), args: l.key()}
 	err = l.db.retry(ctx, l.part.Logger(), causeOf, func() error {
 		if err := l.db.read(ctx, query, &done); err != nil && !errors.Is(err, errNoRows) {
 			return recordFailed("read the part's record", err)
@@ -171,16 +175,19 @@ func (l *partLedger[Tx, C]) Done(ctx context.Context) (done bool, err error) {
 	return done, err
 }
 
-// Close has nothing to release: a run holds no connection between steps.
+// Close has nothing to release: an epoch holds no connection between steps.
 func (*partLedger[Tx, C]) Close() error { return nil }
 
-// beginRun replaces the previous run, in any process, waits for its transaction, and reads the cursor.
-func (l *partLedger[Tx, C]) beginRun(ctx context.Context) (*partRun, error) {
-	begun := &partRun{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
+// beginEpoch replaces the previous epoch, in any process, waits for its transaction, and reads the cursor.
+func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) {
+	begun := &partEpoch{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
 
-	register := statement{l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
+	register := statement{
+		sql: l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
 		on conflict (handler, consumer_group, part) do update set run = excluded.run
-		returning id, steps, coalesce(cast(position as text), ''), done`), append(l.key(), begun.number)}
+		returning id, steps, coalesce(cast(position as text), ''), done`),
+		args: append(l.key(), begun.number),
+	}
 
 	err := l.db.takeOver(ctx, l.part.Logger(), begun.lock, func(conn connection[Tx]) error {
 		return conn.row(ctx, register, &begun.id, &begun.steps, &begun.cursor, &begun.isDone)
@@ -204,28 +211,35 @@ const idleLimit = `set_config('idle_in_transaction_session_timeout',
 	coalesce(nullif(current_setting('idle_in_transaction_session_timeout'), '0'), '10min'), true) <> ''`
 
 // transact calls the function in a transaction that also records its cursor.
-func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, run *partRun) (outcome, error) {
-	at, err := cursor.Decode[C](run.cursor)
+func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, current *partEpoch) (outcome, error) {
+	at, err := cursor.Decode[C](current.cursor)
 	if err != nil {
 		return rolledBack, tenure.Permanent(err)
 	}
 
 	var encoded string
 	var isDone bool
-	guard := statement{run.guard, []any{run.id, run.number, run.steps, run.lock}}
+	guard := statement{sql: current.guard, args: []any{current.id, current.number, current.steps, current.lock}}
 	result, err := l.db.call(ctx, waiting, guard, func(conn connection[Tx], tx Tx) (err error) {
-		if isDone, err = l.step(ctx, tx, l.part, at); err != nil {
+		isDone, err = l.step(ctx, tx, l.part, at)
+		if err != nil {
 			return err
 		}
 
 		// A part that is done needs no cursor.
-		if encoded, err = cursor.Encode(at); err != nil && !isDone {
+		encoded, err = cursor.Encode(at)
+		if err != nil && !isDone {
 			return tenure.Permanent(err)
 		}
 
+		storeCursor := statement{
+			sql: l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
+			steps = steps + 1 where id = $1 returning id`),
+			args: []any{current.id, encoded, isDone},
+		}
+
 		// If the function has ignored an error, this is the first statement to report it, and that counts as usual.
-		err = conn.row(ctx, statement{l.db.sql(`update :part set position = nullif(cast($2 as text), '')::json, done = $3,
-			steps = steps + 1 where id = $1 returning id`), []any{run.id, encoded, isDone}}, new(int64))
+		err = conn.row(ctx, storeCursor, new(int64))
 		if causeOf(err) != byFunction {
 			return recordFailed("store the cursor", err)
 		}
@@ -234,9 +248,9 @@ func (l *partLedger[Tx, C]) transact(ctx, waiting context.Context, run *partRun)
 	})
 
 	if result == committed {
-		run.steps++
-		run.cursor = encoded
-		run.isDone = isDone
+		current.steps++
+		current.cursor = encoded
+		current.isDone = isDone
 	}
 
 	return result, err

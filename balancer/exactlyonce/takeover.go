@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// A takeover starts a run. It has to wait for the previous run's transactions, but Postgres keeps one open for hours if
-// its process is paused or its connection is half-open. There is one rule for that: a takeover that has been blocked
-// for 5 s terminates the transactions on its record, whatever they are doing.
+// A takeover starts an epoch. It has to wait for the previous epoch's transactions, but Postgres keeps one open for
+// hours if its process is paused or its connection is half-open. There is one rule for that: a takeover that has been
+// blocked for 5 s terminates the transactions on its record, whatever they are doing.
 //
 // To be recognizable, each transaction on a record takes a shared advisory lock for that record in its first statement.
 // The lock blocks nothing. It only shows in pg_locks which backends are ours, so that a backup or a migration is never
@@ -53,7 +53,7 @@ func holdsLock(parameter string) string {
 	return `pg_try_advisory_xact_lock_shared(` + parameter + `)`
 }
 
-// takeOver calls f in a transaction, in which f replaces the rows of the previous run. ctx must be canceled when this
+// takeOver calls f in a transaction, in which f replaces the rows of the previous epoch. ctx must be canceled when this
 // process no longer owns the partition.
 func (db *Database[Tx]) takeOver(
 	ctx context.Context, log *zap.Logger, lock int64, f func(conn connection[Tx]) error,
@@ -102,8 +102,10 @@ func (db *Database[Tx]) tryWithLock(
 		args: []any{lock, lockTimeout.String()},
 	}
 
-	for deadline := time.Now().Add(duration); ; {
-		// Another process may own the partition, and its run must not be replaced.
+	deadline := time.Now().Add(duration)
+
+	for {
+		// Another process may own the partition, and its epoch must not be replaced.
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -138,7 +140,7 @@ const holderID = `concat(pid, ':', virtualtransaction)`
 // listHolders returns the holderID of each transaction that holds a record's advisory lock.
 func (db *Database[Tx]) listHolders(ctx context.Context, lock int64) ([]string, error) {
 	var holders string
-	query := statement{`select coalesce(string_agg(` + holderID + `, ' '), '') ` + fromHolders, []any{lock}}
+	query := statement{sql: `select coalesce(string_agg(` + holderID + `, ' '), '') ` + fromHolders, args: []any{lock}}
 	if err := db.driver.row(ctx, query, &holders); err != nil {
 		return nil, fmt.Errorf("list the transactions on the record: %w", err)
 	}
@@ -158,7 +160,7 @@ func (db *Database[Tx]) terminate(ctx context.Context, log *zap.Logger, lock int
 		}
 
 		var terminated int
-		if err := db.driver.row(ctx, statement{query, []any{lock, holder}}, &terminated); err != nil {
+		if err := db.driver.row(ctx, statement{sql: query, args: []any{lock, holder}}, &terminated); err != nil {
 			last = err
 		}
 

@@ -375,7 +375,7 @@ func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
 	operator := w.inTransaction(`select from tenure_events for update`)
 
 	b := w.pgxLedger(w.pgx(w.url()), "effects", insertBatch)
-	require.ErrorContains(t, b.beginRun(t.Context(), b.key), "another transaction locks the record")
+	require.ErrorContains(t, b.beginEpoch(t.Context(), b.key), "another transaction locks the record")
 
 	require.NoError(t, operator.Commit())
 	require.NoError(t, b.Apply(t.Context(), span(0, 1)))
@@ -457,7 +457,7 @@ func TestTakeOver_OtherRoles(t *testing.T) {
 	b := w.pgxLedger(w.pgx(urlOf("b_"+w.name)), "effects", insertBatch)
 	resume := a.hold()
 
-	err := b.beginRun(t.Context(), b.key)
+	err := b.beginEpoch(t.Context(), b.key)
 	require.ErrorContains(t, err, "a transaction of the previous owner has not ended")
 	require.ErrorContains(t, err, "grant pg_signal_backend")
 	require.Equal(t, byDatabase, causeOf(err))

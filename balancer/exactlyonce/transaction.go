@@ -7,15 +7,15 @@ import (
 	"runtime/debug"
 )
 
-// outcome is what a run knows about its record after a transaction.
+// outcome is what an epoch knows about its record after a transaction.
 type outcome int
 
 const (
 	committed  outcome = iota
 	rolledBack         // or never sent
 
-	// unknown ends the run. The connection was closed while the transaction may have been open, or the record was not
-	// as the run expected. Only a takeover can make sure that the transaction is over, and read what it has left.
+	// unknown ends the epoch. The connection was closed while the transaction may have been open, or the record was not
+	// as the epoch expected. Only a takeover can make sure that the transaction is over, and read what it has left.
 	unknown
 )
 
@@ -45,7 +45,7 @@ func (db *Database[Tx]) transact(
 			return
 		}
 
-		// f is panicking, and the consumer or job will count that as an attempt. But if the connection is gone, the run
+		// f is panicking, and the consumer or job will count that as an attempt. But if the connection is gone, the epoch
 		// has to end, and the outage may be what made f panic. Only an error can report these.
 		if failure := conn.rollback(ctx); failure != nil {
 			result = unknown
