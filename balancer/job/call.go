@@ -66,7 +66,8 @@ func (r *partRun) watch(result <-chan error) error {
 			return err
 		case <-r.progressed:
 			end()
-			end, stall = r.run.Time(driver.Timed{Began: time.Now()}), r.stallTimer()
+			end = r.run.Time(driver.Timed{Began: time.Now()})
+			stall = r.stallTimer()
 		case <-stall:
 			r.run.Abort(balancer.ErrStalled)
 		}
@@ -82,25 +83,28 @@ func (r *partRun) stallTimer() <-chan time.Time {
 }
 
 // report updates the member's view of the part's failures.
-func (r *partRun) report(trouble driver.FailureReport) {
+func (r *partRun) report(next driver.FailureReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if hasTrouble(r.trouble) || hasTrouble(trouble) {
-		r.run.Report(trouble)
+	if isFailing(r.lastReport) || isFailing(next) {
+		r.run.Report(next)
 	}
 
-	r.trouble = trouble
+	r.lastReport = next
 }
 
-func hasTrouble(t driver.FailureReport) bool { return t.Failures > 0 || !t.RetryAt.IsZero() }
+// isFailing reports whether a report differs from that of a healthy part.
+func isFailing(report driver.FailureReport) bool {
+	return report.Failures > 0 || !report.RetryAt.IsZero()
+}
 
 // reported returns the latest report.
 func (r *partRun) reported() driver.FailureReport {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	return r.trouble
+	return r.lastReport
 }
 
 // position returns the part's latest position, whether or not it is stored yet.

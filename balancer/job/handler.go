@@ -84,7 +84,8 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 
 			// The final cursor is not stored. If the part's completion were lost, the next step would start past the
 			// end.
-			if done, err = step(ctx, part, c); done || err != nil {
+			done, err = step(ctx, part, c)
+			if done || err != nil {
 				return to, done, err
 			}
 

@@ -113,7 +113,7 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 	for _, id := range done {
 		isDone, err := j.askLedger(ctx, id)
 		if err != nil {
-			return false, &ledgerError{id, err}
+			return false, &ledgerError{part: id, err: err}
 		}
 
 		if !isDone {
@@ -148,10 +148,11 @@ func (j *Job) askLedger(ctx context.Context, id string) (done bool, err error) {
 	}
 
 	err = <-goCall(func() (err error) {
-		if err = ledger.ensureOpen(ctx, part); err == nil {
-			done, err = ledger.opened.Done(ctx)
+		if err := ledger.ensureOpen(ctx, part); err != nil {
+			return err
 		}
 
+		done, err = ledger.opened.Done(ctx)
 		return err // ledgerError wraps it.
 	})
 

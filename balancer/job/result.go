@@ -81,19 +81,20 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	}
 
 	parts := j.addParts(group.Controls.Partitions)
-	s := status{group: group.Snapshot, parts: parts, failed: make(map[string]string)}
-	for _, id := range s.parts {
+
+	found := status{group: group.Snapshot, parts: parts, failed: make(map[string]string)}
+	for _, id := range found.parts {
 		switch control, finished := group.Controls.Finished[id]; {
 		case !finished:
-			s.open = append(s.open, id)
+			found.open = append(found.open, id)
 		case !control.Failed:
-			s.done = append(s.done, id)
+			found.done = append(found.done, id)
 		default:
-			s.failed[id], _, _ = strings.Cut(control.Error, "\n")
+			found.failed[id], _, _ = strings.Cut(control.Error, "\n")
 		}
 	}
 
-	return s, nil
+	return found, nil
 }
 
 // exhausted reports whether the job has ended. Only the group's records show whether parts have failed permanently, and
@@ -117,7 +118,10 @@ func (j *Job) conclude(ctx context.Context, records *groups.Store, found status)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	if unknown, is := errors.AsType[*ledgerError](err); is && ctx.Err() == nil && j.isLastCheck(unknown) {
+	// If a ledger keeps failing, the job ends with that error. A check that was merely canceled does not count.
+	checkErr, isFromLedger := errors.AsType[*ledgerError](err)
+	hasCheckFailed := isFromLedger && ctx.Err() == nil
+	if hasCheckFailed && j.isLastCheck(checkErr) {
 		j.ended = true
 		j.result = err
 		return true, nil
@@ -162,7 +166,7 @@ const statusTimeout = 2 * time.Second
 func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	stopped := &stoppedError{cause: context.Cause(ctx)}
 	j.mu.Lock()
-	joined := j.joined
+	joined := j.startup == startupJoined
 	j.mu.Unlock()
 	if !joined {
 		return stopped

@@ -25,11 +25,11 @@ type exhaustedPart struct {
 // recheckAfter is how long an exhausted part waits to be drained before its record is read again.
 const recheckAfter = 10 * time.Second
 
-// giveUp has a part recorded as permanently failed, and waits for the planner to drain it.
+// failPermanently has a part recorded as permanently failed, and waits for the planner to drain it.
 //
-// If an operator retries the part before the planner has seen the failure, there is no drain. So giveUp also returns
-// after a while, and the caller must then find out again whether the part has attempts.
-func (r *partRun) giveUp(ctx context.Context, lastError string) {
+// If an operator retries the part before the planner has seen the failure, there is no drain. So failPermanently also
+// returns after a while, and the caller must then find out again whether the part has attempts.
+func (r *partRun) failPermanently(ctx context.Context, lastError string) {
 	j := r.job
 	j.mu.Lock()
 	j.exhaustedParts[r.part.ID] = exhaustedPart{run: r.run, lastError: lastError}
@@ -48,17 +48,20 @@ func (r *partRun) giveUp(ctx context.Context, lastError string) {
 	delete(j.exhaustedParts, r.part.ID)
 }
 
-// giveUpParts records exhausted parts as permanently failed, until ctx is canceled. Each round handles all of them, so
-// the number of requests does not depend on how many parts fail.
-func (j *Job) giveUpParts(ctx context.Context) {
-	const shortest, longest = 100 * time.Millisecond, 5 * time.Second
+// failExhaustedParts records exhausted parts as permanently failed, until ctx is canceled. Each round handles all of
+// them, so the number of requests does not depend on how many parts fail.
+func (j *Job) failExhaustedParts(ctx context.Context) {
+	const (
+		shortest = 100 * time.Millisecond
+		longest  = 5 * time.Second
+	)
 	pause := retry.NewBackoff(shortest, longest)
-	var again <-chan time.Time
+	var nextRound <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-again:
+		case <-nextRound:
 		case <-j.wake:
 			pause.Reset()
 			if pause.Wait(ctx) != nil {
@@ -69,7 +72,9 @@ func (j *Job) giveUpParts(ctx context.Context) {
 		j.mu.Lock()
 		parts := slices.Collect(maps.Values(j.exhaustedParts))
 		j.mu.Unlock()
-		if again = nil; len(parts) == 0 {
+
+		if len(parts) == 0 {
+			nextRound = nil
 			continue
 		}
 
@@ -77,7 +82,7 @@ func (j *Job) giveUpParts(ctx context.Context) {
 			j.log.Warn("failed parts not recorded (will retry)", zap.Error(err))
 		}
 
-		again = time.After(pause.Next())
+		nextRound = time.After(pause.Next())
 	}
 }
 
@@ -96,7 +101,7 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	for _, f := range recorded {
 		id := f.Ownership.PartitionID
 		j.log.Error("part failed permanently", zap.String("partition", id), zap.String("error", f.Control.Error))
-		if part, waits := j.exhaustedParts[id]; waits && part.run.Ownership().ETag == f.Ownership.ETag {
+		if part, isWaiting := j.exhaustedParts[id]; isWaiting && part.run.Ownership().ETag == f.Ownership.ETag {
 			delete(j.exhaustedParts, id)
 		}
 	}
