@@ -18,7 +18,8 @@ var errGoexit = errors.New("the handler called runtime.Goexit")
 func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error) {
 	owned := r.run.Owned()
 
-	// Err also checks the clock.
+	// The call gets the ownership's context, which a drain does not cancel. Its Err also checks the clock, so no call
+	// starts after a pause in which the lease has expired.
 	if owned.Err() != nil {
 		return to, false, context.Cause(owned)
 	}
@@ -28,6 +29,8 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 		return err
 	}))
 
+	// A loop that stops because its context is canceled may well return nil. If that counted, the part would be done
+	// with half of its work missing.
 	if owned.Err() != nil {
 		return tenure.Position{}, false, context.Cause(owned)
 	}
@@ -39,6 +42,7 @@ func (r *partRun) call(step stepFunc) (to tenure.Position, done bool, err error)
 func goCall(f func() error) <-chan error {
 	result := make(chan error, 1)
 	go func() {
+		// If f calls runtime.Goexit, as t.Fatal does, it neither returns nor panics, and err keeps this value.
 		err := errGoexit
 		defer func() {
 			if panicked := recover(); panicked != nil {
@@ -59,6 +63,7 @@ func goCall(f func() error) <-chan error {
 func (r *partRun) watch(result <-chan error) error {
 	end := r.run.Time(driver.Timed{Began: time.Now()})
 	stall := r.stallTimer()
+
 	for {
 		select {
 		case err := <-result:
@@ -69,11 +74,13 @@ func (r *partRun) watch(result <-chan error) error {
 			end = r.run.Time(driver.Timed{Began: time.Now()})
 			stall = r.stallTimer()
 		case <-stall:
+			// This cancels the call's context. The loop still waits for the call to return.
 			r.run.Abort(balancer.ErrStalled)
 		}
 	}
 }
 
+// stallTimer returns a channel that fires at the stall limit, or never if there is none.
 func (r *partRun) stallTimer() <-chan time.Time {
 	if r.job.options.StallLimit == 0 {
 		return nil
@@ -134,7 +141,8 @@ func (r *partRun) succeeded(at tenure.Position) {
 	r.hasProgressed = true
 	r.failures = 0
 
-	// Without the lock, two concurrent calls could leave one position in r.at, and the other with the member.
+	// The lock is still held. Otherwise two concurrent calls could leave one position in r.at, and the other with the
+	// member.
 	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
 	r.mu.Unlock()
 

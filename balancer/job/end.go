@@ -55,6 +55,7 @@ func (e *endings) await(ctx context.Context, part string) bool {
 	e.mu.Lock()
 	returned, isPending := e.pending[part]
 	e.mu.Unlock()
+
 	if !isPending {
 		return true
 	}
@@ -72,6 +73,7 @@ func (e *endings) awaitAll(ctx context.Context) {
 	e.mu.Lock()
 	parts := slices.Collect(maps.Keys(e.pending))
 	e.mu.Unlock()
+
 	for _, part := range parts {
 		e.await(ctx, part)
 	}
@@ -99,6 +101,8 @@ func (r *partRun) endAttempt(begun, ended groups.Attempts) {
 		r.setAttempts(stored)
 	})
 
+	// While the part is owned, wait for the request. If etcd is down, ownership ends first, and the member expects the
+	// handler to return. If the call was only canceled, etcd is likely to respond, so it gets a moment longer.
 	if owned := r.run.Owned(); !r.job.endings.await(owned, r.part.ID) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(owned), endTimeout)
 		defer cancel()

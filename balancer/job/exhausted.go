@@ -63,6 +63,7 @@ func (j *Job) failExhaustedParts(ctx context.Context) {
 			return
 		case <-nextRound:
 		case <-j.wake:
+			// Parts often fail together. The pause lets one round handle them all.
 			pause.Reset()
 			if pause.Wait(ctx) != nil {
 				return
@@ -86,7 +87,7 @@ func (j *Job) failExhaustedParts(ctx context.Context) {
 	}
 }
 
-// recordFailed marks parts as permanently failed for the whole group.
+// recordFailed records parts as permanently failed for the whole group.
 func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	failed := make([]groups.FailedOwnership, len(parts))
 	for i, part := range parts {
@@ -101,6 +102,9 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 	for _, f := range recorded {
 		id := f.Ownership.PartitionID
 		j.log.Error("part failed permanently", zap.String("partition", id), zap.String("error", f.Control.Error))
+
+		// If the part was released, claimed and exhausted again during the request, its entry is for another ownership, which
+		// is yet to be recorded.
 		if part, isWaiting := j.exhaustedParts[id]; isWaiting && part.run.Ownership().ETag == f.Ownership.ETag {
 			delete(j.exhaustedParts, id)
 		}

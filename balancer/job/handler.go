@@ -82,8 +82,8 @@ func Steps[C any](step func(ctx context.Context, part Part, cursor *C) (done boo
 				return to, false, tenure.Permanent(err)
 			}
 
-			// The final cursor is not stored. If the part's completion were lost, the next step would start past the
-			// end.
+			// The final cursor is not stored. If it were, and the part's completion were then lost, the next step would start
+			// past the end.
 			done, err = step(ctx, part, c)
 			if done || err != nil {
 				return to, done, err

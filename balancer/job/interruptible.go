@@ -102,8 +102,9 @@ func (c *Call) Checkpoint(at tenure.Position) error {
 		return err
 	}
 
-	// After a crash, a checkpoint that is newer than the attempt counts as progress. So one that has not changed must
-	// not be written again. Save knows what this ownership has written, but not what it has started with.
+	// After a crash, a checkpoint that is newer than the attempt counts as progress. If a function stored its starting
+	// position again before each crash, the part would never run out of attempts. Save omits what this ownership has
+	// already written, but does not know what it has started with.
 	r := c.run
 	if r.hasLeftStart() {
 		if err := r.run.Save(r.progress); err != nil {

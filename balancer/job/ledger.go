@@ -127,6 +127,7 @@ func (j *Job) reopenUndone(ctx context.Context, records *groups.Store, group *gr
 
 	j.log.Warn("parts are done in etcd but not in their ledger, working on them again",
 		zap.Int("parts", len(undone)), zap.String("first", undone[0].PartitionID))
+
 	err := records.RewriteCheckpoints(ctx, group, undone, nil)
 	if errors.Is(err, tenure.ErrCheckpointConflict) {
 		// Another process was faster. The next check finds what is left.

@@ -97,8 +97,9 @@ func (j *Job) read(ctx context.Context, records *groups.Store) (status, error) {
 	return found, nil
 }
 
-// exhausted reports whether the job has ended. Only the group's records show whether parts have failed permanently, and
-// whether an operator has retried them.
+// exhausted reports whether the job has ended. The member calls it when the planner has nothing left to assign, and the
+// source lists nothing new. Only the group's records show whether parts have failed permanently, and whether an
+// operator has retried them.
 func (j *Job) exhausted(ctx context.Context, records *groups.Store) (bool, error) {
 	found, err := j.read(ctx, records)
 	if err != nil {
@@ -168,6 +169,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 	j.mu.Lock()
 	joined := j.startup == startupJoined
 	j.mu.Unlock()
+
 	if !joined {
 		return stopped
 	}
@@ -191,7 +193,7 @@ func (j *Job) afterStop(ctx context.Context, stoppedAt time.Time) error {
 		select {
 		case err = <-goCall(func() error { return j.concludeAfterStop(ctx, records) }):
 		case <-ctx.Done():
-			// The source or a ledger may ignore it.
+			// The source or a ledger may ignore ctx, and must not delay the shutdown.
 			err = ctx.Err()
 		}
 	}
