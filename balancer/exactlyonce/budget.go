@@ -96,6 +96,7 @@ const disconnectAfter = time.Second
 func whenOverdue(ctx context.Context, f func()) (stop func()) {
 	stopped := make(chan struct{})
 	done := make(chan struct{})
+
 	unregister := context.AfterFunc(ctx, func() {
 		defer close(done)
 
@@ -107,6 +108,7 @@ func whenOverdue(ctx context.Context, f func()) (stop func()) {
 	})
 
 	return func() {
+		// If unregister succeeds, ctx was not canceled, and no goroutine has started.
 		if !unregister() {
 			close(stopped)
 			<-done

@@ -111,7 +111,8 @@ func open[Tx any](ctx context.Context, d driverPool[Tx]) (*Database[Tx], error) 
 			"could wait for the connection that it holds")
 	}
 
-	release, err := db.reserve(ctx) // checkPooler holds one connection while it waits for another.
+	// checkPooler holds one connection while it waits for another, just like a call.
+	release, err := db.reserve(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("exactlyonce: wait for a connection of the pool: %w", err)
 	}
@@ -148,7 +149,8 @@ const (
 // checkPooler returns an error if a statement prepared on one connection goes missing while another connection is in a
 // transaction. execute runs a query on the first connection, and inTx calls f during a transaction on the second.
 func checkPooler(execute func(query string) error, inTx func(f func() error) error) error {
-	// Server connections may still hold statements from earlier processes, so use a unique one.
+	// If an earlier process has prepared the same statement on all server connections, it would not go missing. So each
+	// check uses a unique one.
 	query := fmt.Sprintf(`select cast($1 as int) as check_%d`, rand.Int64())
 	if err := execute(query); err != nil {
 		return err

@@ -60,11 +60,12 @@
 //
 // # How it works
 //
-// The progress of each partition or part is kept in a record in Tenure's own tables. An epoch is the right to update that
-// record, and only one epoch holds it at a time. An epoch reads the record when it starts. Each of its transactions starts
-// with a statement that locks a row of the record, provided that the row is unchanged since the epoch last read or wrote
-// it. The next epoch, in any process, first takes over these rows: it waits for the previous epoch's open transactions, and
-// fences all later ones. A process also starts a new epoch if it has lost a connection, or if the record was restored.
+// The progress of each partition or part is kept in a record in Tenure's own tables. An epoch is the right to update
+// that record, and only one epoch holds it at a time. An epoch reads the record when it starts. Each of its
+// transactions starts with a statement that locks a row of the record, provided that the row is unchanged since the
+// epoch last read or wrote it. The next epoch, in any process, first takes over these rows: it waits for the previous
+// epoch's open transactions, and fences all later ones. A process also starts a new epoch if it has lost a connection,
+// or if the record was restored.
 //
 // A takeover that has been blocked for 5 s terminates the transactions on its record, and no others. For that, all
 // processes need the same Postgres user, or the role pg_signal_backend.

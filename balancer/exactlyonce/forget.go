@@ -17,7 +17,8 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 	log := l.partition.Logger()
 
 	// If an earlier owner is paused just before this transaction, it sends it after we have applied new events with the
-	// same numbers. They must not be forgotten, so the request is recorded in the same transaction, and runs only once.
+	// same numbers. They must not be forgotten, so the request is recorded in the same transaction, and is carried out
+	// only once.
 	register := statement{
 		sql: l.db.sql(`with added as (
 			insert into :forget (request) values ($1) on conflict do nothing returning 1)

@@ -81,6 +81,7 @@ func (c *pgxConnection) begin(ctx context.Context, guard statement) (pgx.Tx, err
 
 	results := c.conn.SendBatch(ctx, batch)
 	c.tx = results.Tx()
+
 	if err := results.Close(); err != nil {
 		return nil, err
 	}
@@ -108,7 +109,7 @@ func (borrowedTx) Rollback(context.Context) error { return errEnded }
 func (t borrowedTx) SendBatch(ctx context.Context, batch *pgx.Batch) pgx.BatchResults {
 	results := t.Tx.SendBatch(ctx, batch)
 	if t.Conn().IsClosed() {
-		// The function gets the same error again.
+		// Closing the results takes nothing from the function: it gets the same error from them.
 		if err := results.Close(); isUnencodable(err) {
 			t.lender.unencodable = err
 		}
@@ -184,7 +185,7 @@ func isUnencodable(err error) bool {
 	return ok && strings.HasPrefix(unsent.Error(), "error preprocessing batch (build)")
 }
 
-// checkPooler implements driver.
+// checkPooler implements driverPool.
 func (d pgxDriver) checkPooler(ctx context.Context) error {
 	one, err := d.pool.Acquire(ctx)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 // merge adds more to the sorted, disjoint ranges, and returns the union. It modifies ranges.
 func merge(ranges []seqset.Range, more ...seqset.Range) []seqset.Range {
 	for _, r := range more {
+		// ranges[first:end] are those that overlap or adjoin r. They are replaced by their union with r.
 		first := sort.Search(len(ranges), func(i int) bool { return ranges[i].To >= r.From-1 })
 		end := first
 		for end < len(ranges) && ranges[end].From-1 <= r.To {
@@ -57,6 +58,7 @@ func parseMultirange(text string) ([]seqset.Range, error) {
 			return nil, fmt.Errorf("read the record of events: unexpected range %q", part)
 		}
 
+		// Postgres excludes the upper bound, and a Range includes it.
 		r.To--
 		ranges = append(ranges, r)
 	}

@@ -85,7 +85,8 @@ func (db *Database[Tx]) findRecord(ctx context.Context, log *zap.Logger, key rec
 	into := []any{&found.identity, &found.key.generation, &found.exists}
 	err := db.read(ctx, query, into...)
 
-	// A migration of :stream may be waiting for a process that is paused in its takeover. Only a takeover ends that.
+	// If a process is paused in its takeover, a migration of :stream waits for it, and our read waits behind the
+	// migration. Only a takeover terminates the paused transaction, so the read is repeated in one.
 	if isTimeout(err) || isBlocked(err) {
 		err = db.takeOver(ctx, log, db.lockOfPartition(key), func(conn connection[Tx]) error {
 			return conn.row(ctx, query, into...)
@@ -271,7 +272,10 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *epoch, applied []seqset
 		return taken, nil
 	}
 
-	// There are more concurrent calls or more holes than ever before in this epoch.
+	// There are more concurrent calls or more holes than ever before in this epoch, so it needs another row.
+	//
+	// If a takeover has begun but not committed, a row that we add now would survive its deletion of our rows, and we
+	// could keep writing it. "for share" waits for the takeover, and then finds the new epoch's number.
 	taken := &row{}
 	insert := statement{
 		sql: db.sql(`insert into :events (stream_id, run, events)

@@ -28,7 +28,7 @@ type sqlDriver struct{ pool *sql.DB }
 func (d sqlDriver) key() any         { return d.pool }
 func (d sqlDriver) connections() int { return d.pool.Stats().MaxOpenConnections }
 
-// reset implements driver. A pool of database/sql cannot be reset.
+// reset implements driverPool. A pool of database/sql cannot be reset.
 func (d sqlDriver) reset() (left int) { return d.pool.Stats().OpenConnections }
 
 func (d sqlDriver) exec(ctx context.Context, text string) error {
@@ -131,7 +131,7 @@ func isEndedByFunction(ctx context.Context, err error) bool {
 
 func (c *sqlConnection) release(isStale bool) {
 	if isStale {
-		// This closes it.
+		// database/sql closes a connection for which Raw returns ErrBadConn.
 		_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 	}
 
@@ -145,7 +145,7 @@ func (c *sqlConnection) disconnect() {
 	c.release(true)
 }
 
-// checkPooler implements driver.
+// checkPooler implements driverPool.
 func (d sqlDriver) checkPooler(ctx context.Context) error {
 	one, err := d.pool.Conn(ctx)
 	if err != nil {

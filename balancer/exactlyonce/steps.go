@@ -109,7 +109,7 @@ func (l *partLedger[Tx, C]) Step(ctx context.Context) (done bool, progress strin
 
 		result, err := l.transact(ctx, waiting, l.epoch)
 		if result == unknown {
-			// The next epoch reads the cursor.
+			// If the response to the COMMIT was lost, the step may have been applied. The next epoch reads the cursor.
 			l.epoch = nil
 		}
 
@@ -139,6 +139,8 @@ func (l *partLedger[Tx, C]) warnIfNotAtCheckpoint() {
 	}
 
 	log := l.part.Logger()
+
+	// If the checkpoint names a step, the database can only have fewer after a restore.
 	var steps int64
 	if _, err := fmt.Sscanf(l.owner.Position().Offset(), stepFormat, &steps); err == nil {
 		if steps > l.epoch.steps {
@@ -148,6 +150,7 @@ func (l *partLedger[Tx, C]) warnIfNotAtCheckpoint() {
 		return
 	}
 
+	// Without a checkpoint, the operator probably expects the part to start over, for example after "tenure group delete".
 	quoted := func(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 	log = log.With(zap.String("remedy", "to start over, use another group, or delete the results together with the "+
 		"record and run the job again: delete from "+l.db.part+" where handler = "+quoted(l.name)+
@@ -197,6 +200,8 @@ func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) 
 		return nil, recordFailed("take over the part's record", err)
 	}
 
+	// If a restore has reset the row, it may still have this epoch's number. The step count then differs, which keeps the
+	// part from continuing at the cursor that this process remembers. The guard also makes the COMMIT durable.
 	begun.guard = l.db.sql(`select 1 from :part where id = $1 and run = $2 and steps = $3 and ` + holdsLock("$4") + ` and
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
 		` + idleLimit + ` for update`)

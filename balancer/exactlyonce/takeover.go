@@ -105,7 +105,7 @@ func (db *Database[Tx]) tryWithLock(
 	deadline := time.Now().Add(duration)
 
 	for {
-		// Another process may own the partition, and its epoch must not be replaced.
+		// If ownership was lost during the wait, another try could replace the new owner's epoch.
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

@@ -30,6 +30,7 @@ func (db *Database[Tx]) transact(
 	}
 	defer func() { conn.release(causeOf(err) == byConnection) }()
 
+	// If the guard fails, the record is not as the epoch expects, or the connection is lost. Either ends the epoch.
 	tx, err := conn.begin(ctx, guard)
 	if err != nil {
 		if lost := conn.rollback(ctx); lost != nil && !errors.Is(lost, errEnded) {
@@ -79,10 +80,12 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 	case isFromPostgres && causeOf(err) == byFunction: // such as a deferred constraint
 		return rolledBack, err
 	case errors.Is(err, errCommitRefused), errors.Is(err, errUnread), errors.Is(err, errEnded), isUnencodable(err):
+		// The function is at fault, but nothing proves that the transaction was rolled back.
 		return unknown, err
 	case isFromPostgres:
 		return unknown, fmt.Errorf("commit: %w", err)
 	default:
+		// Postgres has not responded, and may have committed.
 		return unknown, connectionFailed(fmt.Errorf("commit: %w", err))
 	}
 }
@@ -94,7 +97,8 @@ func commit[Tx any](ctx context.Context, conn connection[Tx]) (outcome, error) {
 func rollbackFailed(err, failure error) error {
 	switch {
 	case isUnencodable(err), isUnencodable(failure):
-		// Only err has it if the batch was sent in a savepoint.
+		// pgx has closed the connection because of the function's argument. If the batch was sent in a savepoint, only
+		// err shows that.
 		return err
 	case errors.Is(failure, errUnread):
 		return fmt.Errorf("%w (%w)", err, failure)
