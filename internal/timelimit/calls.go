@@ -21,38 +21,22 @@ func NewCalls(timeout time.Duration, resumed func(dropped int)) *Calls {
 	return &Calls{timeout: timeout, resumed: resumed}
 }
 
-// steps divides the timeout into ticks, so that a pause or CPU starvation of the whole process uses up at most one.
+// steps divides the timeout into ticks. With a single timer, a pause or CPU starvation of the whole process would make
+// a healthy call time out. A ticker drops the ticks that it has missed, so a pause uses up at most one.
 const steps = 10
 
 // Do runs call and waits until it returns or times out. After a timeout, call keeps running, so it must not use
 // anything that the caller modifies afterwards.
 func (c *Calls) Do(call func()) {
-	c.mu.Lock()
-	if c.blocked > 0 {
-		c.dropped++
-		c.mu.Unlock()
+	if c.dropIfBlocked() {
 		return
 	}
 
-	c.mu.Unlock()
-	returned, late := make(chan struct{}), false // mu protects late
+	running := &runningCall{returned: make(chan struct{})}
 	go func() {
 		call()
-		c.mu.Lock()
-		close(returned)
-		if late {
-			c.blocked--
-		}
 
-		dropped := c.dropped
-		if c.blocked > 0 {
-			dropped = 0
-		} else {
-			c.dropped = 0
-		}
-
-		c.mu.Unlock()
-		if dropped > 0 {
+		if dropped := c.noteReturn(running); dropped > 0 {
 			c.resumed(dropped)
 		}
 	}()
@@ -62,19 +46,64 @@ func (c *Calls) Do(call func()) {
 
 	for range steps {
 		select {
-		case <-returned:
+		case <-running.returned:
 			return
 		case <-step.C:
 		}
 	}
 
+	c.noteTimeout(running)
+}
+
+// runningCall is a call that Do has started. Its fields are changed under the mutex of [Calls].
+type runningCall struct {
+	returned  chan struct{}
+	isBlocked bool // it has timed out, and is counted in blocked
+}
+
+// dropIfBlocked counts a new call as dropped if an earlier one is blocked, and reports whether it did.
+func (c *Calls) dropIfBlocked() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.blocked == 0 {
+		return false
+	}
+
+	c.dropped++
+	return true
+}
+
+// noteTimeout counts a call as blocked.
+func (c *Calls) noteTimeout(call *runningCall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	select {
-	case <-returned:
+	case <-call.returned:
+		// It has returned since the last tick. If it were counted now, nothing would ever take it off the count, and all
+		// later calls would be dropped.
 	default:
-		late = true
+		call.isBlocked = true
 		c.blocked++
 	}
+}
+
+// noteReturn records that a call has returned. If no call is blocked any more, it returns how many were dropped.
+func (c *Calls) noteReturn(call *runningCall) (dropped int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	close(call.returned)
+	if call.isBlocked {
+		c.blocked--
+	}
+
+	if c.blocked > 0 {
+		return 0
+	}
+
+	dropped = c.dropped
+	c.dropped = 0
+	return dropped
 }

@@ -17,23 +17,32 @@ const CleanupGrace = 2 * time.Second
 // Extensions add up, so only the outermost function of a call may use it, and must pass the result to the others.
 func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	extended := context.WithoutCancel(ctx)
+
+	// A deadline that is still in the future is kept. The clock decides that, because timers fire late: ctx.Err may be
+	// nil although the deadline has passed.
 	cancelDeadline := func() {}
-	deadline, bounded := ctx.Deadline()
-	passed := bounded && time.Until(deadline) <= 0 // ctx.Err may still be nil, because timers fire late.
-	if bounded && !passed {
+	deadline, hasDeadline := ctx.Deadline()
+	hasPassed := hasDeadline && time.Until(deadline) <= 0
+	if hasDeadline && !hasPassed {
 		extended, cancelDeadline = context.WithDeadline(extended, deadline)
 	}
 
-	if err := ctx.Err(); err != nil || passed {
-		if err == nil {
-			err = context.DeadlineExceeded
-		}
-
-		// A deadline lets the call divide its time among its steps.
-		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err))
-		return extended, func() { cancel(); cancelDeadline() }
+	err := ctx.Err()
+	if err == nil && hasPassed {
+		err = context.DeadlineExceeded
 	}
 
+	// If ctx is already canceled, the grace starts now. It is a deadline, so the call can divide its time among its steps.
+	if err != nil {
+		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err))
+
+		return extended, func() {
+			cancel()
+			cancelDeadline()
+		}
+	}
+
+	// Otherwise it starts when ctx is canceled.
 	extended, cancel := context.WithCancelCause(extended)
 	stop := context.AfterFunc(ctx, func() {
 		select {
@@ -43,10 +52,14 @@ func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 		}
 	})
 
-	return extended, func() { stop(); cancel(nil); cancelDeadline() }
+	return extended, func() {
+		stop()
+		cancel(nil)
+		cancelDeadline()
+	}
 }
 
-// expired returns the cause for a context whose extension has run out. It omits the original cause, because the cause
+// expired returns the cause for a context whose extension has expired. It omits the original cause, because the cause
 // of an ownership's context would read as the outcome of its release.
 func expired(err error) error {
 	return fmt.Errorf("%w, and no response within another %v", err, CleanupGrace)
