@@ -47,9 +47,7 @@ func (b *Backoff) Reset() {
 // crypto/rand, which tests can make deterministic.
 func Jitter(limit time.Duration) time.Duration {
 	var random [8]byte
-
-	// It never fails.
-	_, _ = rand.Read(random[:])
+	_, _ = rand.Read(random[:])                                                   // It never fails.
 	return time.Duration(binary.LittleEndian.Uint64(random[:]) % uint64(limit+1)) //nolint:gosec // Not negative.
 }
 
@@ -58,6 +56,8 @@ func Jitter(limit time.Duration) time.Duration {
 // many there are.
 func SkewedJitter(limit time.Duration) time.Duration {
 	const log2Callers = 10 // for about a thousand callers
+
+	// random is uniform in (0, 1]. Each halving of it shortens the result by a tenth of limit.
 	random := float64(Jitter(math.MaxInt64-1)+1) / math.MaxInt64
 	return max(0, time.Duration(float64(limit)*(1+math.Log2(random)/log2Callers)))
 }

@@ -1,5 +1,5 @@
-// Package retry decides whether and when to try again. A [Class] is the mark that a handler puts on an error: package
-// tenure sets it, and the balancer reads it. A [Backoff] spaces the attempts.
+// Package retry decides whether and when to try again. A handler gives an error its [Class] with the functions of
+// package tenure, and the balancer reads it. A [Backoff] spaces the attempts.
 package retry
 
 import (
@@ -12,7 +12,7 @@ type Class int
 
 // The classes of errors.
 const (
-	Counted   Class = iota // not marked: retried, and counts as an attempt
+	Counted   Class = iota // no class was set: retried, and counts as an attempt
 	Transient              // retried, and does not count
 	Permanent              // not retried
 )
@@ -24,22 +24,22 @@ type classified struct {
 	delay time.Duration
 }
 
-func (m *classified) Unwrap() error { return m.error }
+func (wrapper *classified) Unwrap() error { return wrapper.error }
 
-// WithClass wraps err with a class and a retry delay. A delay of 0 selects the usual backoff. Mark returns nil if err is
-// nil.
+// WithClass wraps err with a class and a retry delay. A delay of 0 selects the usual backoff. It returns nil if err
+// is nil.
 func WithClass(err error, class Class, delay time.Duration) error {
 	if err == nil {
 		return nil
 	}
 
-	return &classified{err, class, max(delay, 0)}
+	return &classified{error: err, class: class, delay: max(delay, 0)}
 }
 
-// ClassOf returns the outermost mark of an error.
+// ClassOf returns the outermost class of an error.
 func ClassOf(err error) (class Class, delay time.Duration) {
-	if m, ok := errors.AsType[*classified](err); ok {
-		return m.class, m.delay
+	if wrapper, ok := errors.AsType[*classified](err); ok {
+		return wrapper.class, wrapper.delay
 	}
 
 	return Counted, 0

@@ -27,7 +27,9 @@ const (
 	sleepDivisor  = 20
 	limitDivisor  = 5
 	windowDivisor = 2
-	maxTTL        = 10 * time.Second
+
+	// maxTTL is the longest TTL that these are derived from, see [Meter.Run].
+	maxTTL = 10 * time.Second
 )
 
 // Error is the measurement of a starved process.
@@ -136,6 +138,7 @@ func (m *Meter) Err() error {
 			endedAgo = now.Sub(p.ended)
 		}
 
+		// Only the part of the wait that lies within the window counts.
 		if waited := min(now.Sub(p.due), found.Window) - endedAgo; waited > 0 {
 			found.Waited += waited
 			found.RunQueue = max(found.RunQueue, p.runQueue)
