@@ -46,7 +46,7 @@ func gateway() []Defect {
 			edit(store, "processor_ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
 		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
-			edit(serve, "listing.go", `excess > 0 && e.Processor && `, `excess > 0 && `),
+			edit(serve, "listing.go", `excess > 0 && isOfProcessor(o) {`, `excess > 0 {`),
 		}, Finder{serve, "TestOnlyTheExcessOfOtherSDKClientsExpires"}},
 		{"A sidecar serves a request that was recorded in the second of its start", []build.Edit{
 			edit(serve, "gateway.go", `Truncate(time.Second).Add(time.Second)`, `Truncate(time.Second)`),

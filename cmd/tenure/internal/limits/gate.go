@@ -26,9 +26,9 @@ var (
 
 // GateConfig configures [NewGate]. All fields are required.
 type GateConfig struct {
-	// Refuse returns the response to a connection's first request, or nil to admit the connection. The request has no
+	// Reject returns the response to a connection's first request, or nil to admit the connection. The request has no
 	// body. Calls are not concurrent.
-	Refuse func(*http.Request) *http.Response
+	Reject func(*http.Request) *http.Response
 
 	// MaxWaiting is how many connections may wait for the rest of their first header. A further one evicts the oldest.
 	MaxWaiting int
@@ -159,28 +159,28 @@ func (g *gate) readHeader(from io.Reader, data []byte) ([]byte, error) {
 
 // admits reports whether the result of readHeader admits a connection. If not, it tells the client why.
 func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
-	var refusal *http.Response
+	var rejection *http.Response
 	switch {
 	case err == nil:
-		refusal = g.check(header) //nolint:bodyclose // refusal.Write closes the body.
+		rejection = g.check(header) //nolint:bodyclose // rejection.Write closes the body.
 	case errors.Is(err, errHeaderTooLong):
-		refusal = &http.Response{StatusCode: http.StatusRequestHeaderFieldsTooLarge}
+		rejection = &http.Response{StatusCode: http.StatusRequestHeaderFieldsTooLarge}
 	default:
 		return false
 	}
 
-	if refusal == nil {
+	if rejection == nil {
 		return true
 	}
 
 	// One short write fits into the socket's empty buffer, so it does not wait for the client.
-	refusal.ProtoMajor = 1
-	refusal.ProtoMinor = 1
-	refusal.Close = true
+	rejection.ProtoMajor = 1
+	rejection.ProtoMinor = 1
+	rejection.Close = true
 	var response bytes.Buffer
 
 	// It writes to memory.
-	_ = refusal.Write(&response)
+	_ = rejection.Write(&response)
 
 	// It fails only if the client is gone.
 	_, _ = conn.Write(response.Bytes())
@@ -188,7 +188,7 @@ func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
 	return false
 }
 
-// check returns the refusal of a complete header, or nil.
+// check returns the rejection of a complete header, or nil.
 func (g *gate) check(header []byte) *http.Response {
 	g.parsing.Lock()
 	defer g.parsing.Unlock()
@@ -200,7 +200,7 @@ func (g *gate) check(header []byte) *http.Response {
 
 	request.Body = http.NoBody
 
-	return g.config.Refuse(request)
+	return g.config.Reject(request)
 }
 
 // finish passes an admitted connection to the server, and closes any other.

@@ -41,7 +41,7 @@ func serveBehindGate(t *testing.T, listener net.Listener) {
 		return &http.Response{StatusCode: http.StatusForbidden}
 	}
 	gate := NewGate(t.Context(), listener,
-		GateConfig{Refuse: refuse, MaxWaiting: 1, MaxHeaderBytes: 1 << 10, Timeout: time.Minute})
+		GateConfig{Reject: refuse, MaxWaiting: 1, MaxHeaderBytes: 1 << 10, Timeout: time.Minute})
 
 	server := &http.Server{
 		Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Minute,

@@ -63,17 +63,17 @@ func checkDate(r *http.Request, now time.Time) error {
 // checkSignedSince returns an [*blobError] if the request is dated before start, which is a whole second. Such a
 // request may have been recorded by a process that had the port before the server. The SDKs retry it with a new date.
 func checkSignedSince(r *http.Request, start, now time.Time) error {
-	// If the clock has been set back to before the start, new requests look like recorded ones. Refusing them would stop
+	// If the clock has been set back to before the start, new requests look like recorded ones. Rejecting them would stop
 	// the program until the clock has caught up.
 	if now.Before(start) {
 		return nil
 	}
 
-	// CheckDate reports a malformed date.
+	// checkDate reports a malformed date.
 	if date, err := http.ParseTime(dateOf(r)); err == nil && date.Before(start) {
-		return &blobError{http.StatusServiceUnavailable, "ServerBusy", fmt.Sprintf(
+		return blobErrorf(http.StatusServiceUnavailable, "ServerBusy",
 			"x-ms-date is %.40q, want %s or later, when the gateway started; sign the request again",
-			dateOf(r), start.UTC().Format(http.TimeFormat))}
+			dateOf(r), start.UTC().Format(http.TimeFormat))
 	}
 
 	return nil
@@ -88,8 +88,9 @@ func dateOf(r *http.Request) string {
 // repeated header, both use only the first value.
 func stringToSign(r *http.Request, query map[string]string) string {
 	header := r.Header.Get
-	length := ""
-	date := ""
+
+	// The specification signs a length of zero as empty, and Date as empty if x-ms-date replaces it.
+	var length, date string
 	if r.ContentLength > 0 {
 		length = strconv.FormatInt(r.ContentLength, 10)
 	}
@@ -106,7 +107,8 @@ func stringToSign(r *http.Request, query map[string]string) string {
 
 	var names []string
 	for name := range r.Header {
-		if name = strings.ToLower(name); strings.HasPrefix(name, "x-ms-") {
+		name = strings.ToLower(name)
+		if strings.HasPrefix(name, "x-ms-") {
 			names = append(names, name)
 		}
 	}
@@ -119,6 +121,7 @@ func stringToSign(r *http.Request, query map[string]string) string {
 	// Clients sign the path as they escaped it.
 	path, _, _ := strings.Cut(r.RequestURI, "?")
 	lines = append(lines, "/"+BlobAccount+path)
+
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		lines = append(lines, name+":"+query[name])
 	}
@@ -135,7 +138,10 @@ func parseQuery(r *http.Request) (map[string]string, error) {
 
 	query := make(map[string]string, len(all))
 	for name, values := range all {
-		if len(values) > 1 || strings.ContainsAny(name, ":\n") || strings.Contains(values[0], "\n") {
+		// The canonical form has a line NAME:VALUE for each parameter. If a value could contain "\nb:2", the signature of a
+		// request with two parameters would also be valid for one with a single parameter.
+		hasSeparator := strings.ContainsAny(name, ":\n") || strings.Contains(values[0], "\n")
+		if len(values) > 1 || hasSeparator {
 			return nil, blobInvalid("InvalidQueryParameterValue",
 				"the query parameter %.40q is repeated or contains a separator", name)
 		}

@@ -28,57 +28,68 @@ const (
 
 // blobClient implements the operations of the Blob gateway.
 type blobClient struct {
-	*client
+	process *clientProcess
+	sdk     sdk
 
-	sdk sdk
-
-	blobMu     sync.Mutex // acquired before client.mu
-	blobGroups map[tenure.Group]*blobGroup
+	mu     sync.Mutex // guards groups and all that is in it; acquired before process.mu
+	groups map[tenure.Group]*blobGroup
 }
 
 // blobGroup is the gateway's part of a group's state.
 type blobGroup struct {
-	owners     map[string]map[*connection]bool // the connections that have carried each owner ID's claims
-	lastOwner  string                          // of the latest claim
-	containers map[string]bool                 // that noteContainer has compared with the group's
+	// For noteOwner and noteContainer.
+	owners     map[string]map[*blobConnection]bool // the connections that have carried each owner ID's claims
+	containers map[string]bool                     // that have been compared with the group's
 
-	// claims holds the outcome of the latest claim of each partition that a request has named.
-	claims  map[string]claimOutcome
-	errorAt time.Time // when a claim last returned an error
+	// For hideFailedClaims.
+	claims    map[string]claimOutcome // has an entry for each partition that a request has named
+	errorAt   time.Time               // when a claim last returned an error
+	lastOwner string                  // of the latest claim
 
-	// For holdOff:
+	// For holdOff.
 	term         *lease.Term                 // of the latest listing
 	records      map[string]tenure.Ownership // of the latest listing, with the client's claims and releases since
 	holdOffUntil time.Time                   // until then, other owners may still be reclaiming their partitions
 }
 
+// claimOutcome is the outcome of the client's latest claim of a partition. It starts as claimNone, and each claim that
+// reaches the store replaces it, in [blobClient.noteOutcome].
 type claimOutcome int
 
 const (
-	succeeded claimOutcome = iota // or there was no claim yet
-	failed                        // another owner won, or the client cannot start at the partition's checkpoint
-	errored                       // the store returned an error
+	claimNone claimOutcome = iota
+	claimWon
+
+	// claimLost means that another owner won, or that the client cannot start at the partition's checkpoint. While the
+	// checkpoint stays unusable, the partition is hidden from listings, and its claims are rejected without a write.
+	claimLost
+
+	// claimErrored means that the store returned an error. It has the effects of claimLost, and also hides the partition
+	// during errorBackoff.
+	claimErrored
 )
+
+func (o claimOutcome) isFailure() bool { return o == claimLost || o == claimErrored }
 
 // admit returns an error if a request would exceed the limits. Otherwise the group's state exists afterwards.
 func (c *blobClient) admit(q *blobRequest) error {
-	c.blobMu.Lock()
-	defer c.blobMu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	g := c.blobGroups[q.Group]
+	g := c.groups[q.Group]
 	if g == nil {
-		if len(c.blobGroups) == maxGroups {
+		if len(c.groups) == maxGroups {
 			return blobUnsupported("the client already uses %d consumer groups, which is the limit", maxGroups)
 		}
 
 		g = &blobGroup{
-			owners:     make(map[string]map[*connection]bool),
+			owners:     make(map[string]map[*blobConnection]bool),
 			containers: make(map[string]bool),
 			claims:     make(map[string]claimOutcome),
 			records:    make(map[string]tenure.Ownership),
 		}
 
-		c.blobGroups[q.Group] = g
+		c.groups[q.Group] = g
 	}
 
 	isListing := q.Operation == opListOwnership || q.Operation == opListCheckpoints
@@ -87,99 +98,117 @@ func (c *blobClient) admit(q *blobRequest) error {
 			return blobUnsupported("the client already uses %d partitions of the group, which is the limit", maxPartitions)
 		}
 
-		g.claims[q.PartitionID] = succeeded
+		g.claims[q.PartitionID] = claimNone
 	}
 
 	return nil
 }
 
 // claim claims, renews or releases a partition.
-func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *connection) (tenure.Ownership, error) {
+func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *blobConnection) (tenure.Ownership, error) {
 	if o.OwnerID == "" {
 		return o, c.release(ctx, o)
 	}
 
+	// If the program restarts and its sidecar does not, the lease survives, and the partitions of the old owner ID would
+	// stay owned although no reader is left. So release them when the new ID first claims.
 	if ended := c.noteOwner(o, from); len(ended) > 0 {
-		released, err := c.processorStore.Release(ctx, ended...)
-		c.log.Info("client restarted, released its previous partitions", zap.Int("partitions", released), zap.Error(err))
+		released, err := c.process.processorStore.Release(ctx, ended...)
+		c.process.log.Info("client restarted, released its previous partitions",
+			zap.Int("partitions", released), zap.Error(err))
 	}
 
-	c.blobMu.Lock()
-	g := c.blobGroups[o.Group]
+	c.mu.Lock()
+	g := c.groups[o.Group]
 	last := g.claims[o.PartitionID]
-	c.blobMu.Unlock()
+	c.mu.Unlock()
 
-	// The store would write the claim, find the checkpoint unusable again, and delete the claim.
-	if last != succeeded && c.processorStore.IsUnclaimable(ctx, o.Group, o.PartitionID) {
+	// If the latest claim failed because the checkpoint is unusable, the SDK tries again in each round. Each time, the
+	// store would write the claim, find the checkpoint unusable again, and delete the claim. So read it first.
+	if last.isFailure() && c.process.processorStore.IsUnclaimable(ctx, o.Group, o.PartitionID) {
 		return o, blobRejected("the checkpoint of partition %q is corrupt or has no offset", o.PartitionID)
 	}
 
-	won, err := c.processorStore.ClaimOwnership(ctx, []tenure.Ownership{o})
+	won, err := c.process.processorStore.ClaimOwnership(ctx, []tenure.Ownership{o})
 
-	c.blobMu.Lock()
-	defer c.blobMu.Unlock()
+	switch c.noteOutcome(g, o.PartitionID, won, err) {
+	case claimWon:
+		return won[0], nil
+	case claimErrored:
+		return o, err
+	default:
+		return o, blobRejected("partition %q was not claimed", o.PartitionID)
+	}
+}
+
+// noteOutcome records and returns the outcome of a claim, given what the store has returned.
+func (c *blobClient) noteOutcome(g *blobGroup, id string, won []tenure.Ownership, err error) claimOutcome {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	switch {
 	case len(won) > 0:
-		g.claims[o.PartitionID] = succeeded
-		g.records[o.PartitionID] = won[0]
-		return won[0], nil
-
+		g.claims[id] = claimWon
+		g.records[id] = won[0]
 	case err != nil:
-		g.claims[o.PartitionID] = errored
+		g.claims[id] = claimErrored
 		g.errorAt = time.Now()
-		return o, err
+	default:
+		g.claims[id] = claimLost
 	}
 
-	g.claims[o.PartitionID] = failed
-
-	return o, blobRejected("partition %q was not claimed", o.PartitionID)
+	return g.claims[id]
 }
 
 // release releases a partition. As on Blob storage, the etag must match: Python releases a partition whenever a reader
 // closes, even if another Processor of the same process has taken it.
 func (c *blobClient) release(ctx context.Context, o tenure.Ownership) error {
-	released, err := c.processorStore.Release(ctx, o)
+	released, err := c.process.processorStore.Release(ctx, o)
 	if released == 0 {
 		return blobRejected("this client does not own partition %q with that etag", o.PartitionID)
 	}
 
-	c.blobMu.Lock()
-	defer c.blobMu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	delete(c.blobGroups[o.Group].records, o.PartitionID)
+	delete(c.groups[o.Group].records, o.PartitionID)
 
 	return err
 }
 
 // noteOwner records which connection carried a claim. A new owner ID means that the program has restarted, or runs a
-// second Processor. noteOwner then returns the ownerships of the earlier IDs whose connections are all closed.
-func (c *blobClient) noteOwner(o tenure.Ownership, from *connection) (ended []tenure.Ownership) {
-	c.blobMu.Lock()
-	defer c.blobMu.Unlock()
+// second Processor. noteOwner then returns the ownerships of the earlier IDs whose connections are all closed. Closed
+// connections alone prove nothing, because .NET replaces its connections every five minutes.
+func (c *blobClient) noteOwner(o tenure.Ownership, from *blobConnection) (ended []tenure.Ownership) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	g := c.blobGroups[o.Group]
+	g := c.groups[o.Group]
 	g.lastOwner = o.OwnerID
-	forgetClosed := func(connections map[*connection]bool) {
-		maps.DeleteFunc(connections, func(conn *connection, _ bool) bool { return conn.closed.Load() })
+
+	forgetClosed := func(connections map[*blobConnection]bool) {
+		maps.DeleteFunc(connections, func(conn *blobConnection, _ bool) bool { return conn.closed.Load() })
 	}
 
 	if g.owners[o.OwnerID] == nil {
 		for earlier, connections := range g.owners {
 			forgetClosed(connections)
-			owned := slices.DeleteFunc(c.owned(o.Group), func(o tenure.Ownership) bool { return o.OwnerID != earlier })
+
+			owned := slices.DeleteFunc(c.process.owned(o.Group), func(own tenure.Ownership) bool {
+				return own.OwnerID != earlier
+			})
 			if len(owned) == 0 || len(connections) == 0 {
 				delete(g.owners, earlier)
 				ended = append(ended, owned...)
 				continue
 			}
 
-			c.log.Warn("several Processors share this gateway, their checkpoints are not fenced against each other",
+			c.process.log.Warn("several Processors share this gateway, their checkpoints are not fenced against each other",
 				zap.Stringer("group", o.Group), zap.Strings("owners", []string{earlier, o.OwnerID}),
 				zap.String("remedy", "run one gateway for each process"))
 		}
 
-		g.owners[o.OwnerID] = make(map[*connection]bool)
+		g.owners[o.OwnerID] = make(map[*blobConnection]bool)
 	}
 
 	if connections := g.owners[o.OwnerID]; !connections[from] {
@@ -193,53 +222,61 @@ func (c *blobClient) noteOwner(o tenure.Ownership, from *connection) (ended []te
 // noteContainer warns if the group was last used with another container. On Blob storage each container has its own
 // ownerships and checkpoints, so programs use one per application, or a new one to read everything again.
 func (c *blobClient) noteContainer(ctx context.Context, group tenure.Group, container string) {
-	c.blobMu.Lock()
-	noted := c.blobGroups[group].containers
+	c.mu.Lock()
+	noted := c.groups[group].containers
 	isNew := !noted[container] && len(noted) < maxContainers
 	if isNew {
 		noted[container] = true
 	}
 
-	c.blobMu.Unlock()
+	c.mu.Unlock()
 
 	if !isNew {
 		return
 	}
 
-	session := c.store.Session()
+	session := c.process.store.Session()
 	key := session.Keys.Control(group, record.ControlContainer)
 	value := string(record.Encode(record.Container{Name: container}))
 	isSame := []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", value)}
-	answer, err := session.Txn.Commit(ctx, isSame, nil, []clientv3.Op{clientv3.OpGet(key), clientv3.OpPut(key, value)})
+	readAndReplace := []clientv3.Op{clientv3.OpGet(key), clientv3.OpPut(key, value)}
+
+	response, err := session.Txn.Commit(ctx, isSame, nil, readAndReplace)
 	if err != nil {
 		// The next request tries again.
-		c.blobMu.Lock()
+		c.mu.Lock()
 		delete(noted, container)
-		c.blobMu.Unlock()
+		c.mu.Unlock()
 
 		return
 	}
 
-	if answer.Succeeded {
+	if response.Succeeded {
 		return
 	}
 
-	if previous, _ := record.Decode[record.Container](answer.Record(0).GetValue()); previous.Name != "" {
-		c.log.Warn("group was used with another container, both share its partitions and checkpoints",
+	if previous, _ := record.Decode[record.Container](response.Record(0).GetValue()); previous.Name != "" {
+		c.process.log.Warn("group was used with another container, both share its partitions and checkpoints",
 			zap.Stringer("group", group), zap.Strings("containers", []string{previous.Name, container}),
 			zap.String("remedy", "give each application its own consumer group; to read again, use tenure checkpoint reset"))
 	}
 }
 
-// list returns a group's ownerships.
+// list returns a group's ownerships, adjusted in this order:
+//
+//  1. After a lost lease, the previous owners are added, and steps 3 and 4 are omitted, because they move partitions.
+//  2. Partitions that the client cannot claim are listed as owned.
+//  3. Partitions that the client should claim are listed as its own.
+//  4. What other SDK clients own beyond their share is listed as expired.
 func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, error) {
-	l, err := c.listOwnership(ctx, group)
+	l, err := c.process.listOwnership(ctx, group)
 	if err != nil {
 		return nil, err
 	}
 
 	holdsOff := c.holdOff(group, l)
 	c.hideFailedClaims(ctx, group, l)
+
 	if !holdsOff {
 		if c.sdk.takesOffers {
 			l.offer()
@@ -251,6 +288,7 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 	blobs := make([]blob, 0, len(l.entries))
 	for _, o := range l.sorted() {
 		if o.OwnerID == "" {
+			// A record without an owner must look expired too, for an SDK that goes by the time.
 			o.LastModifiedTime = l.at.Add(-etcdstore.ExpiredAge)
 		}
 
@@ -264,18 +302,20 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 // whether it does. After an etcd outage all leases expire together, and the first client back would otherwise take the
 // partitions that the others are still reading.
 func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
-	c.blobMu.Lock()
-	defer c.blobMu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	g := c.blobGroups[group]
+	g := c.groups[group]
+
+	// A new term means that the lease could not be trusted at some time since the latest listing.
 	if g.term != nil && g.term != l.term {
-		g.holdOffUntil = time.Now().Add(c.keeper.TTL())
+		g.holdOffUntil = time.Now().Add(c.process.keeper.TTL())
 	}
 
 	g.term = l.term
 
-	// This includes the client's own: the store does not reclaim a partition whose pending checkpoint has already found
-	// the record gone.
+	// Restore the records that have vanished since the latest listing. This includes the client's own: the store does not
+	// reclaim a partition whose pending checkpoint has already found the record gone.
 	holdsOff := time.Now().Before(g.holdOffUntil)
 	for id, o := range g.records {
 		if holdsOff && l.entries[id] == nil {
@@ -295,21 +335,21 @@ func (c *blobClient) holdOff(group tenure.Group, l *listing) bool {
 // hideFailedClaims hides the unowned partitions that the client has failed to claim because of their checkpoints, until
 // these are repaired. After an error, it hides them briefly.
 func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l *listing) {
-	c.blobMu.Lock()
-	g := c.blobGroups[group]
+	c.mu.Lock()
+	g := c.groups[group]
 	outcomes := maps.Clone(g.claims)
 	owner := g.lastOwner
-	backsOff := time.Since(g.errorAt) < errorBackoff
-	c.blobMu.Unlock()
+	hasRecentError := time.Since(g.errorAt) < errorBackoff
+	c.mu.Unlock()
 
 	var hidden []string
 	for _, id := range slices.Sorted(maps.Keys(outcomes)) {
-		isOwned := l.entries[id] != nil && l.entries[id].OwnerID != ""
-		if outcomes[id] == succeeded || isOwned {
+		if !outcomes[id].isFailure() || !l.isUnowned(id) {
 			continue
 		}
 
-		if (outcomes[id] == errored && backsOff) || c.processorStore.IsUnclaimable(ctx, group, id) {
+		isInBackoff := outcomes[id] == claimErrored && hasRecentError
+		if isInBackoff || c.process.processorStore.IsUnclaimable(ctx, group, id) {
 			hidden = append(hidden, id)
 		}
 	}
@@ -320,7 +360,8 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 // listCheckpoints returns a group's checkpoints. For SDKs that need an offset it omits those without one, which
 // would fail the whole listing. These SDKs cannot claim such a partition.
 func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blob, error) {
-	listed, err := c.processorStore.ListCheckpoints(ctx, group)
+	listed, err := c.process.processorStore.ListCheckpoints(ctx, group)
+
 	var blobs []blob
 	for _, cp := range listed {
 		if c.sdk.startsWithoutOffset || record.NullableOffset(cp) != nil {
@@ -331,10 +372,13 @@ func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([
 	return blobs, err
 }
 
+// readCheckpoint returns a partition's checkpoint. .NET reads it when it starts a reader, and ReadCheckpoint tells the
+// store so. Java reads it before each write. If that counted as a start too, a reader from before a reset would pass
+// for a new one, and could undo the reset.
 func (c *blobClient) readCheckpoint(ctx context.Context, group tenure.Group, id string) (blob, error) {
-	read := c.processorStore.ReadCheckpoint
+	read := c.process.processorStore.ReadCheckpoint
 	if c.sdk.probesCheckpoints {
-		read = c.processorStore.PeekCheckpoint
+		read = c.process.processorStore.PeekCheckpoint
 	}
 
 	cp, found, err := read(ctx, group, id)

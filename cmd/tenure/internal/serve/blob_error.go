@@ -17,15 +17,19 @@ type blobError struct {
 
 func (e *blobError) Error() string { return e.Message }
 
+func blobErrorf(status int, code, format string, values ...any) *blobError {
+	return &blobError{Status: status, Code: code, Message: fmt.Sprintf(format, values...)}
+}
+
 // blobRejected returns the response to a lost claim or a rejected checkpoint. It is the only one that every SDK takes
-// for a lost claim, and no SDK retries it.
+// for a lost claim, and no SDK retries it. After 404 they would write a rejected checkpoint again, and so after 5xx.
 func blobRejected(format string, values ...any) *blobError {
-	return &blobError{http.StatusPreconditionFailed, "ConditionNotMet", fmt.Sprintf(format, values...)}
+	return blobErrorf(http.StatusPreconditionFailed, "ConditionNotMet", format, values...)
 }
 
 // blobNotFound returns the response to a read of a blob that does not exist.
 func blobNotFound() *blobError {
-	return &blobError{http.StatusNotFound, "BlobNotFound", "the blob does not exist"}
+	return blobErrorf(http.StatusNotFound, "BlobNotFound", "the blob does not exist")
 }
 
 // blobUnsupported returns the response to a valid request that the server cannot serve.
@@ -34,11 +38,11 @@ func blobUnsupported(format string, values ...any) *blobError {
 }
 
 func blobInvalid(code, format string, values ...any) *blobError {
-	return &blobError{http.StatusBadRequest, code, fmt.Sprintf(format, values...)}
+	return blobErrorf(http.StatusBadRequest, code, format, values...)
 }
 
 func blobUnauthenticated(format string, values ...any) *blobError {
-	return &blobError{http.StatusForbidden, "AuthenticationFailed", fmt.Sprintf(format, values...)}
+	return blobErrorf(http.StatusForbidden, "AuthenticationFailed", format, values...)
 }
 
 // blobErrorOf returns the response for an error of a request or of the store.
@@ -53,10 +57,10 @@ func blobErrorOf(err error) *blobError {
 	case errors.Is(err, tenure.ErrInvalidArgument):
 		return blobInvalid("InvalidInput", "%v", err)
 	case errors.Is(err, tenure.ErrPermissionDenied), errors.Is(err, tenure.ErrUnsupported):
-		return &blobError{http.StatusForbidden, "AuthorizationFailure", err.Error()}
+		return blobErrorf(http.StatusForbidden, "AuthorizationFailure", "%v", err)
 	case errors.Is(err, tenure.ErrCorruptRecord):
-		return &blobError{http.StatusConflict, "CorruptRecord", err.Error()}
+		return blobErrorf(http.StatusConflict, "CorruptRecord", "%v", err)
 	}
 
-	return &blobError{http.StatusServiceUnavailable, "ServerBusy", err.Error()}
+	return blobErrorf(http.StatusServiceUnavailable, "ServerBusy", "%v", err)
 }

@@ -67,6 +67,7 @@ func parseBlobRequest(r *http.Request) (blobRequest, error) {
 
 	path, found := strings.CutPrefix(r.URL.Path, "/"+BlobAccount+"/")
 	container, name, _ := strings.Cut(path, "/")
+
 	switch {
 	case !found || container == "":
 		return blobRequest{}, blobUnsupported("the path is %.100q, want /%s/CONTAINER or a blob in it; "+
@@ -86,6 +87,7 @@ func parseBlobRequest(r *http.Request) (blobRequest, error) {
 func parseRequestForContainer(r *http.Request, container string, query map[string]string) (blobRequest, error) {
 	switch comp := query["comp"]; {
 	case query["restype"] != "container", r.ContentLength != 0:
+		// Not supported.
 	case comp == "list" && r.Method == http.MethodGet:
 		q := blobRequest{Operation: opListNothing, status: http.StatusOK, Container: container, prefix: query["prefix"]}
 		switch q.parseName(q.prefix) {
@@ -97,9 +99,9 @@ func parseRequestForContainer(r *http.Request, container string, query map[strin
 
 		return q, checkText("InvalidQueryParameterValue", "prefix", q.prefix)
 	case comp == "" && r.Method == http.MethodPut:
-		return blobRequest{status: http.StatusCreated}, nil
+		return blobRequest{Operation: opAcknowledge, status: http.StatusCreated}, nil
 	case comp == "" && isRead(r):
-		return blobRequest{status: http.StatusOK}, nil
+		return blobRequest{Operation: opAcknowledge, status: http.StatusOK}, nil
 	}
 
 	return blobRequest{}, blobUnsupported(
@@ -108,7 +110,8 @@ func parseRequestForContainer(r *http.Request, container string, query map[strin
 }
 
 func parseRequestForBlob(r *http.Request, container, name string, query map[string]string) (blobRequest, error) {
-	q := blobRequest{Container: container, status: http.StatusOK}
+	q := blobRequest{Operation: opAcknowledge, Container: container, status: http.StatusOK}
+
 	kind := q.parseName(name)
 	if q.PartitionID == "" {
 		kind = ""
@@ -116,10 +119,13 @@ func parseRequestForBlob(r *http.Request, container, name string, query map[stri
 
 	isProbe := strings.HasPrefix(name, probePrefix)
 	isPut := r.Method == http.MethodPut
+
+	// Without comp=metadata, a PUT creates the blob.
 	if isPut && query["comp"] == "" {
 		q.status = http.StatusCreated
 	}
 
+	// Set this before any check can fail, because even an invalid claim must be reported as lost: see gateway.fail.
 	if isPut && kind == kindOwnership {
 		q.Operation = opClaim
 	}
@@ -142,6 +148,7 @@ func parseRequestForBlob(r *http.Request, container, name string, query map[stri
 		// Clients look for checkpoints in older layouts.
 		return q, blobNotFound()
 	case isProbe && isPut:
+		// The probe is acknowledged, but not stored.
 	case isProbe && r.Method == http.MethodDelete:
 		q.status = http.StatusAccepted
 	default:
@@ -159,7 +166,12 @@ func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Metho
 // partition may be missing. For any other name it returns "".
 func (q *blobRequest) parseName(name string) (kind string) {
 	parts := strings.SplitN(name, "/", 6)
-	if len(parts) < 4 || len(parts) > 5 || parts[3] != kindOwnership && parts[3] != kindCheckpoint {
+	if len(parts) < 4 || len(parts) > 5 {
+		return ""
+	}
+
+	kind = parts[3]
+	if kind != kindOwnership && kind != kindCheckpoint {
 		return ""
 	}
 
@@ -168,20 +180,25 @@ func (q *blobRequest) parseName(name string) (kind string) {
 		return ""
 	}
 
-	q.Group, q.PartitionID = group, strings.Join(parts[4:], "")
-	return parts[3]
+	q.Group = group
+	q.PartitionID = strings.Join(parts[4:], "")
+
+	return kind
 }
 
 // checkPlain returns an error unless a request concerns only the metadata of an empty block blob.
 func checkPlain(r *http.Request, query map[string]string) error {
 	blobType := r.Header.Get("X-Ms-Blob-Type")
-	if r.ContentLength != 0 || r.Header.Get("X-Ms-Copy-Source") != "" || blobType != "" && blobType != "BlockBlob" {
+	isBlockBlob := blobType == "" || blobType == "BlockBlob"
+	hasContents := r.ContentLength != 0 || r.Header.Get("X-Ms-Copy-Source") != ""
+	if hasContents || !isBlockBlob {
 		return blobUnsupported("blob contents are not supported: the Blob gateway only stores ownerships and checkpoints, " +
 			"which are the metadata of empty block blobs")
 	}
 
 	for name, value := range query {
-		if name != "timeout" && (name != "comp" || value != "metadata") {
+		isSupported := name == "timeout" || (name == "comp" && value == "metadata")
+		if !isSupported {
 			return blobUnsupported("%.40q is not supported: the Blob gateway only stores the metadata of blobs", name+"="+value)
 		}
 	}
@@ -191,6 +208,9 @@ func checkPlain(r *http.Request, query map[string]string) error {
 
 func (q *blobRequest) parseClaim(header http.Header) error {
 	q.OwnerID = header.Get("X-Ms-Meta-Ownerid")
+
+	// Without If-Match, ETag stays empty, and the claim succeeds only if there is no record. JavaScript's first claim has
+	// no condition at all, and would otherwise overwrite any owner.
 	if etag := header.Get("If-Match"); etag != "" {
 		// Some clients omit the quotes.
 		digits, found := strings.CutPrefix(strings.Trim(etag, `"`), "0x")
@@ -199,6 +219,7 @@ func (q *blobRequest) parseClaim(header http.Header) error {
 			return blobRejected("If-Match is %.40q, want an etag from a listing or a claim", etag)
 		}
 
+		// Revision 0 is the etag of an entry that was listed without a record, such as an offer.
 		if revision > 0 {
 			q.ETag = strconv.FormatUint(revision, 10)
 		}
@@ -216,8 +237,12 @@ func (q *blobRequest) parseCheckpoint(header http.Header) error {
 
 	number := header.Get("X-Ms-Meta-Sequencenumber")
 	offset := header.Get("X-Ms-Meta-Offset")
+
+	// These are the ways in which the SDKs print a missing value.
+	isMissing := slices.Contains([]string{"", "None", "null", "undefined"}, number)
+
 	var at tenure.Position
-	if !slices.Contains([]string{"", "None", "null", "undefined"}, number) { // how the SDKs print a missing value
+	if !isMissing {
 		n, err := strconv.ParseInt(number, 10, 64)
 		if err != nil {
 			return blobInvalid("InvalidMetadata", "sequencenumber is %.40q, want a 64-bit integer", number)
@@ -226,7 +251,8 @@ func (q *blobRequest) parseCheckpoint(header http.Header) error {
 		at = tenure.At(n)
 	}
 
-	if q.Position = record.CleanPosition(at.WithOffset(offset)); q.Position.IsZero() {
+	q.Position = record.CleanPosition(at.WithOffset(offset))
+	if q.Position.IsZero() {
 		return blobInvalid("InvalidMetadata", "the checkpoint has no position, want sequencenumber, offset or both")
 	}
 
@@ -235,7 +261,8 @@ func (q *blobRequest) parseCheckpoint(header http.Header) error {
 
 // checkText returns an error unless a text can be stored, and listed in XML.
 func checkText(code, field, text string) error {
-	if len(text) > maxBlobText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+	isValid := len(text) <= maxBlobText && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+	if !isValid {
 		return blobInvalid(code, "%s is %.40q, want at most %d bytes of UTF-8 without control characters",
 			field, text, maxBlobText)
 	}

@@ -35,14 +35,23 @@ func emptyBlob(modified time.Time) blob { return blob{modified: modified} }
 // ownershipBlob returns the blob of an ownership. Its etag is the record's ModRevision, or 0 if there is no record.
 func ownershipBlob(o tenure.Ownership, modified time.Time) blob {
 	revision, _ := record.ParseETag(o.ETag)
-	return blob{o.PartitionID, revision, modified, blobMetadata{OwnerID: &o.OwnerID}}
+
+	return blob{
+		partitionID: o.PartitionID,
+		revision:    revision,
+		modified:    modified,
+		metadata:    blobMetadata{OwnerID: &o.OwnerID},
+	}
 }
 
 // checkpointBlob returns the blob of a checkpoint. A missing sequence number becomes -1, because it would fail the
 // whole listing in most SDKs. No SDK uses the etag.
 func checkpointBlob(c tenure.Checkpoint) blob {
-	return blob{c.PartitionID, 0, c.LastModifiedTime,
-		blobMetadata{SequenceNumber: new(c.Position.SequenceNumber()), Offset: record.NullableOffset(c)}}
+	return blob{
+		partitionID: c.PartitionID,
+		modified:    c.LastModifiedTime,
+		metadata:    blobMetadata{SequenceNumber: new(c.Position.SequenceNumber()), Offset: record.NullableOffset(c)},
+	}
 }
 
 func (b blob) etag() string { return fmt.Sprintf("0x%X", b.revision) }
@@ -55,6 +64,7 @@ func (q *blobRequest) respond(w http.ResponseWriter, b blob) {
 	header.Set("ETag", `"`+b.etag()+`"`)
 	header.Set("Last-Modified", b.lastModified())
 	header.Set("Content-Length", "0")
+
 	if q.Operation == opReadCheckpoint {
 		header.Set("X-Ms-Blob-Type", "BlockBlob")
 
@@ -101,10 +111,16 @@ type (
 func (q *blobRequest) respondList(w http.ResponseWriter, blobs []blob) {
 	page := listingBody{Container: q.Container, Prefix: q.prefix}
 	folder := strings.TrimSuffix(strings.TrimSuffix(q.prefix, q.PartitionID), "/") + "/"
+
 	for _, b := range blobs {
 		if strings.HasPrefix(b.partitionID, q.PartitionID) {
-			page.Blobs.All = append(page.Blobs.All,
-				listedBlob{folder + b.partitionID, b.lastModified(), b.etag(), 0, "BlockBlob", b.metadata})
+			page.Blobs.All = append(page.Blobs.All, listedBlob{
+				Name:         folder + b.partitionID,
+				LastModified: b.lastModified(),
+				ETag:         b.etag(),
+				Type:         "BlockBlob",
+				Metadata:     b.metadata,
+			})
 		}
 	}
 

@@ -71,22 +71,27 @@ type gateway struct {
 	server  *Server
 	options GatewayOptions
 
-	connections sync.Map     // of *connection, by net.Conn
-	requests    sync.RWMutex // held for reading by each request
-	closed      bool         // guarded by requests
+	connections sync.Map // of *blobConnection, by net.Conn
 
-	opening *semaphore.Weighted // held while a client gets its lease
+	// Closing the HTTP server does not wait for its handlers. So each request holds requests for reading, and close
+	// acquires it for writing before it revokes the leases.
+	requests sync.RWMutex
+	closed   bool // guarded by requests
+
+	// A process normally uses one SDK. If a tool that uses another one made the first request and there were only one
+	// client, the program would be served according to the tool's habits.
 	mu      sync.Mutex
-	clients map[sdk]*blobClient // A process normally uses one SDK. A tool that uses another must not set its profile.
+	clients map[sdk]*blobClient // guarded by mu
+	opening *semaphore.Weighted // held while a client gets its lease; unlike with a mutex, the wait can be canceled
 }
 
-// connection is the state of a connection that has carried an authenticated request.
-type connection struct {
+// blobConnection is the state of a connection that has carried an authenticated request.
+type blobConnection struct {
 	closed  atomic.Bool
 	uncount func() // removes it from the limit that counts it
 }
 
-// connectionKey is the context key of a request's *connection.
+// connectionKey is the context key of a request's *blobConnection.
 type connectionKey struct{}
 
 // ListenLoopback returns a listener for [Server.ServeBlobs]. It fails if other machines could connect to address.
@@ -115,7 +120,7 @@ func ListenLoopback(ctx context.Context, address string) (net.Listener, error) {
 // [ListenLoopback], and before reporting that the gateway is ready.
 //
 // Dates have no fractions, so a request from the second in which the listener was opened may be older than it,
-// and must be refused. After the wait, neither its retry nor a program that starts after the gateway has such a date.
+// and must be rejected. After the wait, neither its retry nor a program that starts after the gateway has such a date.
 func AwaitNextSecond(ctx context.Context) time.Time {
 	next := time.Now().Truncate(time.Second).Add(time.Second)
 	background.Pause(ctx, time.Until(next))
@@ -126,6 +131,8 @@ func AwaitNextSecond(ctx context.Context) time.Time {
 // ServeBlobs runs the Blob gateway until ctx is canceled. It then releases the client's partitions and returns nil.
 func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options GatewayOptions) error {
 	g := &gateway{server: s, options: options, opening: semaphore.NewWeighted(1), clients: make(map[sdk]*blobClient)}
+
+	// Requests outlive ctx: the program is usually stopped at the same time, and still has to write its last checkpoints.
 	serving, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelRequests()
 
@@ -144,17 +151,15 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	})
 
 	err := server.Serve(limits.NewGate(serving, listener, limits.GateConfig{
-		Refuse: g.refuseStranger, MaxWaiting: maxWaitingConnections, MaxHeaderBytes: maxHeaderBytes, Timeout: helloTimeout,
+		Reject:         g.rejectStranger,
+		MaxWaiting:     maxWaitingConnections,
+		MaxHeaderBytes: maxHeaderBytes,
+		Timeout:        helloTimeout,
 	}))
 
 	stopDraining()
 	cancelRequests()
-	g.requests.Lock()
-	g.closed = true
-	g.requests.Unlock()
-	for _, c := range g.allClients() {
-		c.close(ctx, s.log)
-	}
+	g.close(ctx)
 
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
@@ -163,24 +168,40 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 	return fmt.Errorf("accept connections: %w", err)
 }
 
+// close waits for the requests in progress, which the caller has canceled, and revokes the leases.
+func (g *gateway) close(ctx context.Context) {
+	g.requests.Lock()
+	g.closed = true
+	g.requests.Unlock()
+
+	for _, c := range g.allClients() {
+		c.process.close(ctx, g.server.log)
+	}
+}
+
 func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
-	// The level is valid.
+	// This fails only for an invalid level.
 	errorLog, _ := zap.NewStdLogAt(g.server.log, zap.WarnLevel)
 	server := &http.Server{
-		Handler: g, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: transferTimeout, ErrorLog: errorLog,
-		BaseContext: func(net.Listener) context.Context { return ctx }, DisableGeneralOptionsHandler: true,
+		Handler:                      g,
+		MaxHeaderBytes:               maxHeaderBytes,
+		ReadHeaderTimeout:            transferTimeout,
+		ErrorLog:                     errorLog,
+		BaseContext:                  func(net.Listener) context.Context { return ctx },
+		DisableGeneralOptionsHandler: true,
 	}
 
 	limit := limits.NewConnections(maxGatewayConnections)
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		state := &connection{uncount: limit.Add(netip.Prefix{}, func() { _ = conn.Close() })}
+		state := &blobConnection{uncount: limit.Add(netip.Prefix{}, func() { _ = conn.Close() })}
 		g.connections.Store(conn, state)
+
 		return context.WithValue(ctx, connectionKey{}, state)
 	}
 
 	server.ConnState = func(conn net.Conn, next http.ConnState) {
 		if value, found := g.connections.Load(conn); found && next == http.StateClosed {
-			state, _ := value.(*connection)
+			state, _ := value.(*blobConnection)
 			state.closed.Store(true)
 			state.uncount()
 			g.connections.Delete(conn)
@@ -193,7 +214,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 // drain waits until the client has released its partitions and closed its connections, for at most the drain timeout.
 // A client that is between two connections may still have checkpoints to write.
 func (g *gateway) drain(ctx context.Context) {
-	ownsAny := func(c *blobClient) bool { return len(c.processorStore.Owned()) > 0 }
+	ownsAny := func(c *blobClient) bool { return len(c.process.processorStore.Owned()) > 0 }
 	isInUse := func() bool { return g.isConnected() || slices.ContainsFunc(g.allClients(), ownsAny) }
 	if g.options.DrainTimeout == 0 || !isInUse() {
 		return
@@ -252,48 +273,48 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 
 	defer g.opening.Release(1)
 
+	// An SDK sends its first requests concurrently. If each opened a client, the process would have several leases.
 	if c := existing(); c != nil {
 		return c, nil
 	}
 
 	info := clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID}
-	opened, err := g.server.openClient(ctx, info, etcdstore.ProcessorOptions{
+	process, err := g.server.openProcess(ctx, info, etcdstore.ProcessorOptions{
 		NeedsOffset:     !of.startsWithoutOffset,
 		ForwardOnly:     true,
 		UnknownReaders:  g.options.IsSidecar,
 		ConfirmRenewals: true,
 		ExpireSkipped:   of.renewsWhatItReads,
 	})
-
 	if err != nil {
 		return nil, err
 	}
 
 	g.server.log.Info("client connected", zap.String("client", of.language))
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.clients[of] = &blobClient{client: opened, sdk: of, blobGroups: make(map[tenure.Group]*blobGroup)}
+	g.clients[of] = &blobClient{process: process, sdk: of, groups: make(map[tenure.Group]*blobGroup)}
+
 	return g.clients[of], nil
 }
 
-// ServeHTTP implements [http.Handler].
+// ServeHTTP implements [http.Handler]. It authenticates a request, parses it, performs it and responds.
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.requests.RLock()
 	defer g.requests.RUnlock()
 
+	// A request that was read just before the server closed its connection could open a client that nothing closes.
 	if g.closed {
-		// The connection is already closed.
 		panic(http.ErrAbortHandler)
 	}
 
-	control := http.NewResponseController(w)
-	if refusal := g.authenticate(r); refusal != nil {
-		// The connection may be closed.
-		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout))
-		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
-		w.Header().Set("Connection", "close")
-		refusal.respond(w)
+	if rejection := g.authenticate(r); rejection != nil {
+		limitResponse(w)
+		closeAfterResponse(w)
+		rejection.respond(w)
+
 		return
 	}
 
@@ -306,14 +327,14 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 
-	// The connection may be closed.
-	_ = control.SetWriteDeadline(time.Now().Add(transferTimeout))
+	// The time limit starts only now, because the request may have waited for etcd. No valid request has a body.
+	limitResponse(w)
 	if r.ContentLength != 0 {
-		_ = control.SetReadDeadline(time.Now().Add(transferTimeout)) // net/http reads a part of the refused body.
-		w.Header().Set("Connection", "close")
+		closeAfterResponse(w)
 	}
 
 	w.Header().Set("X-Ms-Version", r.Header.Get("X-Ms-Version"))
+
 	switch {
 	case err != nil:
 		g.fail(r, &q, err).respond(w)
@@ -324,21 +345,35 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// limitResponse limits how long the client may take to read the response.
+func limitResponse(w http.ResponseWriter) {
+	// This fails only if the connection is closed.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout))
+}
+
+// closeAfterResponse closes the connection of a request whose body we do not read.
+func closeAfterResponse(w http.ResponseWriter) {
+	// net/http still reads a part of the body, and would wait forever for a client that does not send it.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTimeout))
+	w.Header().Set("Connection", "close")
+}
+
 // authenticate checks a request's signature and date. It returns the error response, or nil if both are valid.
 func (g *gateway) authenticate(r *http.Request) *blobError {
 	if err := checkSignature(r, g.options.Key); err != nil {
 		return g.fail(r, &blobRequest{}, err)
 	}
 
-	// Even a claim gets the status that the SDKs retry. With 412, a program whose sidecar has restarted would take its
-	// partition for lost.
+	// If a sidecar restarts, a claim that the program signed just before may arrive after the start. With 412, which fail
+	// returns for claims, the program would take its partition for lost. So the request is not parsed, and even a claim
+	// gets the status that the SDKs retry.
 	now := time.Now()
 	if err := checkSignedSince(r, g.options.NotBefore, now); err != nil {
 		return g.fail(r, &blobRequest{}, err)
 	}
 
 	if err := checkDate(r, now); err != nil {
-		// It only matters whether the request is a claim.
+		// fail only needs to know whether the request is a claim, which is set even if parsing fails.
 		q, _ := parseBlobRequest(r)
 		return g.fail(r, &q, err)
 	}
@@ -346,11 +381,11 @@ func (g *gateway) authenticate(r *http.Request) *blobError {
 	return nil
 }
 
-// refuseStranger returns the response to a connection's first request unless it is authenticated.
-func (g *gateway) refuseStranger(r *http.Request) *http.Response {
+// rejectStranger returns the response to a connection's first request unless it is authenticated.
+func (g *gateway) rejectStranger(r *http.Request) *http.Response {
 	err := background.Contain(g.server.log, func() error {
-		if refusal := g.authenticate(r); refusal != nil {
-			return refusal
+		if rejection := g.authenticate(r); rejection != nil {
+			return rejection
 		}
 
 		return nil
@@ -366,7 +401,9 @@ func (g *gateway) refuseStranger(r *http.Request) *http.Response {
 // perform performs an authenticated request. Except for listings, it returns one blob.
 func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	ctx := r.Context()
-	from, _ := ctx.Value(connectionKey{}).(*connection)
+	from, _ := ctx.Value(connectionKey{}).(*blobConnection)
+
+	// These need no etcd, and so no lease.
 	if q.Operation == opListNothing {
 		return nil, nil
 	}
@@ -376,11 +413,11 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	}
 
 	c, err := g.client(ctx, sdkOf(r.UserAgent()))
-	if err == nil {
-		err = c.admit(q)
+	if err != nil {
+		return nil, err
 	}
 
-	if err != nil {
+	if err := c.admit(q); err != nil {
 		return nil, err
 	}
 
@@ -396,13 +433,16 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	case opClaim:
 		claim := tenure.Ownership{Group: q.Group, PartitionID: q.PartitionID, OwnerID: q.OwnerID, ETag: q.ETag}
 		won, err := c.claim(ctx, claim, from)
-		return []blob{ownershipBlob(won, time.Now())}, err // .NET schedules its renewals by this time.
+
+		// .NET schedules its renewals by the time in the response.
+		return []blob{ownershipBlob(won, time.Now())}, err
 	case opReadCheckpoint:
 		found, err := c.readCheckpoint(ctx, q.Group, q.PartitionID)
 		return []blob{found}, err
 	default:
+		// This is opWriteCheckpoint. The store's fence for the partition admits or rejects it.
 		at := tenure.Checkpoint{Group: q.Group, PartitionID: q.PartitionID, Position: q.Position}
-		err := c.processorStore.UpdateCheckpoint(ctx, at)
+		err := c.process.processorStore.UpdateCheckpoint(ctx, at)
 		return []blob{emptyBlob(time.Now())}, err
 	}
 }
@@ -410,16 +450,21 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 // fail logs why a request failed, and returns the response.
 func (g *gateway) fail(r *http.Request, q *blobRequest, err error) *blobError {
 	response := blobErrorOf(err)
+
+	// Lost claims, missing blobs and canceled requests are part of normal operation.
 	level := zap.WarnLevel
 	isLostClaim := q.Operation == opClaim && response.Status == http.StatusPreconditionFailed
-	if isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil {
+	isRoutine := isLostClaim || response.Status == http.StatusNotFound || r.Context().Err() != nil
+	if isRoutine {
 		level = zap.DebugLevel
 	}
 
 	g.server.log.Log(level, "request refused", zap.String("request", limits.Truncate(r.Method+" "+r.URL.Path)),
 		zap.String("reason", response.Message))
+
+	// Every failed claim is reported as lost. After any other error, the Python SDK reads the partition as if it had won,
+	// and Go's Processor stops.
 	if q.Operation == opClaim {
-		// After any other error, the Python SDK reads the partition as if it had won, and Go's Processor stops.
 		response = blobRejected("%s", response.Message)
 	}
 

@@ -327,7 +327,7 @@ func TestGatewayLimits(t *testing.T) {
 		require.NoError(f, p.checkpoint("0", 1))
 	})
 
-	c := &blobClient{blobGroups: make(map[tenure.Group]*blobGroup)}
+	c := &blobClient{groups: make(map[tenure.Group]*blobGroup)}
 	claim := func(id string) error {
 		return c.admit(&blobRequest{Operation: opClaim, Group: testGroup, PartitionID: id})
 	}

@@ -35,6 +35,7 @@ type Address struct {
 // authenticate.
 func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error) {
 	if path, unix := strings.CutPrefix(a.Listen, unixPrefix); unix {
+		// Linux puts a name that starts with @ or NUL into its abstract namespace, where there are no permissions.
 		if path == "" || strings.ContainsAny(path[:1], "@\x00") {
 			return nil, fmt.Errorf("%q names no file, and every user of this machine could connect to such a socket; "+
 				"give a file path, such as unix:/run/tenure/clients.sock or unix:./%s", a.Listen,
@@ -61,13 +62,14 @@ func (a Address) Open(ctx context.Context, log *zap.Logger) (net.Listener, error
 
 	// Check the resolved address, because a host name can resolve to any address.
 	address, _ := listener.Addr().(*net.TCPAddr)
-	if !address.IP.IsLoopback() && (config == nil || a.ClientCA+a.Tokens == "") {
+	isProtected := config != nil && (a.ClientCA != "" || a.Tokens != "")
+	if !address.IP.IsLoopback() && !isProtected {
 		return nil, errors.Join(fmt.Errorf("other machines can reach %s: "+
 			"it needs a TLS certificate, and a client CA or tokens", listener.Addr()), listener.Close())
 	}
 
 	if config != nil {
-		listener = tlsListener{tls.NewListener(listener, config), config}
+		listener = tlsListener{Listener: tls.NewListener(listener, config), config: config}
 	}
 
 	return listener, nil
@@ -91,7 +93,10 @@ func listenUnix(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
 
+	// If our socket file is deleted and another process listens on the same path, Close would remove that process's file.
+	// So remember which file is ours.
 	listener.SetUnlinkOnClose(false)
+
 	created, err := os.Lstat(path)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), listener.Close())
@@ -112,7 +117,7 @@ type unixListener struct {
 func (l *unixListener) Close() error {
 	l.removed.Do(func() {
 		if found, err := os.Lstat(l.path); err == nil && os.SameFile(found, l.created) {
-			// Otherwise the next process removes it.
+			// If this fails, the next process removes the file.
 			_ = os.Remove(l.path)
 		}
 	})
@@ -130,6 +135,7 @@ func removeStaleSocket(ctx context.Context, path string, log *zap.Logger) error 
 		return fmt.Errorf("%s exists and is not a socket", path)
 	}
 
+	// Only a refused connection proves that no process is listening.
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "unix", path)
 	switch {
@@ -165,7 +171,7 @@ func Stdio() (Conn, error) { //nolint:ireturn // Callers only need the interface
 		}
 	}
 
-	return stdio{os.NewFile(in, "stdin"), os.NewFile(out, "stdout")}, nil
+	return stdio{File: os.NewFile(in, "stdin"), out: os.NewFile(out, "stdout")}, nil
 }
 
 func (s stdio) Write(text []byte) (int, error) { return s.out.Write(text) } //nolint:wrapcheck // Callers compare it.

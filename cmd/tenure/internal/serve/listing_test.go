@@ -26,7 +26,7 @@ func (f *fleet) startRPC() rpcProgram {
 	f.Helper()
 	c, err := New(f.newStore(f.connect()), f.options).openRPCClient(f.ctx, &helloParams{})
 	require.NoError(f, err)
-	f.Cleanup(func() { c.close(f.ctx, zap.NewNop()) })
+	f.Cleanup(func() { c.process.close(f.ctx, zap.NewNop()) })
 	return rpcProgram{f, c}
 }
 

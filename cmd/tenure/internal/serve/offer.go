@@ -1,11 +1,13 @@
 package serve
 
 import (
+	"cmp"
 	"maps"
 	"math/rand/v2"
 	"slices"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 )
 
 // offer lists the partitions that the client should take as already its own. The Go and Python SDKs renew everything
@@ -16,36 +18,37 @@ import (
 // Other gateways choose at the same time, and a lost claim costs a round. So the unowned partitions are divided among
 // the owners in the order of their IDs, and the others are chosen at random.
 func (l *listing) offer() {
-	// A listing does not say who asks, so there must be no doubt about the owner ID.
+	// A listing does not say who asks. If the process has no owner ID yet, or runs several Processors, we could offer
+	// partitions under an ID that does not claim them, and they would look owned to the one that asked.
 	if len(l.own) != 1 {
 		return
 	}
 
-	client := slices.Collect(maps.Keys(l.own))[0]
+	self := slices.Collect(maps.Keys(l.own))[0]
 
 	others := l.byOwner()
-	count := len(others[client])
-	delete(others, client)
+	count := len(others[self])
+	delete(others, self)
 	share := l.maxShare(len(others) + 1)
 
-	// If the Processor has stopped and a health check keeps listing, the offers expire with its ownerships.
 	give := func(id string) {
 		if l.entries[id] == nil {
 			l.entries[id] = &tenure.Ownership{PartitionID: id}
 		}
 
-		l.entries[id].OwnerID = client
-		l.entries[id].LastModifiedTime = l.own[client]
+		// If the Processor has stopped and a health check keeps listing, a fresh time would keep the offers alive forever.
+		// So they are as old as its latest renewal, and expire with its ownerships.
+		l.entries[id].OwnerID = self
+		l.entries[id].LastModifiedTime = l.own[self]
 		count++
 	}
 
-	unowned := slices.DeleteFunc(slices.Clone(l.ids), func(id string) bool {
-		return l.entries[id] != nil && l.entries[id].OwnerID != ""
-	})
+	// Offer unowned partitions, starting after those that the owners with lower IDs need.
+	unowned := lists.Filter(l.ids, l.isUnowned)
 
 	first := 0
 	for owner, entries := range others {
-		if owner < client {
+		if owner < self {
 			first += max(share-len(entries), 0)
 		}
 	}
@@ -54,36 +57,44 @@ func (l *listing) offer() {
 		give(unowned[(first+i)%len(unowned)])
 	}
 
+	// Then offer partitions of other SDK clients.
 	for count < share {
-		var richest string
-		for owner, entries := range others {
-			if len(entries) > len(others[richest]) && slices.ContainsFunc(entries, isOfProcessor) {
-				richest = owner
-			}
-		}
+		largest := largestSDKOwner(others)
+		entries := others[largest]
 
-		entries := others[richest]
+		// If the other client owns only one more, a move would just swap the counts, and it would steal one back.
 		if len(entries) < count+2 {
 			return
 		}
 
+		// A member's partition is never offered. If we draw one, we draw again.
 		if i := rand.IntN(len(entries)); isOfProcessor(entries[i]) {
 			give(entries[i].PartitionID)
-			others[richest] = slices.Delete(entries, i, i+1)
+			others[largest] = slices.Delete(entries, i, i+1)
 		}
 	}
 }
 
-func isOfProcessor(o *tenure.Ownership) bool { return o.Processor }
+// largestSDKOwner returns the SDK client with the most partitions, or "" if there is none.
+func largestSDKOwner(owned map[string][]*tenure.Ownership) string {
+	var largest string
+	for owner, entries := range owned {
+		if len(entries) > len(owned[largest]) && slices.ContainsFunc(entries, isOfProcessor) {
+			largest = owner
+		}
+	}
+
+	return largest
+}
 
 // hideUnclaimable lists partitions that the client cannot claim as owned, because the greedy strategies of Java and
 // .NET would retry them in a tight loop. Each goes to the SDK client with the fewest partitions, or to fallback if
 // there is none. An invented owner would reduce everyone's share, and leave other partitions unread.
 func (l *listing) hideUnclaimable(ids []string, fallback string) {
 	counts := make(map[string]int)
-	for _, e := range l.entries {
-		if e.OwnerID != "" && e.Processor {
-			counts[e.OwnerID]++
+	for _, o := range l.entries {
+		if o.OwnerID != "" && isOfProcessor(o) {
+			counts[o.OwnerID]++
 		}
 	}
 
@@ -92,14 +103,12 @@ func (l *listing) hideUnclaimable(ids []string, fallback string) {
 	}
 
 	for _, id := range ids {
-		var poorest string
-		for owner, count := range counts {
-			if poorest == "" || count < counts[poorest] || count == counts[poorest] && owner < poorest {
-				poorest = owner
-			}
-		}
+		// The lowest ID breaks a tie, so that each listing names the same owner.
+		smallest := slices.MinFunc(slices.Collect(maps.Keys(counts)), func(a, b string) int {
+			return cmp.Or(cmp.Compare(counts[a], counts[b]), cmp.Compare(a, b))
+		})
 
-		counts[poorest]++
-		l.entries[id] = &tenure.Ownership{PartitionID: id, OwnerID: poorest, LastModifiedTime: l.at}
+		counts[smallest]++
+		l.entries[id] = &tenure.Ownership{PartitionID: id, OwnerID: smallest, LastModifiedTime: l.at}
 	}
 }

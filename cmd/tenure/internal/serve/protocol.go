@@ -26,7 +26,7 @@ const (
 	// maxLine is the maximum size of a request in bytes. A request with 1,024 claims uses a quarter of that.
 	maxLine = 1 << 20
 
-	// maxCalls is how many calls a session runs concurrently. At the limit, it stops reading.
+	// maxCalls is how many calls a connection runs concurrently. At the limit, it stops reading.
 	maxCalls = 1024
 
 	defaultTimeout = 30 * time.Second
@@ -65,7 +65,7 @@ func (r response) line() []byte {
 func (r response) encode() []byte {
 	r.JSONRPC = jsonRPC
 
-	// An error may quote anything.
+	// An error message may quote invalid UTF-8 from the request.
 	line, err := json.Marshal(r, jsontext.AllowInvalidUTF8(true))
 	if err != nil {
 		// All types that are sent can be encoded.
@@ -238,22 +238,22 @@ const serverError = -32000
 //
 //nolint:gochecknoglobals // Go has no constants of struct types.
 var (
-	parseError     = failure{Code: -32700, Data: failureData{"parse_error", false}}
-	invalidRequest = failure{Code: -32600, Data: failureData{"invalid_request", false}}
-	unknownMethod  = failure{Code: -32601, Data: failureData{"unknown_method", false}}
-	invalidParams  = failure{Code: -32602, Data: failureData{"invalid_params", false}}
-	internalError  = failure{Code: -32603, Data: failureData{"internal_error", true}}
+	parseError     = failure{Code: -32700, Data: failureData{Name: "parse_error"}}
+	invalidRequest = failure{Code: -32600, Data: failureData{Name: "invalid_request"}}
+	unknownMethod  = failure{Code: -32601, Data: failureData{Name: "unknown_method"}}
+	invalidParams  = failure{Code: -32602, Data: failureData{Name: "invalid_params"}}
+	internalError  = failure{Code: -32603, Data: failureData{Name: "internal_error", Retry: true}}
 
-	ownershipLost       = failure{Code: serverError, Data: failureData{"ownership_lost", false}}
-	checkpointConflict  = failure{Code: serverError, Data: failureData{"checkpoint_conflict", false}}
-	unavailable         = failure{Code: serverError, Data: failureData{"unavailable", true}}
-	leaseLost           = failure{Code: serverError, Data: failureData{"lease_lost", true}}
-	outcomeUnknown      = failure{Code: serverError, Data: failureData{"outcome_unknown", true}}
-	permissionDenied    = failure{Code: serverError, Data: failureData{"permission_denied", false}}
-	noSpace             = failure{Code: serverError, Data: failureData{"no_space", true}}
-	unsupportedProtocol = failure{Code: serverError, Data: failureData{"unsupported_protocol", false}}
-	unauthenticated     = failure{Code: serverError, Data: failureData{"unauthenticated", false}}
-	sessionEnded        = failure{Code: serverError, Data: failureData{"session_ended", true}}
+	ownershipLost       = failure{Code: serverError, Data: failureData{Name: "ownership_lost"}}
+	checkpointConflict  = failure{Code: serverError, Data: failureData{Name: "checkpoint_conflict"}}
+	unavailable         = failure{Code: serverError, Data: failureData{Name: "unavailable", Retry: true}}
+	leaseLost           = failure{Code: serverError, Data: failureData{Name: "lease_lost", Retry: true}}
+	outcomeUnknown      = failure{Code: serverError, Data: failureData{Name: "outcome_unknown", Retry: true}}
+	permissionDenied    = failure{Code: serverError, Data: failureData{Name: "permission_denied"}}
+	noSpace             = failure{Code: serverError, Data: failureData{Name: "no_space", Retry: true}}
+	unsupportedProtocol = failure{Code: serverError, Data: failureData{Name: "unsupported_protocol"}}
+	unauthenticated     = failure{Code: serverError, Data: failureData{Name: "unauthenticated"}}
+	sessionEnded        = failure{Code: serverError, Data: failureData{Name: "session_ended", Retry: true}}
 )
 
 // failf returns a failure of this kind.
@@ -267,23 +267,24 @@ func failureOf(err error) *failure {
 		return f
 	}
 
+	// An error may match several targets, and the first one counts.
 	for _, known := range []struct {
 		target error
 		kind   failure
 	}{
-		{tenure.ErrInvalidArgument, invalidParams},
-		{tenure.ErrOwnershipLost, ownershipLost},
-		{tenure.ErrCheckpointConflict, checkpointConflict},
-		{tenure.ErrClosed, sessionEnded},
-		{lease.ErrKeeperClosed, sessionEnded},
-		{tenure.ErrPermissionDenied, permissionDenied},
-		{tenure.ErrUnsupported, permissionDenied},
-		{tenure.ErrNoSpace, noSpace},
-		{tenure.ErrOutcomeUnknown, outcomeUnknown},
-		{tenure.ErrUnreachable, unavailable},
-		{tenure.ErrNoLeader, unavailable},
-		{context.DeadlineExceeded, unavailable},
-		{context.Canceled, sessionEnded},
+		{target: tenure.ErrInvalidArgument, kind: invalidParams},
+		{target: tenure.ErrOwnershipLost, kind: ownershipLost},
+		{target: tenure.ErrCheckpointConflict, kind: checkpointConflict},
+		{target: tenure.ErrClosed, kind: sessionEnded},
+		{target: lease.ErrKeeperClosed, kind: sessionEnded},
+		{target: tenure.ErrPermissionDenied, kind: permissionDenied},
+		{target: tenure.ErrUnsupported, kind: permissionDenied},
+		{target: tenure.ErrNoSpace, kind: noSpace},
+		{target: tenure.ErrOutcomeUnknown, kind: outcomeUnknown},
+		{target: tenure.ErrUnreachable, kind: unavailable},
+		{target: tenure.ErrNoLeader, kind: unavailable},
+		{target: context.DeadlineExceeded, kind: unavailable},
+		{target: context.Canceled, kind: sessionEnded},
 	} {
 		if errors.Is(err, known.target) {
 			return known.kind.failf("%v", err)

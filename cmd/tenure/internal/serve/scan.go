@@ -17,12 +17,14 @@ func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	}
 
 	digits := s.digits()
+
 	c := &p.Checkpoint
 	s.expect(`,"method":"update_checkpoint","params":{"checkpoint":{`)
 	c.Namespace = s.text(`"fully_qualified_namespace":"`)
 	c.EventHub = s.text(`,"eventhub_name":"`)
 	c.ConsumerGroup = s.text(`,"consumer_group":"`)
 	c.PartitionID = s.text(`,"partition_id":"`)
+
 	if s.skip(`,"sequence_number":`) {
 		c.SequenceNumber = new(number(s.integer()))
 	}
@@ -37,6 +39,7 @@ func scanUpdate(line []byte) (id jsontext.Value, p updateParams, ok bool) {
 	}
 
 	s.expect("}}\n")
+
 	return jsontext.Value(digits), p, !s.unusual && s.rest == ""
 }
 
@@ -52,21 +55,31 @@ func (s *scanner) skip(text string) (found bool) {
 	return found
 }
 
-func (s *scanner) expect(text string) { s.unusual = !s.skip(text) || s.unusual }
+// expect consumes text, which must come next.
+func (s *scanner) expect(text string) {
+	if !s.skip(text) {
+		s.unusual = true
+	}
+}
 
 // text consumes start, which ends with a quotation mark, and the rest of a string. It returns the string.
 func (s *scanner) text(start string) string {
 	s.expect(start)
+
 	n := 0
-	for n < len(s.rest) && s.rest[n] >= ' ' && s.rest[n] <= '~' && s.rest[n] != '"' && s.rest[n] != '\\' {
+	for n < len(s.rest) && isPlain(s.rest[n]) {
 		n++
 	}
 
 	text := s.rest[:n]
 	s.rest = s.rest[n:]
 	s.expect(`"`)
+
 	return text
 }
+
+// isPlain reports whether a byte is printable ASCII that stands for itself in a JSON string.
+func isPlain(b byte) bool { return b >= ' ' && b <= '~' && b != '"' && b != '\\' }
 
 // digits consumes a non-negative integer, and returns its digits.
 func (s *scanner) digits() string {
@@ -79,12 +92,19 @@ func (s *scanner) digits() string {
 	s.rest = s.rest[n:]
 
 	// JSON has no leading zeros.
-	s.unusual = s.unusual || n == 0 || n > 1 && digits[0] == '0'
+	hasLeadingZero := n > 1 && digits[0] == '0'
+	if n == 0 || hasLeadingZero {
+		s.unusual = true
+	}
+
 	return digits
 }
 
 func (s *scanner) integer() int64 {
 	n, err := strconv.ParseInt(s.digits(), 10, 64)
-	s.unusual = s.unusual || err != nil
+	if err != nil {
+		s.unusual = true
+	}
+
 	return n
 }

@@ -21,35 +21,40 @@ type update struct {
 	done     chan struct{}   // closed when this checkpoint and all earlier ones have been stored or rejected
 }
 
-// hold queues a checkpoint until [session.startHeld].
-func (s *session) hold(id jsontext.Value, p updateParams) {
-	c := p.Checkpoint
-	at := partition{s.client.group(c.group), c.PartitionID}
+// hold queues a checkpoint until [rpcConnection.startHeld].
+func (c *rpcConnection) hold(id jsontext.Value, p updateParams) {
+	cp := p.Checkpoint
+	at := partition{group: c.client.group(cp.group), id: cp.PartitionID}
+	named := tenure.Checkpoint{Group: at.group, PartitionID: at.id}
+
 	u := &update{
-		id: id, timeout: p.duration(), previous: s.lastUpdates[at], done: make(chan struct{}),
-		at: record.WithNullable(tenure.Checkpoint{
-			Group: at.group, PartitionID: at.id,
-		}, (*int64)(c.SequenceNumber), c.Offset),
+		id:       id,
+		at:       record.WithNullable(named, (*int64)(cp.SequenceNumber), cp.Offset),
+		timeout:  p.duration(),
+		previous: c.lastUpdates[at],
+		done:     make(chan struct{}),
 	}
 
-	s.lastUpdates[at], s.held = u.done, append(s.held, u)
+	c.lastUpdates[at] = u.done
+	c.held = append(c.held, u)
 }
 
 // startHeld starts the queued checkpoints together, so that the store can batch them. Otherwise the first ones would be
 // in flight before the last ones are decoded.
-func (s *session) startHeld(ctx context.Context) {
-	for rest := s.held; len(rest) > 0; {
+func (c *rpcConnection) startHeld(ctx context.Context) {
+	// Neighbors with the same timeout share a timer.
+	for rest := c.held; len(rest) > 0; {
 		n := 1
 		for n < len(rest) && rest[n].timeout == rest[0].timeout {
 			n++
 		}
 
-		s.startUpdates(ctx, rest[:n])
+		c.startUpdates(ctx, rest[:n])
 		rest = rest[n:]
 	}
 
-	clear(s.held)
-	s.held = s.held[:0]
+	clear(c.held)
+	c.held = c.held[:0]
 }
 
 // sharedTimeout is the timeout of several calls. A timer per call would add 5% to each call's CPU time.
@@ -59,13 +64,14 @@ type sharedTimeout struct {
 }
 
 // startUpdates starts calls with the same timeout.
-func (s *session) startUpdates(ctx context.Context, updates []*update) {
+func (c *rpcConnection) startUpdates(ctx context.Context, updates []*update) {
 	var timeout sharedTimeout
 	timeout.calls.Store(int64(len(updates)))
 	ctx, timeout.cancel = context.WithTimeout(ctx, updates[0].timeout)
+
 	for _, u := range updates {
-		s.calls.start(func() {
-			s.updateInOrder(ctx, u)
+		c.calls.start(func() {
+			c.updateInOrder(ctx, u)
 			if timeout.calls.Add(-1) == 0 {
 				timeout.cancel()
 			}
@@ -74,23 +80,24 @@ func (s *session) startUpdates(ctx context.Context, updates []*update) {
 }
 
 // updateInOrder writes a checkpoint after all earlier ones of the partition have been stored or rejected, and responds.
-func (s *session) updateInOrder(ctx context.Context, u *update) {
+func (c *rpcConnection) updateInOrder(ctx context.Context, u *update) {
 	if u.previous != nil {
 		select {
 		case <-u.previous:
 		case <-ctx.Done():
-			s.respond(u.id, nil, unavailable.failf("an earlier checkpoint of the partition is still being written"))
+			c.respond(u.id, nil, unavailable.failf("an earlier checkpoint of the partition is still being written"))
 
-			// The next checkpoint must not overtake that one either.
+			// The next checkpoint waits only for this one. If we closed done now, it could be stored before the earlier one,
+			// which would then move the position back.
 			<-u.previous
 			close(u.done)
 			return
 		}
 	}
 
-	s.answer(u.id, func() (any, error) {
+	c.callAndRespond(u.id, func() (any, error) {
 		defer close(u.done)
 
-		return empty{}, s.client.update(ctx, u.at)
+		return empty{}, c.client.update(ctx, u.at)
 	})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// closeTimeout is how long an ending session waits for pending checkpoints, and then how long it may take to close its
-// store.
+// closeTimeout is how long an ending connection waits for pending checkpoints, and then how long it may take to revoke
+// the lease.
 const closeTimeout = 5 * time.Second
 
 // partition identifies a partition in etcd.
@@ -25,16 +25,23 @@ type partition struct {
 	id    string
 }
 
-// client is the state of a client process, in either protocol.
-type client struct {
-	server         *Server
-	log            *zap.Logger
+func (p partition) ownership(ownerID, etag string) tenure.Ownership {
+	return tenure.Ownership{Group: p.group, PartitionID: p.id, OwnerID: ownerID, ETag: etag}
+}
+
+// clientProcess is the state of a client, in either protocol. Each client has its own lease: with a shared one, a
+// client that exits would release the partitions of the others, or they would keep its partitions owned.
+type clientProcess struct {
+	server *Server
+	log    *zap.Logger
+
+	// The client's lease, and the stores on it.
 	keeper         *lease.Keeper
 	store          *etcdstore.Store
 	processorStore *etcdstore.ProcessorStore
 
 	mu     sync.Mutex
-	groups map[tenure.Group]*groupState
+	groups map[tenure.Group]*groupState // guarded by mu
 }
 
 // groupState is what a client has found out about a group.
@@ -46,8 +53,11 @@ type groupState struct {
 	ownedByOthers map[string]bool
 }
 
-// openClient acquires a lease for a client and opens its store. options holds what depends on the protocol and the SDK.
-func (s *Server) openClient(ctx context.Context, info clientInfo, options etcdstore.ProcessorOptions) (*client, error) {
+// openProcess acquires a lease for a client and opens its store. options holds what depends on the protocol and the
+// SDK.
+func (s *Server) openProcess(
+	ctx context.Context, info clientInfo, options etcdstore.ProcessorOptions,
+) (*clientProcess, error) {
 	session := s.store.Session()
 	keeper, err := lease.NewKeeper(ctx, session.Client, &lease.Options{
 		TTL:     s.options.TTL,
@@ -55,69 +65,73 @@ func (s *Server) openClient(ctx context.Context, info clientInfo, options etcdst
 		Logger:  s.log.Named("lease"),
 		Clock:   s.options.Clock,
 	})
-
 	if err != nil {
 		return nil, fmt.Errorf("get a lease: %w", err)
 	}
 
-	c := &client{server: s, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
-	if c.store, err = s.store.WithKeeper(keeper); err != nil {
-		c.close(ctx, s.log)
+	p := &clientProcess{server: s, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
+	if p.store, err = s.store.WithKeeper(keeper); err != nil {
+		p.close(ctx, s.log)
 		return nil, err
 	}
 
 	options.Stream = s.options.Hub
-	options.FirstCheckpoint = c.firstCheckpoint
+	options.FirstCheckpoint = p.firstCheckpoint
 	options.Reason = info.claimReason()
 	options.Host = info.Host
-	c.processorStore = etcdstore.NewProcessorStore(c.store, &options)
-	s.clients.Store(c, nil)
+	p.processorStore = etcdstore.NewProcessorStore(p.store, &options)
 
-	return c, nil
+	s.processes.Store(p, nil)
+
+	return p, nil
 }
 
 // close waits for pending checkpoints and revokes the lease.
-func (c *client) close(ctx context.Context, log *zap.Logger) {
-	c.server.clients.Delete(c)
+func (p *clientProcess) close(ctx context.Context, log *zap.Logger) {
+	p.server.processes.Delete(p)
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 
-	if err := c.keeper.Close(ctx); err != nil {
+	if err := p.keeper.Close(ctx); err != nil {
 		log.Warn("client's lease not revoked, its partitions stay owned until it expires", zap.Error(err))
 	}
 }
 
 // state returns the state of a group. The caller must hold the mutex.
-func (c *client) state(group tenure.Group) *groupState {
-	if c.groups[group] == nil {
-		c.groups[group] = &groupState{ownedByOthers: make(map[string]bool)}
+func (p *clientProcess) state(group tenure.Group) *groupState {
+	if p.groups[group] == nil {
+		p.groups[group] = &groupState{ownedByOthers: make(map[string]bool)}
 	}
 
-	return c.groups[group]
+	return p.groups[group]
 }
 
 // owned returns the ownerships that the client has in a group, as far as it knows.
-func (c *client) owned(group tenure.Group) []tenure.Ownership {
-	return slices.DeleteFunc(c.processorStore.Owned(), func(o tenure.Ownership) bool { return o.Group != group })
+func (p *clientProcess) owned(group tenure.Group) []tenure.Ownership {
+	return slices.DeleteFunc(p.processorStore.Owned(), func(o tenure.Ownership) bool { return o.Group != group })
 }
 
 // firstCheckpoint returns the checkpoint to write when the client claims a partition that has none, or zero. Without a
 // checkpoint, each owner starts at its own default position, usually the latest event. So a move skips events.
-func (c *client) firstCheckpoint(ctx context.Context, group tenure.Group, id string) (at tenure.Position, err error) {
-	if c.server.options.Start != nil {
-		if at, err = c.server.options.Start(ctx, group, id); err != nil {
+func (p *clientProcess) firstCheckpoint(ctx context.Context, group tenure.Group, id string) (at tenure.Position, err error) {
+	if p.server.options.Start != nil {
+		if at, err = p.server.options.Start(ctx, group, id); err != nil {
 			return at, err
 		}
 	}
 
-	c.mu.Lock()
-	g := c.state(group)
+	p.mu.Lock()
+	g := p.state(group)
 	moved := g.ownedByOthers[id]
 	delete(g.ownedByOthers, id)
-	c.mu.Unlock()
+	p.mu.Unlock()
 
-	if moved && (at.IsZero() || at.SequenceNumber() >= 0) {
-		c.log.Warn("partition moved before its first checkpoint, events may be skipped",
+	// The previous owner left no sign of how far it read. Only a start before the first event, at sequence number -1, is
+	// sure to skip nothing.
+	maySkip := at.IsZero() || at.SequenceNumber() >= 0
+	if moved && maySkip {
+		p.log.Warn("partition moved before its first checkpoint, events may be skipped",
 			zap.Stringer("group", group), zap.String("partition", id),
 			zap.String("remedy", "start every tenure serve of a new group with --start, or set its checkpoints first"))
 	}

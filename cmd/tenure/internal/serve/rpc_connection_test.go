@@ -18,7 +18,7 @@ func TestResponsesDoNotWaitForAClientThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, conn := net.Pipe()
 		var reason error
-		s := &session{conn: conn, timeout: time.Minute, stopReading: func(err error) { reason = err }}
+		s := &rpcConnection{conn: conn, timeout: time.Minute, stopReading: func(err error) { reason = err }}
 		began := time.Now()
 		for range maxCalls {
 			s.write(response{Result: "listed"})
@@ -34,7 +34,7 @@ func TestACheckpointThatTimesOutKeepsTheOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, conn := net.Pipe()
-		s, first := &session{conn: conn, timeout: time.Minute}, make(chan struct{})
+		s, first := &rpcConnection{conn: conn, timeout: time.Minute}, make(chan struct{})
 		second := &update{previous: first, done: make(chan struct{})}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
