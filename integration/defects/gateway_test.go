@@ -40,7 +40,7 @@ func gateway() []Defect {
 			edit(serve, "sdk.go", `probesCheckpoints: true`, `probesCheckpoints: false`),
 		}, Finder{serve, "TestGatewayReportsAResetOnce"}},
 		{"The first gateway back after an outage takes the partitions of the others", []build.Edit{
-			edit(serve, "blob_client.go", `time.Now().Add(c.keeper.TTL())`, `time.Now()`),
+			edit(serve, "blob_client.go", `time.Now().Add(c.process.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGatewayOutlastsAnOutage"}},
 		{"The claim that reopens a partition keeps its etag", []build.Edit{
 			edit(store, "processor_ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),

@@ -2,8 +2,8 @@ package serve
 
 import "sync"
 
-// pool runs a connection's calls. It reuses goroutines, because growing a new goroutine's stack takes as long as the rest
-// of a short call.
+// pool runs a connection's calls. It reuses goroutines, because growing a new goroutine's stack takes as long as the
+// rest of a short call.
 type pool struct {
 	idle    chan func()    // idle goroutines receive from it
 	slots   chan struct{}  // one element per goroutine

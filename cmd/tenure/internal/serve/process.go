@@ -114,7 +114,9 @@ func (p *clientProcess) owned(group tenure.Group) []tenure.Ownership {
 
 // firstCheckpoint returns the checkpoint to write when the client claims a partition that has none, or zero. Without a
 // checkpoint, each owner starts at its own default position, usually the latest event. So a move skips events.
-func (p *clientProcess) firstCheckpoint(ctx context.Context, group tenure.Group, id string) (at tenure.Position, err error) {
+func (p *clientProcess) firstCheckpoint(
+	ctx context.Context, group tenure.Group, id string,
+) (at tenure.Position, err error) {
 	if p.server.options.Start != nil {
 		if at, err = p.server.options.Start(ctx, group, id); err != nil {
 			return at, err
