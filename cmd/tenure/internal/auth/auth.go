@@ -88,6 +88,9 @@ func verify(state tls.ConnectionState, authorities *x509.CertPool) error {
 	}
 
 	leaf := state.PeerCertificates[0]
+
+	// The handshake has checked the expiry. Checking it again would disconnect a client whose certificate has been renewed
+	// on disk but which still uses its first connection.
 	at := time.Now()
 	if at.After(leaf.NotAfter) {
 		at = leaf.NotAfter
@@ -99,10 +102,11 @@ func verify(state tls.ConnectionState, authorities *x509.CertPool) error {
 	}
 
 	_, err := leaf.Verify(x509.VerifyOptions{
-		Roots: authorities, Intermediates: intermediates, CurrentTime: at,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Roots:         authorities,
+		Intermediates: intermediates,
+		CurrentTime:   at,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
-
 	if err != nil {
 		return fmt.Errorf("verify the client certificate: %w", err)
 	}
@@ -129,7 +133,7 @@ func (f Files) OpenTokens(log *zap.Logger) (latest func() Tokens, err error) {
 
 	latest, err = reload.Files(log, func() (Tokens, error) { return readTokens(f.Tokens) })
 
-	// Later, a file with only comments revokes all tokens.
+	// At the start, a file with only comments is a mistake. Later, it is how an operator revokes all tokens.
 	if err == nil && len(latest()) == 0 {
 		err = fmt.Errorf("%s has no token", f.Tokens)
 	}
@@ -143,7 +147,8 @@ func readTokens(file string) (Tokens, error) {
 		return nil, fmt.Errorf("read the tokens: %w", err)
 	}
 
-	// The file may be in the middle of a rewrite, which must not close all sessions.
+	// If we read the file after a rewrite has truncated it and before it is filled, we would revoke all tokens and
+	// disconnect all clients. After an error, the previous tokens stay valid.
 	if len(text) == 0 {
 		return nil, fmt.Errorf("%s has no token", file)
 	}

@@ -42,14 +42,14 @@ type Credentials struct {
 // connection string is not an error.
 func FindCredentials(file string, lookup func(string) string, log *zap.Logger) (Credentials, error) {
 	const variable, fileVariable = "EVENTHUB_CONNECTION_STRING", "EVENTHUB_CONNECTION_STRING_FILE"
+
 	hub := Credentials{File: cmp.Or(file, lookup(fileVariable))}
 	used := fileVariable
+
 	if hub.File == "" {
 		hub.ConnectionString = lookup(variable)
 		used = variable
-	}
-
-	if hub.File != "" {
+	} else {
 		text, err := os.ReadFile(hub.File)
 		if err != nil {
 			return hub, &problem.Error{Kind: problem.Usage, What: "the file with the connection string cannot be read", Err: err,
@@ -81,7 +81,7 @@ type Client struct {
 // Open returns a client for a group's event hub, without connecting. The namespace defaults to the connection
 // string's. Invalid settings are reported as a [problem.Error].
 //
-// If authFailures is not nil, it receives the hub's refusals of the client. Streams report theirs to their consumer.
+// If authFailures is not nil, it receives the hub's rejections of the client. Streams report theirs to their consumer.
 func (c Credentials) Open(group tenure.Group, ownerID string, authFailures *authfail.Log) (*Client, error) {
 	client, err := c.open(group, ownerID)
 	if err == nil && authFailures != nil {
@@ -93,42 +93,56 @@ func (c Credentials) Open(group tenure.Group, ownerID string, authFailures *auth
 
 func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 	options := &azeventhubs.ConsumerClientOptions{ApplicationID: "tenure", InstanceID: ownerID}
-	namespace := group.Namespace
 	if c.ConnectionString == "" {
-		switch {
-		case namespace == "":
-			return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
-				"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
-				"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
-		case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
-			return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
-				"Write it in full, such as NAME.servicebus.windows.net.")
-		}
-
-		credential, err := azidentity.NewDefaultAzureCredential(nil)
-		if err != nil {
-			return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
-		}
-
-		client, err := hubclient.NewClient(namespace, group.Stream, group.Name, credential, options)
-		if err != nil {
-			return nil, err
-		}
-
-		openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
-			o.Client = *options
-			return eventhubs.New(namespace, group.Stream, group.Name, credential, &o)
-		}
-
-		return &Client{Client: client, OpenStream: openStream, Endpoint: client.Address()}, nil
+		return openWithIdentity(group, options)
 	}
 
+	return c.openWithConnectionString(group, options)
+}
+
+// openWithIdentity returns a client that uses the environment's Azure identity.
+func openWithIdentity(group tenure.Group, options *azeventhubs.ConsumerClientOptions) (*Client, error) {
+	namespace := group.Namespace
+	switch {
+	case namespace == "":
+		return nil, problem.Misuse("there is no connection string for Event Hubs", "Put it into "+
+			"EVENTHUB_CONNECTION_STRING or a file for --connection-string-file. To use this machine's Azure identity, "+
+			"name the group as NAMESPACE/HUB/GROUP. The command cannot read other brokers, such as Kafka.")
+	case !strings.Contains(namespace, ".") || strings.ContainsAny(namespace, "/;="):
+		return nil, problem.Misuse(fmt.Sprintf("the group's namespace %q is not a host name", namespace),
+			"Write it in full, such as NAME.servicebus.windows.net.")
+	}
+
+	credential, err := azidentity.NewDefaultAzureCredential(nil)
+	if err != nil {
+		return nil, &problem.Error{Kind: problem.EventHubs, What: "there is no Azure identity", Err: err}
+	}
+
+	client, err := hubclient.NewClient(namespace, group.Stream, group.Name, credential, options)
+	if err != nil {
+		return nil, err
+	}
+
+	openStream := func(o eventhubs.Options) (*eventhubs.Stream, error) {
+		o.Client = *options
+		return eventhubs.New(namespace, group.Stream, group.Name, credential, &o)
+	}
+
+	return &Client{Client: client, OpenStream: openStream, Endpoint: client.Address()}, nil
+}
+
+// openWithConnectionString returns a client that uses the connection string, which must be for the group's hub.
+// Otherwise the command would read one hub, and store its checkpoints under the name of another.
+func (c Credentials) openWithConnectionString(
+	group tenure.Group, options *azeventhubs.ConsumerClientOptions,
+) (*Client, error) {
 	parsed, err := azeventhubs.ParseConnectionString(c.ConnectionString)
 	if err != nil {
 		// The SDK's error can quote a key if a semicolon is missing.
 		return nil, invalidConnectionString(c.ConnectionString)
 	}
 
+	namespace := group.Namespace
 	of := record.FoldGroup(tenure.Group{Namespace: parsed.FullyQualifiedNamespace}).Namespace
 	if namespace != "" && of != record.FoldGroup(group).Namespace {
 		return nil, problem.Misuse(fmt.Sprintf("the connection string is for %s, but the group belongs to %s", of, namespace),
@@ -147,6 +161,7 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 		name = ""
 	}
 
+	// Clients that know the file can reload it after the key has been rotated.
 	open := hubclient.NewClientFromConnectionString
 	stream := eventhubs.FromConnectionString
 	from := c.ConnectionString
@@ -172,7 +187,7 @@ func (c Credentials) open(group tenure.Group, ownerID string) (*Client, error) {
 
 // invalidConnectionString returns an error that does not quote the connection string, which is a secret.
 func invalidConnectionString(text string) error {
-	missing := ""
+	var missing string
 	for _, part := range []string{"Endpoint", "SharedAccessKeyName", "SharedAccessKey"} {
 		if !strings.Contains(";"+strings.ToLower(text), ";"+strings.ToLower(part)+"=") {
 			missing = ": it has no part " + part + "="

@@ -59,6 +59,7 @@ func (l *Connections) Add(client netip.Prefix, closeConnection func()) (remove f
 
 func (l *Connections) add(client netip.Prefix, closeConnection func()) *connection {
 	added := &connection{limit: l, client: client, close: closeConnection}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -83,15 +84,16 @@ func (c *connection) resize(count int) {
 		l.connections = append(l.connections, c)
 	}
 
-	all := 0
+	var total int
 	byClient := make(map[netip.Prefix]int)
-	for _, c := range l.connections {
-		all += c.count
-		byClient[c.client] += c.count
+	for _, open := range l.connections {
+		total += open.count
+		byClient[open.client] += open.count
 	}
 
-	// A single connection may exceed the limit.
-	if all > l.max && len(l.connections) > 1 {
+	// A single connection may exceed the limit, or a large response could never be sent. Among equals, MaxFunc returns the
+	// first, which has had its size longest. Its resize evicts further connections if one is not enough.
+	if total > l.max && len(l.connections) > 1 {
 		largest := slices.MaxFunc(l.connections, func(a, b *connection) int {
 			return cmp.Or(cmp.Compare(byClient[a.client], byClient[b.client]), cmp.Compare(a.count, b.count))
 		})
@@ -110,13 +112,15 @@ func (l *Connections) Attach(server *http.Server) {
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		raw := conn
 		if secure, ok := conn.(*tls.Conn); ok {
-			// Closing it does not wait for the client.
+			// Closing a TLS connection sends an alert, which blocks if the client does not read. An eviction must not block,
+			// so it closes the TCP connection.
 			raw = secure.NetConn()
 		}
 
 		setBuffers(raw)
 		added := l.add(Network(conn.RemoteAddr()), func() { _ = raw.Close() })
 		open.Store(conn, added)
+
 		return context.WithValue(ctx, connectionKey{}, added)
 	}
 
@@ -132,7 +136,7 @@ func (l *Connections) Attach(server *http.Server) {
 // does not read, and charges them to the container.
 func setBuffers(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		// It may be closed already.
+		// This fails only if the connection is already closed.
 		_ = errors.Join(tcp.SetReadBuffer(socketBuffer), tcp.SetWriteBuffer(socketBuffer))
 	}
 }
@@ -153,6 +157,7 @@ func Charge(ctx context.Context, bytes int) {
 		c.limit.mu.Lock()
 		defer c.limit.mu.Unlock()
 
+		// If the connection was evicted while its handler ran, resizing would count it again.
 		if c.count > 0 {
 			c.resize(1 + bytes/bytesPerConnection)
 		}
@@ -163,7 +168,8 @@ func Charge(ctx context.Context, bytes int) {
 // addresses, because a machine usually has a whole /64. All clients on this machine count as one.
 func Network(client net.Addr) netip.Prefix {
 	tcp, ok := client.(*net.TCPAddr)
-	if !ok { // a unix socket
+	if !ok {
+		// The client uses a Unix socket.
 		return netip.Prefix{}
 	}
 
@@ -176,7 +182,7 @@ func Network(client net.Addr) netip.Prefix {
 		bits = 64
 	}
 
-	// It only fails if the address has fewer bits.
+	// Prefix fails only if the address has fewer bits.
 	network, _ := address.Prefix(bits)
 	return network
 }

@@ -64,8 +64,11 @@ type accepted struct {
 // closes listener too.
 func NewGate(ctx context.Context, listener net.Listener, config GateConfig) net.Listener {
 	g := &gate{
-		Listener: listener, config: config, waiting: NewConnections(config.MaxWaiting),
-		accepted: make(chan accepted), closed: make(chan struct{}),
+		Listener: listener,
+		config:   config,
+		waiting:  NewConnections(config.MaxWaiting),
+		accepted: make(chan accepted),
+		closed:   make(chan struct{}),
 	}
 
 	g.stop = background.Start(ctx, g.run)
@@ -94,7 +97,8 @@ func (g *gate) Close() error {
 func (g *gate) run(ctx context.Context) {
 	defer close(g.closed)
 
-	// An evicted connection keeps its memory until its goroutine has run, so a flood must not get ahead of those.
+	// An evicted connection keeps its memory until its goroutine has run. If we accepted a flood faster than that, evicted
+	// connections would pile up. So the goroutines are limited too.
 	var waiters errgroup.Group
 	waiters.SetLimit(g.config.MaxWaiting + 1)
 	defer waiters.Wait() //nolint:errcheck // The waiters always return nil.
@@ -107,17 +111,18 @@ func (g *gate) run(ctx context.Context) {
 			continue
 		}
 
-		// If it is closed, the read fails.
+		// This fails only if the connection is closed, and then the read fails too.
 		_ = conn.SetDeadline(time.Now().Add(g.config.Timeout))
 
 		// A connection whose header has already arrived does not wait. Otherwise the connections that are queued behind
 		// it could evict it before its goroutine has run.
-		header, err := g.readHeader(arrived{conn}, nil)
+		header, err := g.readHeader(arrived{conn: conn}, nil)
 		if !errors.Is(err, errNothingArrived) {
 			g.finish(ctx, conn, header, g.admits(conn, header, err))
 			continue
 		}
 
+		// The others wait for the rest of their headers, and may be evicted meanwhile.
 		evict := func() { _ = conn.Close() }
 		uncount := g.waiting.Add(Network(conn.RemoteAddr()), evict)
 		waiters.Go(func() error {
@@ -125,6 +130,8 @@ func (g *gate) run(ctx context.Context) {
 
 			header, err := g.readHeader(conn, header)
 			isAdmitted := g.admits(conn, header, err)
+
+			// Passing the connection on waits for the server, and an admitted connection must not be evicted meanwhile.
 			uncount()
 			g.finish(ctx, conn, header, isAdmitted)
 
@@ -147,6 +154,7 @@ func (g *gate) readHeader(from io.Reader, data []byte) ([]byte, error) {
 			return data, err //nolint:wrapcheck // The callers only classify the error, and never report it.
 		}
 
+		// The end of the header may be split between two reads.
 		searchFrom := max(0, len(data)-len(endOfHeader))
 		data = data[:len(data)+n]
 		if bytes.Contains(data[searchFrom:], []byte(endOfHeader)) {
@@ -173,15 +181,15 @@ func (g *gate) admits(conn net.Conn, header []byte, err error) bool {
 		return true
 	}
 
-	// One short write fits into the socket's empty buffer, so it does not wait for the client.
 	rejection.ProtoMajor = 1
 	rejection.ProtoMinor = 1
 	rejection.Close = true
-	var response bytes.Buffer
 
-	// It writes to memory.
+	// Writing to memory cannot fail.
+	var response bytes.Buffer
 	_ = rejection.Write(&response)
 
+	// One short write fits into the socket's empty buffer, so a client that does not read cannot block the accept loop.
 	// It fails only if the client is gone.
 	_, _ = conn.Write(response.Bytes())
 
@@ -210,7 +218,7 @@ func (g *gate) finish(ctx context.Context, conn net.Conn, header []byte, isAdmit
 		return
 	}
 
-	// If it is closed, the server's read fails.
+	// This fails only if the connection is closed, and then the server's read fails too.
 	_ = conn.SetDeadline(time.Time{})
 	setBuffers(conn)
 	g.deliver(ctx, accepted{conn: &admitted{Conn: conn, unread: header}})

@@ -29,7 +29,6 @@ func BoundQueue(listener *net.TCPListener) error {
 
 		deferAccept(fd)
 	})
-
 	if err != nil {
 		return fmt.Errorf("limit the queue of connections: %w", err)
 	}

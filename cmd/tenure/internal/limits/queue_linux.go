@@ -5,7 +5,7 @@ import "syscall"
 // deferAccept makes the kernel keep back a new connection until its client has sent something. If a client is slow
 // between connecting and sending its request, a flood of other connections could otherwise evict it from the gate.
 func deferAccept(fd int) {
-	// After that, a silent connection is accepted too.
+	// After this many seconds, a silent connection is accepted too.
 	const seconds = 5
 
 	// Some sandboxes lack the option. Silent connections then wait in the gate, as on other systems.

@@ -15,14 +15,22 @@ var ErrLineTooLong = errors.New("the line is too long")
 // the reader's error.
 func ReadLine(from *bufio.Reader, limit int) ([]byte, error) {
 	var line []byte
-	for isLong := false; ; {
+	var isLong bool
+
+	for {
+		// The rest of a long line is read and discarded, so that the next call starts at the next line.
 		part, err := from.ReadSlice('\n')
-		if isLong = isLong || len(line)+len(part) > limit; !isLong {
+		if len(line)+len(part) > limit {
+			isLong = true
+		}
+
+		if !isLong {
 			line = append(line, part...)
 		}
 
 		switch {
 		case errors.Is(err, bufio.ErrBufferFull):
+			// The line continues.
 		case err == nil && isLong:
 			return line, fmt.Errorf("%w: it has more than %d bytes", ErrLineTooLong, limit)
 		default:

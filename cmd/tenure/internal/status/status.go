@@ -1,5 +1,5 @@
 // Package status serves the status of a process over HTTP: /metrics for Prometheus, and /healthz and /readyz for
-// probes. The server starts before the process connects to etcd, so that it answers probes from the start.
+// probes. The server starts before the process connects to etcd, so that it responds to probes from the start.
 package status
 
 import (
@@ -99,7 +99,9 @@ func serve(
 	ctx context.Context, listener net.Listener, access Access, authFailures *authfail.Log, log *zap.Logger,
 ) *Server {
 	s := &Server{
-		url: "http://" + listener.Addr().String(), registry: prometheus.NewRegistry(), served: make(chan struct{}),
+		url:          "http://" + listener.Addr().String(),
+		registry:     prometheus.NewRegistry(),
+		served:       make(chan struct{}),
 		authFailures: authFailures,
 	}
 
@@ -108,20 +110,25 @@ func serve(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.health = health.NewHandler(&health.Options{Gatherer: s.registry})
 
-	// The first member without metrics is always valid.
-	_ = s.health.Add("", process{s})
+	// Adding the first checker cannot fail if it has no metrics.
+	_ = s.health.Add("", process{server: s})
+
 	mux := http.NewServeMux()
 	for pattern, handler := range s.Routes() {
 		mux.Handle(pattern, handler)
 	}
 
 	mux.HandleFunc("/", s.page)
+
 	s.server = &http.Server{
 		Handler:           http.MaxBytesHandler(access.checkHost(mux), maxBodyBytes),
-		ErrorLog:          stdlog.New(errorLog{log}, "", 0),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout,
-		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
-		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
+		ErrorLog:          stdlog.New(errorLog{log: log}, "", 0),
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       requestTimeout,
+		WriteTimeout:      requestTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		BaseContext:       func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 	}
 
 	limits.NewConnections(connectionLimit).Attach(s.server)
@@ -146,7 +153,7 @@ func serve(
 func (s *Server) Routes() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET /metrics": http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
-			s.health.ServeHTTP(countedResponse{response, request}, request)
+			s.health.ServeHTTP(countedResponse{ResponseWriter: response, request: request}, request)
 		}),
 		"GET /healthz": s.health,
 		"GET /readyz":  s.health,
@@ -182,15 +189,7 @@ func (a Access) checkHost(next http.Handler) http.Handler {
 			host = name
 		}
 
-		_, err := netip.ParseAddr(strings.Trim(host, "[]"))
-		if err == nil || !strings.Contains(host, ".") ||
-			slices.ContainsFunc([]string{".localhost", ".svc", ".svc.cluster.local"}, func(local string) bool {
-				return strings.HasSuffix(host, local)
-			}) ||
-			slices.ContainsFunc(allowed, func(name string) bool {
-				name = strings.ToLower(name)
-				return name == host || strings.HasPrefix(name, "*.") && strings.HasSuffix(host, name[1:])
-			}) {
+		if isAlwaysAllowed(host) || slices.ContainsFunc(allowed, func(name string) bool { return matches(host, name) }) {
 			next.ServeHTTP(response, request)
 			return
 		}
@@ -201,11 +200,31 @@ func (a Access) checkHost(next http.Handler) http.Handler {
 	})
 }
 
+// isAlwaysAllowed reports whether a host is an IP address, or a name that cannot be registered in the public DNS.
+func isAlwaysAllowed(host string) bool {
+	_, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	isAddress := err == nil
+
+	hasLocalSuffix := slices.ContainsFunc([]string{".localhost", ".svc", ".svc.cluster.local"}, func(local string) bool {
+		return strings.HasSuffix(host, local)
+	})
+
+	return isAddress || hasLocalSuffix || !strings.Contains(host, ".")
+}
+
+// matches reports whether a host in lower case matches a name of [Access].Hosts.
+func matches(host, name string) bool {
+	name = strings.ToLower(name)
+	isSubdomain := strings.HasPrefix(name, "*.") && strings.HasSuffix(host, name[1:])
+
+	return name == host || isSubdomain
+}
+
 // errorLog logs the errors that net/http reports for connections.
-type errorLog struct{ *zap.Logger }
+type errorLog struct{ log *zap.Logger }
 
 func (l errorLog) Write(text []byte) (int, error) {
-	l.Warn("serving a connection failed", zap.ByteString("error", bytes.TrimSpace(text)))
+	l.log.Warn("serving a connection failed", zap.ByteString("error", bytes.TrimSpace(text)))
 	return len(text), nil
 }
 
@@ -233,18 +252,18 @@ func (s *Server) Close() {
 	<-s.served
 }
 
-// process is the only member of a server's [health.Handler]. It is registered before the server has a source.
-type process struct{ *Server }
+// process is the only checker of a server's [health.Handler]. It is registered before the server has a source.
+type process struct{ server *Server }
 
 func (p process) Alive(ctx context.Context) (err error) {
-	if alive := p.source.Load().Alive; alive != nil {
+	if alive := p.server.source.Load().Alive; alive != nil {
 		err = alive(ctx)
 	}
 
-	return errors.Join(err, p.authFailures.Err())
+	return errors.Join(err, p.server.authFailures.Err())
 }
 
-func (p process) Ready() error { return p.source.Load().Ready() }
+func (p process) Ready() error { return p.server.source.Load().Ready() }
 
 func (process) Metrics() prometheus.Collector { return nil } //nolint:ireturn // SetSource registers the metrics.
 
