@@ -21,13 +21,15 @@ import (
 
 // Folder is a stream whose partitions are the files of a directory. It is safe for concurrent use.
 type Folder struct {
-	dir     string
-	log     *zap.Logger
+	dir string
+	log *zap.Logger
+
 	logged  sync.Map // names of ignored files that have been logged
 	reading sync.Map // names of the files that followers have open
 	counted sync.Map // by name, the [Place] up to which Lag has counted lines
-	maxOpen int64    // open files allowed: half of the process's limit
-	open    atomic.Int64
+
+	open    atomic.Int64 // files that are open or being opened
+	maxOpen int64        // half of the process's limit
 }
 
 // Open opens the directory at path. It fails if path is not a readable directory.
@@ -53,7 +55,7 @@ func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 		return nil, nil, err //nolint:wrapcheck // It names the path.
 	}
 
-	// It was only read.
+	// Nothing was written, so an error does not matter.
 	defer func() { _ = dir.Close() }()
 
 	info, statErr := dir.Stat()
@@ -66,6 +68,7 @@ func (f *Folder) Partitions() (names []string, info fs.FileInfo, err error) {
 		name := entry.Name()
 		switch {
 		case isIgnored(name) || !f.isFile(entry):
+			// This is no partition.
 		case utf8.ValidString(name):
 			names = append(names, name)
 		default:
@@ -106,7 +109,10 @@ func (f *Folder) isFile(entry fs.DirEntry) bool {
 	path := filepath.Join(f.dir, entry.Name())
 	target, _ := os.Readlink(path)
 	info, err := os.Stat(path)
-	return err == nil && info.Mode().IsRegular() && !slices.Contains([]string{".", f.dir}, filepath.Dir(target))
+	isRegular := err == nil && info.Mode().IsRegular()
+	isWithinDir := slices.Contains([]string{".", f.dir}, filepath.Dir(target))
+
+	return isRegular && !isWithinDir
 }
 
 // openAt opens a partition's file at a place and resolves the place's unknown fields. It returns errReplaced if the
@@ -114,11 +120,12 @@ func (f *Folder) isFile(entry fs.DirEntry) bool {
 func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.File, from Place, err error) {
 	path := filepath.Join(f.dir, name)
 
-	// Names also come from etcd, and may be paths.
+	// Names also come from etcd. A client that can write there could otherwise make us print ../../etc/passwd.
 	if name != filepath.Base(name) || isIgnored(name) {
 		return nil, at, &fs.PathError{Op: "open", Path: path, Err: fs.ErrNotExist}
 	}
 
+	// Every error below also undoes the count, even if file is still nil.
 	defer func() {
 		if err != nil {
 			f.close(file)
@@ -129,6 +136,7 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 		return nil, at, &fs.PathError{Op: "open", Path: path, Err: syscall.EMFILE}
 	}
 
+	// If the name now refers to a named pipe, opening it without O_NONBLOCK would block until it has a writer.
 	file, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // The user named the directory.
 	if err != nil {
 		return nil, at, err //nolint:wrapcheck // It names the path.
@@ -141,10 +149,12 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 	case !info.Mode().IsRegular():
 		return file, at, &fs.PathError{Op: "read", Path: path, Err: errors.New("not a regular file")}
 	case at.Line != Unknown && at.Offset != Unknown:
+		// The place is fully known. Reading no bytes only verifies its hash.
 		_, err = (&part{}).read(file, at, 0)
 		return file, at, err
 	}
 
+	// Find the missing field by reading from the start.
 	from, err = seek(ctx, file, Place{}, at)
 	switch {
 	case err != nil:
@@ -158,7 +168,7 @@ func (f *Folder) openAt(ctx context.Context, name string, at Place) (file *os.Fi
 }
 
 func (f *Folder) close(file *os.File) {
-	// It was only read.
+	// Nothing was written, so an error does not matter.
 	_ = file.Close()
 	f.open.Add(-1)
 }
@@ -167,6 +177,7 @@ func (f *Folder) close(file *os.File) {
 func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64, err error) {
 	file, at, err := f.openAt(ctx, name, from)
 	if errors.Is(err, errReplaced) {
+		// A follower will read the new file from its start.
 		file, at, err = f.openAt(ctx, name, Place{})
 	}
 
@@ -175,6 +186,7 @@ func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64,
 	}
 	defer f.close(file)
 
+	// Continue where the previous call stopped counting, unless the file was replaced or that place is before this one.
 	counted, _ := f.counted.Load(name)
 	end, _ := counted.(Place)
 	if _, err := (&part{}).read(file, end, 0); err != nil || end.Line < at.Line {
@@ -200,8 +212,9 @@ func (f *Folder) Read(ctx context.Context, name string, from Place, each func([]
 		return err //nolint:wrapcheck // It names the path.
 	}
 
-	for p := (&part{}); at.Offset < info.Size() && ctx.Err() == nil; {
-		lines, err := p.next(file, at)
+	var buffer part
+	for at.Offset < info.Size() && ctx.Err() == nil {
+		lines, err := buffer.next(file, at)
 		if len(lines) == 0 || err != nil {
 			return err
 		}

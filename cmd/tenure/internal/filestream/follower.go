@@ -29,11 +29,14 @@ type Follower struct {
 	name   string
 	at     Place // the next line to return
 
-	last    *part    // the part read last; nil if there were no more complete lines
-	file    *os.File // nil while it is closed
-	info    fs.FileInfo
-	size    int64     // the file's size when there were no more complete lines
-	changed time.Time // when the file was first found missing or replaced
+	last *part // the part read last; nil if there were no more complete lines
+
+	// The open file. After a deletion or a rename, the partition's name no longer refers to it.
+	file *os.File // nil while it is closed
+	info fs.FileInfo
+	size int64 // its size when there were no more complete lines, or -1
+
+	changed time.Time // when the file was first found missing or replaced; zero while it is not
 }
 
 // Follow returns a follower that starts at a place in a partition. It waits for the partition's file to exist.
@@ -64,9 +67,11 @@ func (f *Follower) Next(ctx context.Context) ([]Line, error) {
 		}
 
 		lines, err := f.read()
+
+		// The caller may be slow to handle the lines. If three quarters of the allowed files are open, other followers could
+		// run out of descriptors meanwhile. So close ours; the next call reopens it.
 		open := f.folder.open.Load()
 		if 4*open > 3*f.folder.maxOpen {
-			// Other followers need descriptors, and the caller may be slow to handle the lines.
 			f.close()
 		}
 
@@ -103,9 +108,8 @@ func (f *Follower) read() ([]Line, error) {
 	lines, err := f.last.next(f.file, f.at)
 	switch {
 	case errors.Is(err, errReplaced):
+		// The open file was truncated or rewritten. find decides where to continue.
 		f.close()
-
-		// It was truncated.
 		return nil, nil
 	case lines != nil:
 		f.at = lines[len(lines)-1].After()
@@ -113,7 +117,7 @@ func (f *Follower) read() ([]Line, error) {
 	case err == nil:
 		f.size = info.Size()
 
-		// There may be thousands of followers.
+		// Free the buffer, because there may be thousands of idle followers.
 		f.last = nil
 	}
 
@@ -132,7 +136,10 @@ func (f *Follower) find(ctx context.Context) error {
 	}
 
 	file, at, err := f.folder.openAt(ctx, f.name, f.at)
-	switch replaced := errors.Is(err, errReplaced); {
+	isReplaced := errors.Is(err, errReplaced)
+	isUnavailable := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EMFILE)
+
+	switch {
 	case err == nil:
 		f.close()
 		f.file = file
@@ -142,19 +149,22 @@ func (f *Follower) find(ctx context.Context) error {
 		f.folder.reading.Store(f.name, true)
 		f.info, err = file.Stat()
 		return err //nolint:wrapcheck // It names the file.
-	case !replaced && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EMFILE):
+	case !isReplaced && !isUnavailable:
 		return err //nolint:wrapcheck // It names the file.
 	case f.changed.IsZero():
+		// An editor that saves a longer copy may delete or truncate the file first. If we took that for a new file, we would
+		// print all its lines again. So wait for saveTime, and keep reading the old file if it is still open.
 		f.changed = time.Now()
 	case time.Since(f.changed) < saveTime:
-	case replaced:
+		// Keep waiting.
+	case isReplaced:
 		f.folder.log.Warn("file replaced, reading it from its first line; the rest of the old one is left to a log shipper",
 			zap.String("partition", f.name), zap.Int64("read_up_to", f.at.Offset))
 		f.close()
 		f.at = Place{}
 		return f.find(ctx)
 	default:
-		// It was read to its end.
+		// The file is gone, and the old one has been read to its end: each read that returns lines resets changed.
 		f.close()
 	}
 

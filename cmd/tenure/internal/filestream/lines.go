@@ -51,16 +51,20 @@ func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 		return nil, err //nolint:wrapcheck // It names the file.
 	}
 
+	// Read the bytes before the place too, which the hash covers, and then the file's head.
 	before := min(at.Offset, hashSize)
 	p.begin = at.Offset - before
 	length := int(before + min(size, max(0, info.Size()-at.Offset)))
 	p.data = slices.Grow(p.data[:0], length)[:length]
+
 	n, err := file.ReadAt(p.data, p.begin)
 	if err == nil || errors.Is(err, io.EOF) {
 		_, err = file.ReadAt(p.head[:], 0)
 	}
 
-	switch p.data = p.data[:n]; {
+	p.data = p.data[:n]
+
+	switch {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, err //nolint:wrapcheck // It names the file.
 	case int64(n) < before || p.place(at.Line, at.Offset) != at:
@@ -74,14 +78,18 @@ func (p *part) read(file *os.File, at Place, size int64) ([]byte, error) {
 // NUL bytes, so from may be later than at. There can be many: a writer without O_APPEND continues at its old offset
 // after its file is truncated.
 func (p *part) complete(file *os.File, at Place) (text []byte, from Place, err error) {
-	for size := int64(readSize); ; {
+	size := int64(readSize)
+
+	for {
 		text, err := p.read(file, at, size)
 		if err != nil {
 			return nil, at, err
 		}
 
 		zeros := len(text) - len(bytes.TrimLeft(text, "\x00"))
-		switch end := bytes.LastIndexByte(text, '\n') + 1; {
+		end := bytes.LastIndexByte(text, '\n') + 1
+
+		switch {
 		case end > 0:
 			return text[:end], at, nil
 		case int64(len(text)) < size:
@@ -111,7 +119,7 @@ func (p *part) next(file *os.File, at Place) ([]Line, error) {
 	for line := range bytes.Lines(text) {
 		offset += int64(len(line))
 		line = bytes.TrimSuffix(bytes.TrimSuffix(bytes.TrimLeft(line, "\x00"), []byte("\n")), []byte("\r"))
-		p.lines = append(p.lines, Line{number, offset, line, p})
+		p.lines = append(p.lines, Line{Number: number, Offset: offset, Text: line, of: p})
 		number++
 	}
 
@@ -121,8 +129,9 @@ func (p *part) next(file *os.File, at Place) ([]Line, error) {
 // seek reads forward from a place and returns the start of the first line that is not before to. If the file ends
 // earlier, it returns the place after the last complete line.
 func seek(ctx context.Context, file *os.File, from, to Place) (Place, error) {
-	for p := (&part{}); ctx.Err() == nil; {
-		// Counting newlines is faster, and each member does this for all its files.
+	var p part
+	for ctx.Err() == nil {
+		// To find the end, counting newlines is faster than splitting lines, and each member does this for all its files.
 		if to == Latest() {
 			text, at, err := p.complete(file, from)
 			if len(text) == 0 || err != nil {
@@ -161,7 +170,7 @@ func (p *part) place(line, offset int64) Place {
 	if size := min(offset, hashSize); size > 0 {
 		hash := fnv.New64a()
 
-		// It never fails.
+		// Writing to a hash never fails.
 		_, _ = hash.Write(p.head[:size])
 		_, _ = hash.Write(p.data[offset-size-p.begin : offset-p.begin])
 		at.hash = hash.Sum64()
@@ -208,17 +217,21 @@ func (p Place) String() string {
 func Parse(line int64, text string) (Place, error) {
 	offset, hash, hasHash := strings.Cut(text, "@")
 	p := Place{Line: line}
+
 	var err, hashErr error
 	p.Offset, err = strconv.ParseInt(offset, 10, 64)
 	if hasHash {
 		p.hash, hashErr = strconv.ParseUint(hash, 16, 64)
 	}
 
+	isValid := errors.Join(err, hashErr) == nil && line >= 0 && p.Offset >= 0
+	hasLineAndOffset := line != Unknown && p.Offset > 0
+
 	switch {
-	case errors.Join(err, hashErr) != nil || line < 0 || p.Offset < 0:
+	case !isValid:
 		return Place{}, fmt.Errorf("%q is not an offset in a file", text)
-	case !hasHash && line != Unknown && p.Offset > 0:
-		// An operator has set both. Only a hash could show that they belong together.
+	case hasLineAndOffset && !hasHash:
+		// An operator has set both. Only a hash could show that they belong together, so go by the line number.
 		return AtLine(line), nil
 	}
 
