@@ -46,24 +46,35 @@ func (e *event) setBody(body []byte) {
 // newEncoder returns an encoder that writes one event per line. It escapes controls even for a pipe, because that often
 // ends at a terminal.
 func newEncoder(lines *bytes.Buffer) *jsontext.Encoder {
-	// Some programs, such as Node's readline, treat U+2028 and U+2029 as line breaks.
-	return jsontext.NewEncoder(screen.Escaping(lines), json.Deterministic(true), jsontext.AllowInvalidUTF8(true),
+	return jsontext.NewEncoder(screen.Escaping(lines),
+		json.Deterministic(true),
 		json.WithMarshalers(screen.Integers()),
-		jsontext.EscapeForJS(true), jsontext.AllowDuplicateNames(true)) // Names can differ only in invalid bytes.
+		jsontext.AllowInvalidUTF8(true),
+		// Two names that differ only in invalid bytes become equal when those are replaced.
+		jsontext.AllowDuplicateNames(true),
+		// Some programs, such as Node's readline, treat U+2028 and U+2029 as line breaks.
+		jsontext.EscapeForJS(true),
+	)
 }
 
 func (e *event) encode(to *jsontext.Encoder) {
 	if err := json.MarshalEncode(to, e); err != nil {
-		panic(err) // jsonValue returns only values that can be encoded.
+		// jsonValue returns only values that can be encoded.
+		panic(err)
 	}
 }
 
 // hubEvent converts an Event Hubs event to its printed form.
 func hubEvent(partition string, from *azeventhubs.ReceivedEventData) *event {
 	e := &event{
-		Partition: partition, SequenceNumber: from.SequenceNumber, Offset: from.Offset, Key: from.PartitionKey,
-		CorrelationID: jsonValue(from.CorrelationID), ContentType: from.ContentType,
-		Properties: jsonValue(from.Properties), SystemProperties: jsonValue(from.SystemProperties),
+		Partition:        partition,
+		SequenceNumber:   from.SequenceNumber,
+		Offset:           from.Offset,
+		Key:              from.PartitionKey,
+		CorrelationID:    jsonValue(from.CorrelationID),
+		ContentType:      from.ContentType,
+		Properties:       jsonValue(from.Properties),
+		SystemProperties: jsonValue(from.SystemProperties),
 	}
 
 	if from.EnqueuedTime != nil {
@@ -115,11 +126,12 @@ func jsonValue(value any) any {
 		return v
 	}
 
+	// go-amqp does not export its type for AMQP described types, so we recognize it by its fields.
 	v := reflect.ValueOf(value)
 	if v.Kind() == reflect.Struct {
 		descriptor := v.FieldByName("Descriptor")
 		described := v.FieldByName("Value")
-		if descriptor.IsValid() && described.IsValid() { // an AMQP described type, which go-amqp does not export
+		if descriptor.IsValid() && described.IsValid() {
 			return jsonValue(dotNetValue(descriptor.Interface(), described.Interface()))
 		}
 	}
@@ -162,7 +174,7 @@ func dotNetValue(descriptor, value any) any {
 	case kind == "com.microsoft:timespan" && isNumber:
 		const tick = time.Second / ticksPerSecond
 
-		// Longer spans overflow.
+		// A span of more than 292 years overflows a Duration.
 		if span := time.Duration(n) * tick; span/tick == time.Duration(n) {
 			return span
 		}

@@ -24,8 +24,8 @@ import (
 const (
 	sourceInterval = time.Second // between listings of the directory
 
-	// maxMissing limits how many partitions with missing files a member gives up at a time, because its member record
-	// lists them until they are removed.
+	// maxMissing limits how many partitions with missing files a member reports as lacking at a time, because its member
+	// record lists them until they are removed.
 	maxMissing = 500
 )
 
@@ -64,7 +64,7 @@ func OpenFiles(dir string, r Request) (*Files, error) {
 			Do: "Give a directory that this user can read. It may be empty."}
 	}
 
-	return &Files{folder, r.Group, r.From, from, r.Log}, nil
+	return &Files{Folder: folder, group: r.Group, start: r.From, from: from, log: r.Log}, nil
 }
 
 // Consume implements [Stream].
@@ -75,10 +75,10 @@ func (f *Files) Consume(ctx context.Context, config Config) error {
 }
 
 func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mirror) error {
-	c := &filesConsumer{Config: config, Files: f, records: groups.New(config.Store.Session()), mirror: mirror}
-	c.SourceInterval = sourceInterval
-	c.Driver = config.newDriver()
-	c.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+	c := &filesConsumer{config: config, files: f, records: groups.New(config.Store.Session()), mirror: mirror}
+	c.config.SourceInterval = sourceInterval
+	c.config.Driver = config.newDriver()
+	c.config.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			// The file was deleted, and the partition is about to be removed.
@@ -88,59 +88,52 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 		return lag, err
 	}
 
-	return c.consume(ctx, func(out *output) (Runner, error) {
+	return c.config.consume(ctx, func(out *output) (Runner, error) {
 		c.out = out
-		return balancer.New(c.records.Client, f.group, c.source, c.handle, &c.Options.Options)
+		return balancer.New(c.records.Client, f.group, c.source, c.handle, &c.config.Options.Options)
 	})
 }
 
 // filesConsumer is the state of one [Files.Consume] call.
 type filesConsumer struct {
-	Config
-	*Files
+	config Config
+	files  *Files
+	out    *output
 
 	records *groups.Store
-
-	mirror *groups.Mirror
-	out    *output
+	mirror  *groups.Mirror
 
 	// Only source uses these. The balancer never calls it concurrently.
 	home fs.FileInfo // the directory when it was last listed
 	ours []string    // partitions whose file is or was in that directory
 }
 
-// source returns the partitions whose files this member can read. It removes the others from the group.
+// source returns the partitions whose files this member can read. It removes the others from the group, in two steps:
+// each member omits a missing file here, so that its member record lists the partition as lacking, and once all
+// members lack it and none owns it, one of them removes it.
 func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
-	seen := c.mirror.Snapshot() // before the listing, so that a new file is not missing from it
+	// Take the snapshot first. If another member added a new file to the group between our listing and the snapshot, the
+	// file would look deleted.
+	seen := c.mirror.Snapshot()
 	known := seen.Controls.Partitions
-	listed, home, err := c.Partitions()
+
+	listed, home, err := c.files.Partitions()
 	if err != nil {
 		return nil, fmt.Errorf("list the files: %w", err)
 	}
 
-	reading := c.Reading()
+	// A deleted file is not missing while it is open, so that its owner can read it to its end.
+	reading := c.files.Reading()
 	names := slices.Concat(listed, reading)
 	missing := without(without(known, listed), reading)
-	switch {
-	case os.SameFile(home, c.home):
-	case c.home != nil:
-		// A file system was mounted or unmounted.
-		c.ours = nil
-	case len(missing) < len(known):
-		// The process has just started. The missing files were deleted earlier.
-		c.ours = known
-	case len(known) > 0:
-		// This may be the wrong directory.
-		c.Log.Warn("directory has no file that the group has read", zap.Int("partitions", len(known)))
-	}
+	c.noteListing(home, listed, known, missing)
 
-	c.home, c.ours = home, slices.Sorted(slices.Values(slices.Concat(listed, both(known, c.ours))))
 	if len(known) == 0 {
 		// The group is new.
 		return names, nil
 	}
 
-	if c.from == filestream.Latest() {
+	if c.files.from == filestream.Latest() {
 		switch err := c.beginNewFiles(ctx, seen, without(names, known)); {
 		case errors.Is(err, tenure.ErrCheckpointConflict), errors.Is(err, groups.ErrOwned):
 			// Another member won the race. The next call sees its result.
@@ -150,24 +143,54 @@ func (c *filesConsumer) source(ctx context.Context) ([]string, error) {
 		}
 	}
 
-	// A group without partitions would look new, and --from would apply to the next file.
+	// If all files are deleted, keep one partition. A group without any would look new, and --from latest would skip the
+	// first lines of the next file.
 	if len(names) == 0 {
 		names = missing[:1]
 		missing = missing[1:]
 	}
 
 	unused := findUnused(seen, missing)
-	err = c.rewrite(ctx, seen, both(unused, c.ours), tenure.Position{}) // deletes the checkpoints
-	if err == nil {
-		err = c.records.RemovePartitions(ctx, c.group, unused)
+	if err := c.remove(ctx, seen, unused); err != nil {
+		c.config.Log.Debug("partitions of missing files not removed (will retry)", zap.Error(err))
 	}
 
-	if err != nil {
-		c.Log.Debug("partitions of missing files not removed (will retry)", zap.Error(err))
-	}
-
+	// Missing files beyond maxMissing are still returned, until it is their turn.
 	missing = without(missing, unused)
+
 	return slices.Concat(names, missing[min(len(missing), maxMissing):]), nil
+}
+
+// noteListing updates home and ours, which decide whose checkpoints may be deleted. When a file system is unmounted,
+// its path resolves to another directory, and all files seem deleted. If we deleted their checkpoints, they would be
+// printed again when they reappear. So a checkpoint is deleted only if its file was in the current directory.
+func (c *filesConsumer) noteListing(home fs.FileInfo, listed, known, missing []string) {
+	switch {
+	case os.SameFile(home, c.home):
+		// The directory is the same.
+	case c.home != nil:
+		// A file system was mounted or unmounted.
+		c.ours = nil
+	case len(missing) < len(known):
+		// The process has just started, and the directory has some of the group's files. So it is the right one, and the
+		// missing files were deleted earlier.
+		c.ours = known
+	case len(known) > 0:
+		// The process has just started, and this may be the wrong directory.
+		c.config.Log.Warn("directory has no file that the group has read", zap.Int("partitions", len(known)))
+	}
+
+	c.home = home
+	c.ours = slices.Sorted(slices.Values(slices.Concat(listed, both(known, c.ours))))
+}
+
+// remove removes partitions from the group, after deleting the checkpoints of those that were in this directory.
+func (c *filesConsumer) remove(ctx context.Context, seen *groups.Snapshot, names []string) error {
+	if err := c.rewrite(ctx, seen, both(names, c.ours), tenure.Position{}); err != nil {
+		return err
+	}
+
+	return c.records.RemovePartitions(ctx, c.files.group, names)
 }
 
 // findUnused returns the unowned partitions whose files are missing on every member. On a network file system, some
@@ -188,13 +211,14 @@ func (c *filesConsumer) beginNewFiles(ctx context.Context, seen *groups.Snapshot
 		return nil
 	}
 
-	checkpoints, err := c.Store.ListCheckpoints(ctx, c.group)
+	checkpoints, err := c.config.Store.ListCheckpoints(ctx, c.files.group)
 	if err != nil {
 		return err
 	}
 
 	begun := lists.Map(checkpoints, func(at tenure.Checkpoint) string { return at.PartitionID })
 	slices.Sort(begun)
+
 	return c.rewrite(ctx, seen, without(names, begun), positionBefore(filestream.Place{}))
 }
 
@@ -203,7 +227,7 @@ func (c *filesConsumer) rewrite(
 	ctx context.Context, seen *groups.Snapshot, names []string, at tenure.Position,
 ) error {
 	return c.records.RewriteCheckpoints(ctx, seen, lists.Map(names, func(name string) tenure.Checkpoint {
-		return tenure.Checkpoint{Group: c.group, PartitionID: name, OwnerID: c.OwnerID, Position: at}
+		return tenure.Checkpoint{Group: c.files.group, PartitionID: name, OwnerID: c.config.OwnerID, Position: at}
 	}), nil)
 }
 
@@ -220,23 +244,25 @@ func without(names, others []string) []string {
 
 // handle prints a file's lines until its partition drains.
 func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) error {
-	start := c.from
+	start := c.files.from
 	stored := filestream.Place{}.String()
 	if checkpoint := owned.Position(); !checkpoint.IsZero() {
 		var err error
 		if start, err = placeOf(checkpoint); err != nil {
-			return fmt.Errorf("%w; delete it with: tenure checkpoint delete '%s' '%s'", err, c.group, owned.ID())
+			return fmt.Errorf("%w; delete it with: tenure checkpoint delete '%s' '%s'",
+				err, c.files.group, owned.ID())
 		}
 
 		stored = start.String()
 	}
 
-	follower, err := c.Follow(ctx, owned.ID(), start)
+	follower, err := c.files.Follow(ctx, owned.ID(), start)
 	if err == nil {
 		defer follower.Close()
 
+		// Store the start unless the checkpoint already names it exactly. With --from latest, if the partition moved before
+		// its first checkpoint, the next owner would start at a later end of the file, and skip lines.
 		if begin := follower.Place(); begin.String() != stored {
-			// Otherwise the next owner would have to find the start again. With --from latest, it would miss lines.
 			err = owned.Checkpoint(positionBefore(begin))
 		}
 
@@ -245,7 +271,7 @@ func (c *filesConsumer) handle(ctx context.Context, owned *balancer.Partition) e
 		}
 	}
 
-	// The command is shutting down and will report the error.
+	// A failed output stops the member, and the command reports the error. It is no failure of this partition.
 	if errors.Is(err, errOutput) {
 		<-ctx.Done()
 		return nil

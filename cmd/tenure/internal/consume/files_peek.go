@@ -18,7 +18,8 @@ func (f *Files) Peek(ctx context.Context, to io.Writer, w Window) error {
 			names, _, err := f.Partitions()
 			return names, err
 		},
-		interval: sourceInterval, read: f.peekFile,
+		interval: sourceInterval,
+		read:     f.peekFile,
 	}, f.start, w)
 }
 
@@ -33,14 +34,18 @@ func (f *Files) peekFile(
 	start := wanted
 	if w.Last > 0 || from.SequenceNumber != nil || from.Offset != nil {
 		end, err := f.End(ctx, name)
+		isLinePastEnd := from.SequenceNumber != nil && wanted.Line > end.Line
+		isOffsetPastEnd := from.Offset != nil && wanted.Offset > end.Offset
+
+		// A file that was deleted since the listing counts as empty.
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
-			// A deleted file counts as empty.
 			return err
 		case w.Last > 0:
 			start = filestream.AtLine(max(0, end.Line-w.Last))
-		case from.SequenceNumber != nil && wanted.Line > end.Line, from.Offset != nil && wanted.Offset > end.Offset:
-			// Other files may be longer.
+		case isLinePastEnd, isOffsetPastEnd:
+			// The position applies to all files, and others may be longer, so this is no error. Start at the end, and skip
+			// lines until the file has grown that far.
 			start = end
 		}
 	}
@@ -51,7 +56,9 @@ func (f *Files) peekFile(
 		text = text[:0]
 		for i := range lines {
 			line := &lines[i]
-			if from.SequenceNumber != nil && line.Number < wanted.Line || from.Offset != nil && line.Offset <= wanted.Offset {
+			isBeforeLine := from.SequenceNumber != nil && line.Number < wanted.Line
+			isBeforeOffset := from.Offset != nil && line.Offset <= wanted.Offset
+			if isBeforeLine || isBeforeOffset {
 				continue
 			}
 
@@ -66,7 +73,7 @@ func (f *Files) peekFile(
 			return err
 		}
 
-		// It was deleted since the listing.
+		// The file was deleted since the listing.
 		return nil
 	}
 

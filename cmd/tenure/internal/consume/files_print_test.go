@@ -90,10 +90,10 @@ func startPrintingWith(t *testing.T, to io.Writer, checkpointCount int) *printTe
 	p.out = newOutput(to, zap.NewNop(), p.Drain)
 	files, err := OpenFiles(filepath.Dir(p.path), Request{Log: zap.NewNop()})
 	require.NoError(t, err)
-	c := &filesConsumer{Files: files, out: p.out, Config: Config{
+	c := &filesConsumer{files: files, out: p.out, config: Config{
 		Log: zap.NewNop(), Options: consumer.Options{CheckpointCount: checkpointCount},
 	}}
-	c.CheckpointInterval = 5 * time.Second
+	c.config.CheckpointInterval = 5 * time.Second
 	go func() { p.ended <- p.Run(c.handle) }()
 	return p
 }

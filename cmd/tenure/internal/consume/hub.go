@@ -55,7 +55,8 @@ func OpenHub(file string, r Request) (*Client, error) {
 	}
 
 	if r.OwnerID == "" && r.Owners == nil {
-		// Positions are the same in every consumer group, and in the group's own, only a partition's owner can read it.
+		// The command only asks for positions, which are the same in every consumer group. In the group's own, the owners'
+		// links may have owner levels, and Event Hubs would reject ours.
 		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
 
@@ -80,6 +81,7 @@ type Client struct {
 func (c *Client) Check(ctx context.Context) error {
 	c.log.Info("connecting to Event Hubs", zap.String("address", c.Endpoint),
 		zap.String("event_hub", c.Group().Stream))
+
 	bounded, cancel := context.WithTimeout(ctx, hubTimeout)
 	defer cancel()
 
@@ -102,14 +104,15 @@ func (c *Client) explain(err error) error {
 
 	hub := c.Group().Stream
 	namespace := c.Group().Namespace
+
 	var unknownHost *net.DNSError
-	var login *azidentity.AuthenticationFailedError
+	var authFailure *azidentity.AuthenticationFailedError
 	var service *azeventhubs.Error
 	switch {
 	case isNotFound(err):
 		return hubError(fmt.Sprintf("there is no event hub %q in %s", hub, namespace),
 			"Check the name of the group.")
-	case errors.As(err, &login), strings.Contains(err.Error(), "DefaultAzureCredential"):
+	case errors.As(err, &authFailure), strings.Contains(err.Error(), "DefaultAzureCredential"):
 		return hubError("no Azure identity works", "Log in (az login), set up a managed or workload identity, or use a "+
 			"connection string.")
 	case errors.Is(err, eventhubs.ErrUnauthorized),
@@ -149,48 +152,59 @@ func (c *Client) inUse(partition, do string) error {
 // isLinkOwned reports whether Event Hubs has refused or closed a link because of another reader's owner level.
 func isLinkOwned(err error) bool {
 	service, ok := errors.AsType[*azeventhubs.Error](err)
-	return ok && service.Code == azeventhubs.ErrorCodeOwnershipLost ||
-		err != nil && strings.Contains(err.Error(), "amqp:link:stolen") // The SDK has no code if the attach fails.
+	if ok && service.Code == azeventhubs.ErrorCodeOwnershipLost {
+		return true
+	}
+
+	// The SDK has no code if the attach fails.
+	return err != nil && strings.Contains(err.Error(), "amqp:link:stolen")
 }
 
 // isNotFound reports whether the service has no such event hub.
 func isNotFound(err error) bool {
-	code, answered := statusCodeOf(err)
-	return answered && code == http.StatusNotFound ||
-		strings.Contains(err.Error(), "amqp:not-found") // The SDK has no code for this refusal of a link.
+	if code, isResponse := statusCodeOf(err); isResponse && code == http.StatusNotFound {
+		return true
+	}
+
+	// The SDK has no code for this rejection of a link.
+	return strings.Contains(err.Error(), "amqp:not-found")
 }
 
 // statusCodeOf returns the status code if err is the response to a management request.
-func statusCodeOf(err error) (code int, answered bool) {
+func statusCodeOf(err error) (code int, isResponse bool) {
 	// The SDK does not export its error type.
-	var answer interface{ RPCCode() int }
-	if !errors.As(err, &answer) {
+	var response interface{ RPCCode() int }
+	if !errors.As(err, &response) {
 		return 0, false
 	}
 
-	return answer.RPCCode(), true
+	return response.RPCCode(), true
 }
 
 // isNetworkError reports whether a connection failed. It does not test for [net.Error], which system call errors and
 // etcd timeouts also implement.
 func isNetworkError(err error) bool {
-	if _, answered := statusCodeOf(err); answered {
-		// The SDK reports refused requests as lost connections.
+	if _, isResponse := statusCodeOf(err); isResponse {
+		// The service has responded, although the SDK reports a rejected request as a lost connection.
 		return false
 	}
 
-	var operation *net.OpError
-	var unknownHost *net.DNSError
-	var service *azeventhubs.Error
-	return errors.As(err, &operation) || errors.As(err, &unknownHost) ||
-		errors.As(err, &service) && service.Code == azeventhubs.ErrorCodeConnectionLost
+	_, isOperation := errors.AsType[*net.OpError](err)
+	_, isUnknownHost := errors.AsType[*net.DNSError](err)
+	service, isService := errors.AsType[*azeventhubs.Error](err)
+	isConnectionLost := isService && service.Code == azeventhubs.ErrorCodeConnectionLost
+
+	return isOperation || isUnknownHost || isConnectionLost
 }
 
 // isUnavailable reports whether Event Hubs may respond later. An unknown host does not count, because the namespace is
 // probably wrong.
 func isUnavailable(err error) bool {
-	_, unknownHost := errors.AsType[*net.DNSError](err)
-	return err != nil && !unknownHost && (isNetworkError(err) || errors.Is(err, context.DeadlineExceeded))
+	if _, isUnknownHost := errors.AsType[*net.DNSError](err); err == nil || isUnknownHost {
+		return false
+	}
+
+	return isNetworkError(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // explainExit converts a known error from Consume to a [problem.Error]. Other errors and nil pass through.

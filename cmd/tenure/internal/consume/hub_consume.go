@@ -30,8 +30,9 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 	})
 
 	err := c.Check(ctx)
-	for ; isUnavailable(err) && ctx.Err() == nil; err = c.Check(ctx) {
+	for isUnavailable(err) && ctx.Err() == nil {
 		c.log.Warn("event hubs cannot be reached (will retry)", zap.Error(err))
+		err = c.Check(ctx)
 	}
 
 	switch {
@@ -48,17 +49,17 @@ func (c *Client) Consume(ctx context.Context, config Config) error {
 
 func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error {
 	stream, err := c.OpenStream(eventhubs.Options{
-		StartPositions: azeventhubs.StartPositions{Default: c.from}, SkipUndecodable: config.SkipUndecodable,
+		StartPositions:  azeventhubs.StartPositions{Default: c.from},
+		SkipUndecodable: config.SkipUndecodable,
 	})
-
 	if err != nil {
 		return err
 	}
 	defer stream.Close() //nolint:errcheck // It has only received.
 
 	sizes := &batchSizes{limit: config.DrainTimeout / 3}
-	running, refuse := context.WithCancelCause(ctx)
-	defer refuse(nil)
+	running, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
 
 	err = config.consume(running, func(out *output) (Runner, error) {
 		// When this function returns nil, the consumer may checkpoint the events.
@@ -71,26 +72,30 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 		}
 
 		options := config.Options
-		count := config.OnEvent
+		countEvent := config.OnEvent
 		options.ReadAhead = maxHubBatch
 		options.Driver = config.newDriver()
 		options.Driver.BatchLimit = sizes.of
 		options.OnEvent = func(e balancer.Event) {
-			count(e)
+			countEvent(e)
 
-			// A process that is refused from the start exits. One that has printed events waits: the other reader may leave.
-			if errors.Is(e.Err, consumer.ErrTakenOver) && out.events.Load() == 0 && g.omitsOwnerLevel() && g.isAlone() {
-				refuse(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
+			// If our link is rejected before we have printed anything, and no reader that etcd knows of explains that, an
+			// unrelated program uses the consumer group. So exit. A process that has printed events waits instead, because
+			// the other reader may leave.
+			isRejectedAtStart := errors.Is(e.Err, consumer.ErrTakenOver) && out.events.Load() == 0
+			if isRejectedAtStart && g.omitsOwnerLevel() && g.isAlone() {
+				abort(c.inUse(e.Partition, "That program is not in this group under this --prefix. Use a consumer group of "+
 					"your own.\n  To only look at events, use: tenure peek. To disconnect that program, add --exclusive."))
 			}
 		}
 
 		handler := consumer.Batch(min(maxHubBatch, options.CheckpointCount), 0, handle)
-		return consumer.New(config.Store.Session().Client, guardedStream{stream, g}, handler, &options)
+
+		return consumer.New(config.Store.Session().Client, guardedStream{Stream: stream, guard: g}, handler, &options)
 	})
 
-	if refused := context.Cause(running); errors.Is(refused, ErrLinkOwned) {
-		return errors.Join(refused, explainExit(err))
+	if cause := context.Cause(running); errors.Is(cause, ErrLinkOwned) {
+		return errors.Join(cause, explainExit(err))
 	}
 
 	return explainExit(err)
@@ -131,7 +136,10 @@ func (b *batchSizes) of(partition string) int {
 
 // took records the duration of a batch. The size grows in steps, because the first events may not be typical.
 func (b *batchSizes) took(partition string, events int, took time.Duration) {
-	size := int(min(float64(events)*float64(b.limit)/float64(max(took, 1)), float64(4*events)))
+	fitsLimit := float64(events) * float64(b.limit) / float64(max(took, 1))
+	size := int(min(fitsLimit, float64(4*events)))
+
+	// A batch may be small only because few events had arrived. That is no reason to shrink the next one.
 	if took <= b.limit {
 		size = max(size, b.of(partition))
 	}

@@ -39,7 +39,8 @@ func (c *Client) Peek(ctx context.Context, to io.Writer, w Window) error {
 
 			return properties.PartitionIDs, nil
 		},
-		interval: hubListInterval, read: c.peekPartition,
+		interval: hubListInterval,
+		read:     c.peekPartition,
 	}, c.from, w)
 }
 
@@ -54,6 +55,8 @@ type span struct {
 func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w Window) span {
 	s := span{start: from, last: p.LastEnqueuedSequenceNumber}
 	next := p.LastEnqueuedSequenceNumber + 1
+
+	// Find the first event to print. It stays 0 if only Event Hubs can find it, from a time or an offset.
 	switch {
 	case w.Last > 0:
 		s.first = next - w.Last
@@ -65,8 +68,10 @@ func spanOf(p azeventhubs.PartitionProperties, from azeventhubs.StartPosition, w
 		s.first = next
 	}
 
+	// Find where the link starts. A sequence number there is exclusive.
 	switch {
 	case from.EnqueuedTime != nil, from.Offset != nil && !p.IsEmpty:
+		// It starts as requested.
 	case p.IsEmpty, s.first <= p.BeginningSequenceNumber:
 		s.start = azeventhubs.StartPosition{Earliest: new(true)}
 	default:
@@ -95,7 +100,8 @@ func (c *Client) peekPartition(
 		return c.explain(err)
 	}
 
-	for s := spanOf(properties, from, w); s.first <= s.last; {
+	s := spanOf(properties, from, w)
+	for s.first <= s.last {
 		hubErr, err := c.peekLink(ctx, partition, &s, w, emit)
 		switch {
 		case hubErr == nil || ctx.Err() != nil:
@@ -135,14 +141,17 @@ func (c *Client) peekLink(
 	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
 		StartPosition: s.start, Prefetch: int32(prefetch), //nolint:gosec // It is at most peekPrefetch.
 	})
-
 	if err != nil {
 		return fmt.Errorf("create the partition's client: %w", err), nil
 	}
 	defer closeLink(ctx, link)
 
 	var lines bytes.Buffer
-	for encoder := newEncoder(&lines); s.first <= s.last; lines.Reset() {
+	encoder := newEncoder(&lines)
+
+	for s.first <= s.last {
+		lines.Reset()
+
 		events, err := receiveSome(ctx, link, w.Follow)
 		if err != nil {
 			return err, nil
@@ -181,6 +190,7 @@ func receiveSome(
 		return nil, err //nolint:wrapcheck // The caller explains it.
 	}
 
+	// ReceiveEvents waits until it has the full count. With a canceled context, it returns what is already buffered.
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 

@@ -53,13 +53,15 @@ func (c *Client) Complete(ctx context.Context, at tenure.Checkpoint) (tenure.Che
 	}
 
 	number := record.NullableNumber(at.Position)
-	if at.Position.Generation() != "" || number != nil && *number > properties.LastEnqueuedSequenceNumber {
+	isPastEnd := number != nil && *number > properties.LastEnqueuedSequenceNumber
+	if at.Position.Generation() != "" || isPastEnd {
 		return at, nil
 	}
 
 	at.Position = at.Position.WithGeneration(c.Generation())
 	switch {
 	case at.Position.Offset() != "":
+		// Nothing else is missing.
 	case *number < properties.BeginningSequenceNumber:
 		// The event has expired. Resume at the oldest retained one.
 		at.Position = at.Position.WithOffset("-1")
@@ -86,9 +88,13 @@ func (c *Client) receiveOne(
 	ctx context.Context, partition string, from azeventhubs.StartPosition,
 ) (*azeventhubs.ReceivedEventData, error) {
 	events, err := c.receiveAt(ctx, partition, from, nil)
+
+	// An owner's link has its etag as the owner level. A link with the same level disconnects it, but does not lock it
+	// out: the owner reconnects after a second.
 	owner := c.owners[partition]
-	if fence, invalid := strconv.ParseInt(owner.ETag, 10, 64); isLinkOwned(err) && invalid == nil && owner.OwnerID != "" {
-		// The owner reconnects after a second.
+	fence, parseErr := strconv.ParseInt(owner.ETag, 10, 64)
+	mayDisconnect := owner.OwnerID != "" && parseErr == nil
+	if isLinkOwned(err) && mayDisconnect {
 		events, err = c.receiveAt(ctx, partition, from, &fence)
 	}
 
@@ -116,7 +122,6 @@ func (c *Client) receiveAt(
 	link, err := c.NewPartitionClient(partition, &azeventhubs.PartitionClientOptions{
 		StartPosition: from, OwnerLevel: level, Prefetch: -1,
 	})
-
 	if err != nil {
 		return nil, fmt.Errorf("create the partition's client: %w", err)
 	}
@@ -132,7 +137,7 @@ func closeLink(ctx context.Context, link *azeventhubs.PartitionClient) {
 	closing, stop := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer stop()
 
-	// It has only received.
+	// The link has only received, so an error does not matter.
 	_ = link.Close(closing)
 }
 

@@ -32,8 +32,9 @@ func (c *Client) Replay(
 	defer closed()
 
 	out := newOutput(to, c.log, closed)
-	settleTime := minSettleTime
 	defer out.watchPipe()()
+
+	settleTime := minSettleTime
 
 	var last *groups.SkippedEvent // read, but possibly not yet handled
 	var readAt time.Time
@@ -51,8 +52,10 @@ func (c *Client) Replay(
 		before := out.written.Load()
 		printErr := out.printEvents(ctx, 1, func(int) *event { return found })
 
-		// The reader may close the pipe right after reading the event.
-		isRead := printErr == nil || out.written.Load() > before && out.unread() == 0
+		// If the reader closes the pipe right after reading the event, printing fails. But the empty pipe still shows that
+		// it has read this event, and so has handled the previous one.
+		isWritten := out.written.Load() > before
+		isRead := printErr == nil || (isWritten && out.unread() == 0)
 		if last != nil && isRead {
 			settleTime = max(settleTime, 2*time.Since(readAt))
 			if err := handled(*last); err != nil {

@@ -21,7 +21,9 @@ type lineEncoder struct {
 }
 
 func newLineEncoder(partition string) lineEncoder {
-	return lineEncoder{append(appendString([]byte(`{"partition":`), []byte(partition)), `,"sequence_number":`...)}
+	begin := appendString([]byte(`{"partition":`), []byte(partition))
+
+	return lineEncoder{begin: append(begin, `,"sequence_number":`...)}
 }
 
 func (e lineEncoder) append(to []byte, line *filestream.Line) []byte {
@@ -47,7 +49,7 @@ func appendString(to, text []byte) []byte {
 	// The only error is invalid UTF-8, which it replaces.
 	to, _ = jsontext.AppendQuote(to, text)
 
-	// See newEncoder.
+	// Escape U+2028 and U+2029, which start with these bytes: some programs treat them as line breaks.
 	if bytes.Contains(to[begin:], []byte("\xe2\x80")) {
 		escaped := bytes.ReplaceAll(to[begin:], []byte("\u2028"), []byte(`\u2028`))
 		to = append(to[:begin], bytes.ReplaceAll(escaped, []byte("\u2029"), []byte(`\u2029`))...)

@@ -25,7 +25,9 @@ const (
 	guardInterval = 200 * time.Millisecond
 )
 
-// guard keeps a member from consuming the events of other programs, and from disconnecting their readers.
+// guard keeps a member from consuming the events of other programs, and from disconnecting their readers. If an
+// operator ran "tenure consume" in a fleet's group to look at events, it would get its share of the partitions and
+// checkpoint them, and the fleet would never handle those events.
 type guard struct {
 	config *Config
 	mirror *groups.Mirror
@@ -56,6 +58,7 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 	running, end := context.WithCancel(ctx)
 	defer end()
 
+	// Keep checking, because the fleet may only be down for a deployment.
 	var joined []string
 	stop := background.Start(running, func(ctx context.Context) {
 		if joined = g.awaitForbidden(ctx, seen); len(joined) > 0 {
@@ -64,7 +67,10 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 	})
 
 	err = run(running, g)
-	if stop(); len(joined) > 0 {
+
+	// joined may be read only after its goroutine has stopped.
+	stop()
+	if len(joined) > 0 {
 		what := fmt.Sprintf("left group %v, because other programs have joined it", group)
 		return errors.Join(sharedProblem(what, joined), err)
 	}
@@ -115,10 +121,11 @@ func (g *guard) awaitForbidden(ctx context.Context, seen *groups.Snapshot) []str
 
 // omitsOwnerLevel reports whether to open the next link without an owner level. Processes of this command need none
 // among themselves: such links do not exclude each other, so a paused process's link cannot block the next owner. Other
-// programs' links have an owner level and can. See decision 56.
+// programs' links have an owner level and can.
 func (g *guard) omitsOwnerLevel() bool {
 	if g.config.ShareGroup {
-		// The last check may be older than this member's claim.
+		// Another program may have joined since the last periodic check, and this member may have just taken a partition
+		// from it. Its link would then reject ours. So update hadOthers first.
 		g.forbidden(g.mirror.Snapshot())
 	}
 
@@ -137,12 +144,17 @@ func otherPrograms(s *groups.Snapshot) []string {
 	kinds := make(map[string]string) // by owner ID
 	for _, o := range s.Ownerships {
 		_, isMember := s.Members[o.OwnerID]
+
+		// A member that leaves can delete its record before it has released all partitions. If we took it for another
+		// program, one process of this command that stops would make all others exit.
+		isLeavingPeer := s.Gone[o.OwnerID].Command == commandName
+		isCoveredBelow := isMember || s.Graces[o.OwnerID]
+
 		switch {
 		case o.OwnerID == "":
 		case o.Processor:
 			kinds[o.OwnerID] = "SDK client"
-		// A member that leaves can delete its record before it has released all partitions.
-		case !isMember && !s.Graces[o.OwnerID] && s.Gone[o.OwnerID].Command != commandName:
+		case !isCoveredBelow && !isLeavingPeer:
 			kinds[o.OwnerID] = "owns partitions"
 		}
 	}

@@ -61,8 +61,13 @@ type output struct {
 
 func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 	o := &output{
-		w: w, pipe: pipeOf(w), onFailure: onFailure, log: log,
-		lock: make(chan struct{}, 1), size: firstSize, maxSize: usualPipe,
+		w:         w,
+		pipe:      pipeOf(w),
+		onFailure: onFailure,
+		log:       log,
+		lock:      make(chan struct{}, 1),
+		size:      firstSize,
+		maxSize:   usualPipe,
 	}
 
 	if o.pipe != nil {
@@ -80,13 +85,17 @@ func newOutput(w io.Writer, log *zap.Logger, onFailure func()) *output {
 // returns the cause.
 func (o *output) printEvents(ctx context.Context, events int, get func(i int) *event) error {
 	const enough = 256 << 10 // bytes to encode at a time
-	var lines bytes.Buffer
-	next := 0
-	end := int64(0)
-	to := newEncoder(&lines)
+
+	var (
+		lines bytes.Buffer // encoded, but not yet written
+		next  int          // the first event that is not encoded
+		end   int64        // the output's offset after our latest write
+	)
+
+	encoder := newEncoder(&lines)
 	for next < events || lines.Len() > 0 {
 		for ; next < events && lines.Len() < enough; next++ {
-			get(next).encode(to)
+			get(next).encode(encoder)
 		}
 
 		n, total, err := o.write(ctx, lines.Bytes())
@@ -94,7 +103,8 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 			return err
 		}
 
-		if n == 0 { // ctx is canceled.
+		if n == 0 {
+			// ctx is canceled.
 			break
 		}
 
@@ -132,27 +142,28 @@ func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, e
 		return 0, 0, o.failure()
 	}
 
-	unread := o.unread() > 0
+	wasUnread := o.unread() > 0
 
-	// Err reads the clock: the lease may have expired while the process was paused.
-	if isRead, err := o.awaitRead(ctx, o.written.Load()); err != nil || !isRead || ctx.Err() != nil {
+	if isRead, err := o.awaitRead(ctx, o.written.Load()); err != nil || !isRead {
 		return 0, 0, err
 	}
 
-	switch took := time.Since(o.last.began); {
-	case took < fastRead && o.last.size >= o.size:
-		o.size = min(2*o.size, o.maxSize)
-	case took > slowRead && unread:
-		// Otherwise the reader may have been faster than that.
-		o.size = max(min(o.size, o.last.size)/2, 1)
+	// If the process was paused while it waited, its lease may have expired, and another member may be printing these
+	// lines. The Err method of a handler's context reads the clock, so it knows that before any timer has fired.
+	if ctx.Err() != nil {
+		return 0, 0, nil //nolint:nilerr // Callers check ctx when nothing is written.
 	}
 
+	o.adaptSize(wasUnread)
+
+	// Cut at the end of the line that contains the last byte that fits.
 	if len(lines) > o.size {
 		lines = lines[:o.size+bytes.IndexByte(lines[o.size-1:], '\n')]
 	}
 
 	o.last.began = time.Now()
 	o.last.size = len(lines)
+
 	n, err = o.w.Write(lines)
 	total = o.written.Add(int64(n))
 	if err != nil {
@@ -162,24 +173,50 @@ func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, e
 	return n, total, nil
 }
 
+// adaptSize adapts the write size to how long the reader took for the previous write. wasUnread means that some of it
+// was still in the pipe when the next write was ready.
+func (o *output) adaptSize(wasUnread bool) {
+	switch took := time.Since(o.last.began); {
+	case took < fastRead && o.last.size >= o.size:
+		o.size = min(2*o.size, o.maxSize)
+	case took > slowRead && wasUnread:
+		// Without wasUnread, we may only have had nothing to print, and the reader may have been fast.
+		o.size = max(min(o.size, o.last.size)/2, 1)
+	}
+}
+
 // awaitRead waits until the pipe's reader has read the output up to byte offset end. It returns false if ctx is
 // canceled first. It fails if the reader has closed the pipe, because the reader may not have handled what it read.
 func (o *output) awaitRead(ctx context.Context, end int64) (isRead bool, err error) {
-	for poll := readInterval / 16; ; poll = min(poll+poll/4, readInterval) {
-		if isRead, err = o.isRead(end); isRead || err != nil || !background.Pause(ctx, poll) {
+	// A fast reader takes microseconds, so the first polls are more frequent.
+	poll := readInterval / 16
+
+	for {
+		isRead, err = o.isRead(end)
+		if isRead || err != nil {
 			return isRead, err
 		}
+
+		if !background.Pause(ctx, poll) {
+			return false, nil
+		}
+
+		poll = min(poll+poll/4, readInterval)
 	}
 }
 
 // isRead reports whether the pipe's reader has read the output up to byte offset end. If the output is not a pipe, or
 // the system does not report unread bytes, everything counts as read.
 func (o *output) isRead(end int64) (bool, error) {
-	if err := o.check(); err != nil { // first, because a closed pipe is never read
+	// A closed pipe is never read, so the caller would wait forever.
+	if err := o.check(); err != nil {
 		return false, err
 	}
 
-	written := o.written.Load() // before the next call, because the reader may read bytes of a later write
+	// Load written before asking the pipe. In the other order, if another partition wrote in between, its bytes would
+	// count as written but not as unread, and we could take our own for read. In this order, we can only underestimate.
+	written := o.written.Load()
+
 	return written-int64(o.unread()) >= end, nil
 }
 

@@ -73,13 +73,17 @@ func peek(
 	if w.Follow {
 		s.follow(ctx, end, ids, from, w, emit)
 		err = ctx.Err()
+	} else {
+		for _, id := range ids {
+			if err = s.read(ctx, id, from, w, emit); err != nil {
+				break
+			}
+		}
 	}
 
-	for i := 0; i < len(ids) && err == nil; i++ {
-		err = s.read(ctx, ids[i], from, w, emit)
-	}
-
-	if err != nil && !errors.Is(err, errCountReached) && ctx.Err() != nil {
+	// If a failed output or another reader has canceled ctx, err says only that, and the cause has the reason.
+	hasFailed := err != nil && !errors.Is(err, errCountReached)
+	if hasFailed && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
 
@@ -114,7 +118,7 @@ func (s peekable) follow(
 
 	start(ids, from, w)
 	for len(w.Partitions) == 0 && background.Pause(ctx, s.interval) {
-		// The readers report a stream that is unavailable.
+		// The error is ignored, because the readers report a stream that is unavailable.
 		listed, _ := s.list(ctx)
 		start(listed, azeventhubs.StartPosition{Earliest: new(true)}, Window{Follow: true})
 	}
@@ -124,6 +128,7 @@ func (s peekable) follow(
 func newEmitter(ctx context.Context, out *output, count int64) emitter {
 	var mu sync.Mutex
 	var printed int64
+
 	return func(lines []byte) error {
 		mu.Lock()
 		defer mu.Unlock()

@@ -16,7 +16,6 @@ func pipeOf(w io.Writer) syscall.Conn {
 		syscall.Conn
 		Stat() (os.FileInfo, error)
 	})
-
 	if !ok {
 		return nil
 	}

@@ -129,10 +129,10 @@ func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte("line\n"), 0o600))
 	files, err := OpenFiles(filepath.Dir(path), Request{Log: zap.NewNop()})
 	require.NoError(t, err)
-	c := &filesConsumer{Files: files, Config: Config{
+	c := &filesConsumer{files: files, config: Config{
 		Log: zap.NewNop(), Options: consumer.Options{CheckpointCount: 1000},
 	}}
-	c.CheckpointInterval = 10 * time.Millisecond
+	c.config.CheckpointInterval = 10 * time.Millisecond
 	saved, over := make(chan int64), make(chan struct{})
 	owned := balancertest.NewPartition("a", &balancertest.Options{
 		OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {

@@ -26,36 +26,53 @@ const (
 // at most CheckpointInterval after a line. It keeps printing while a checkpoint is in flight, until CheckpointInterval
 // elapses or too many lines are uncheckpointed.
 type printer struct {
-	*filesConsumer
-
 	owned    *balancer.Partition
 	follower *filestream.Follower
+	out      *output
 	log      *zap.Logger
 	encoder  lineEncoder
 
-	lines  []filestream.Line // not yet written
-	text   []byte            // a prefix of lines, encoded
-	buffer []byte            // backs text
+	checkpointCount    int
+	checkpointInterval time.Duration
 
-	// Each place follows the last line that was, respectively: written, read, read before the latest chunk, and
-	// checkpointed.
-	written, read, before, saved filestream.Place
+	// What is yet to be written.
+	lines  []filestream.Line
+	text   []byte // a prefix of lines, encoded
+	buffer []byte // backs text
 
-	unread int       // lines between read and written, which form one chunk
-	end    int64     // the end of that chunk; see [output.isRead]
-	readAt time.Time // when the latest chunk was found to be read
+	// A line passes these places in this order. Each is the place after the last line that has got that far.
+	written    filestream.Place // to the output
+	read       filestream.Place // by the pipe's reader
+	readBefore filestream.Place // and handled: the reader has read a later chunk, or a checkpoint has begun
+	saved      filestream.Place // in a checkpoint
 
-	due    time.Time        // the deadline for the next checkpoint
-	saving chan error       // receives the result of the checkpoint in flight; nil if there is none
-	began  time.Time        // when the last checkpoint began
-	next   filestream.Place // the place that checkpoint covers
+	// The latest chunk, which is the lines of one write.
+	unread int       // its lines, or 0 once it is read
+	end    int64     // its end; see [output.isRead]
+	readAt time.Time // when it was found to be read
+
+	// Checkpoints. At most one is in flight.
+	due        time.Time        // the deadline for the next one
+	saving     chan error       // receives the result of the one in flight; nil if there is none
+	saveBegan  time.Time        // when the latest one began
+	savingUpTo filestream.Place // what it covers
 }
 
 func (c *filesConsumer) newPrinter(owned *balancer.Partition, follower *filestream.Follower) *printer {
 	at := follower.Place()
+
 	return &printer{
-		filesConsumer: c, owned: owned, follower: follower, log: c.Log.With(zap.String("partition", owned.ID())),
-		encoder: newLineEncoder(owned.ID()), written: at, read: at, before: at, saved: at,
+		owned:              owned,
+		follower:           follower,
+		out:                c.out,
+		log:                c.config.Log.With(zap.String("partition", owned.ID())),
+		encoder:            newLineEncoder(owned.ID()),
+		checkpointCount:    c.config.CheckpointCount,
+		checkpointInterval: c.config.CheckpointInterval,
+		written:            at,
+		read:               at,
+		readBefore:         at,
+		saved:              at,
 	}
 }
 
@@ -65,10 +82,11 @@ func (p *printer) run(ctx, receiving context.Context) error {
 	defer p.awaitSaved()
 
 	for {
+		// While everything is checkpointed, no checkpoint is due.
 		if p.saved == p.written && p.saving == nil {
-			p.due = time.Now().Add(p.CheckpointInterval)
+			p.due = time.Now().Add(p.checkpointInterval)
 
-			// There may be thousands of idle partitions.
+			// Free the buffer, because there may be thousands of idle partitions.
 			p.buffer = nil
 		}
 
@@ -77,32 +95,50 @@ func (p *printer) run(ctx, receiving context.Context) error {
 		case errors.Is(err, errOutput):
 			return err
 		case receiving.Err() != nil:
-			if err := p.awaitRead(ctx); err != nil {
+			if err := p.markFinalPosition(ctx); err != nil {
 				return err
-			}
-
-			if p.awaitSaved(); p.read != p.saved {
-				p.owned.Mark(positionBefore(p.read))
 			}
 
 			return receiving.Err()
 		case err != nil && !errors.Is(err, context.DeadlineExceeded):
-			if err := p.awaitRead(ctx); err != nil {
-				return err
-			}
-
-			p.awaitSaved()
-
-			// Otherwise every retry would print these lines again.
-			p.before = p.read
-			p.due = time.Time{}
-			return errors.Join(err, p.save())
+			return p.saveAndFail(ctx, err)
 		}
 
 		if err := p.save(); err != nil {
 			return err
 		}
 	}
+}
+
+// markFinalPosition waits until all written lines are read, and marks them for the checkpoint of the release.
+func (p *printer) markFinalPosition(ctx context.Context) error {
+	if err := p.awaitRead(ctx); err != nil {
+		return err
+	}
+
+	p.awaitSaved()
+	if p.read != p.saved {
+		p.owned.Mark(positionBefore(p.read))
+	}
+
+	return nil
+}
+
+// saveAndFail checkpoints all written lines once they are read, and returns readErr. If the file has a line that is
+// too long, the handler fails there on each retry. Without this checkpoint, it would print the lines before it again
+// each time.
+func (p *printer) saveAndFail(ctx context.Context, readErr error) error {
+	if err := p.awaitRead(ctx); err != nil {
+		return err
+	}
+
+	p.awaitSaved()
+
+	// Count all that is read as handled, and make the checkpoint due.
+	p.readBefore = p.read
+	p.due = time.Time{}
+
+	return errors.Join(readErr, p.save())
 }
 
 // print waits for lines and writes some of them. If a checkpoint is due before that, it returns
@@ -120,7 +156,7 @@ func (p *printer) print(receiving context.Context) (err error) {
 	if len(p.text) == 0 {
 		// Encode large chunks, because the next write has to wait until the reader has consumed this one.
 		p.text = p.buffer[:0]
-		for i := range min(len(p.lines), maxUnsaved/2*min(p.CheckpointCount, len(p.lines))) {
+		for i := range min(len(p.lines), maxUnsaved/2*min(p.checkpointCount, len(p.lines))) {
 			p.text = p.encoder.append(p.text, &p.lines[i])
 		}
 
@@ -133,7 +169,8 @@ func (p *printer) print(receiving context.Context) (err error) {
 	}
 
 	// A successful write means that the previous chunk has been read.
-	p.markRead()
+	p.noteRead()
+
 	p.unread = bytes.Count(p.text[:n], []byte("\n"))
 	p.end = end
 	p.written = p.lines[p.unread-1].After()
@@ -152,11 +189,11 @@ func (p *printer) print(receiving context.Context) (err error) {
 	return nil
 }
 
-// markRead records that the pipe's reader has read all written lines.
-func (p *printer) markRead() {
+// noteRead records that the pipe's reader has read all written lines.
+func (p *printer) noteRead() {
 	if p.unread > 0 {
 		p.out.events.Add(int64(p.unread))
-		p.before = p.read
+		p.readBefore = p.read
 		p.read = p.written
 		p.unread = 0
 		p.readAt = time.Now()
@@ -167,8 +204,10 @@ func (p *printer) markRead() {
 // the latest chunk until it reads the next one, or until CheckpointInterval passes without new lines. If it exited now,
 // a checkpoint that covers the chunk would lose those lines.
 func (p *printer) handled() filestream.Place {
-	if p.out.pipe != nil && (p.unread > 0 || len(p.lines) > 0 || time.Since(p.readAt) < p.CheckpointInterval) {
-		return p.before
+	hasMoreLines := p.unread > 0 || len(p.lines) > 0
+	mayBeWorking := hasMoreLines || time.Since(p.readAt) < p.checkpointInterval
+	if p.out.pipe != nil && mayBeWorking {
+		return p.readBefore
 	}
 
 	return p.read
@@ -190,7 +229,7 @@ func (p *printer) awaitRead(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 
-	p.markRead()
+	p.noteRead()
 	return nil
 }
 
@@ -202,32 +241,29 @@ func (p *printer) save() error {
 	case err != nil:
 		return err
 	case isRead:
-		p.markRead()
+		p.noteRead()
 	}
 
+	// Collect the result of a checkpoint that has completed. This does not block.
 	if len(p.saving) > 0 {
 		p.awaitSaved()
 	}
 
 	isDue := !time.Now().Before(p.due)
 	handled := p.handled()
-	if p.saving == nil {
-		switch {
-		case handled != p.saved && (isDue || p.isFar(handled, 1) && time.Since(p.began) >= saveInterval):
-			done := make(chan error, 1)
-			at := positionBefore(handled)
-			p.saving = done
-			p.next = handled
-			p.began = time.Now()
 
-			// A later checkpoint must not cover less.
-			p.before = handled
-			go func() { done <- p.owned.Checkpoint(at) }() // run waits for it.
+	if p.saving == nil {
+		isDueByCount := p.isFar(handled, 1) && time.Since(p.saveBegan) >= saveInterval
+
+		switch {
+		case handled != p.saved && (isDue || isDueByCount):
+			p.startSaving(handled)
 		case isDue:
-			p.due = time.Now().Add(p.CheckpointInterval)
+			p.due = time.Now().Add(p.checkpointInterval)
 		}
 	}
 
+	// If etcd is unreachable and we kept printing, the next owner would print ever more lines again. So stop here.
 	if isDue || p.isFar(p.written, maxUnsaved) {
 		p.awaitSaved()
 	}
@@ -235,11 +271,25 @@ func (p *printer) save() error {
 	return nil
 }
 
+// startSaving starts a checkpoint in the background. [printer.run] waits for it before it returns.
+func (p *printer) startSaving(upTo filestream.Place) {
+	done := make(chan error, 1)
+	p.saving = done
+	p.savingUpTo = upTo
+	p.saveBegan = time.Now()
+
+	// If upTo covers the latest chunk because the partition was idle, and then new lines arrive, handled returns
+	// readBefore again. The next checkpoint must not go back to before that chunk.
+	p.readBefore = upTo
+
+	go func() { done <- p.owned.Checkpoint(positionBefore(upTo)) }()
+}
+
 // isFar reports whether at least times × CheckpointCount lines before a place are uncheckpointed. It is also true for a
 // replaced file, which restarts at line 0.
 func (p *printer) isFar(at filestream.Place, times int64) bool {
 	lines := at.Line - p.saved.Line
-	return lines < 0 || lines/times >= int64(p.CheckpointCount)
+	return lines < 0 || lines/times >= int64(p.checkpointCount)
 }
 
 // awaitSaved waits for the checkpoint in flight, if any. A failed checkpoint cancels the handler's contexts.
@@ -249,9 +299,11 @@ func (p *printer) awaitSaved() {
 	}
 
 	err := <-p.saving
-	p.saving, p.due = nil, p.began.Add(p.CheckpointInterval)
+	p.saving = nil
+	p.due = p.saveBegan.Add(p.checkpointInterval)
+
 	if err == nil {
-		p.saved = p.next
+		p.saved = p.savingUpTo
 		p.log.Debug("checkpoint written", zap.Int64("sequence_number", p.saved.Line-1))
 	}
 }

@@ -52,7 +52,7 @@ type Stream interface {
 	// Peek prints events without joining the group. It writes nothing else, and disconnects no reader.
 	Peek(ctx context.Context, to io.Writer, w Window) error
 
-	// Lag returns the number of a partition's events after a position, which may be zero, excluding the processed runs.
+	// Lag returns the number of a partition's events after a position, which may be zero, without the processed ranges.
 	Lag(ctx context.Context, partition string, after tenure.Position, processed []seqset.Range) (int64, error)
 
 	// PositionBefore returns the position of a partition's last event before a time, or of its last event if the time
@@ -103,19 +103,24 @@ func (f *Flags) Open(r Request) (Stream, error) {
 
 // ParsePosition parses an inclusive start position: earliest, latest, offset:N, sequence:N or an RFC 3339 time.
 func ParsePosition(text string) (azeventhubs.StartPosition, error) {
-	yes := true
 	kind, value, _ := strings.Cut(text, ":")
-	number, notNumber := strconv.ParseInt(value, 10, 64)
+	number, err := strconv.ParseInt(value, 10, 64)
+	isNumber := err == nil
+	isNegative := isNumber && number < 0
+
+	// The SDK puts an offset between single quotes, in the filter of its link.
+	isOffset := value != "" && !strings.Contains(value, "'")
+
 	switch {
 	case text == "earliest":
-		return azeventhubs.StartPosition{Earliest: &yes}, nil
+		return azeventhubs.StartPosition{Earliest: new(true)}, nil
 	case text == "latest":
-		return azeventhubs.StartPosition{Latest: &yes}, nil
-	case (kind == "offset" || kind == "sequence") && notNumber == nil && number < 0:
+		return azeventhubs.StartPosition{Latest: new(true)}, nil
+	case (kind == "offset" || kind == "sequence") && isNegative:
 		return azeventhubs.StartPosition{}, fmt.Errorf("%s is before any event: the number must be 0 or more", text)
-	case kind == "offset" && value != "" && !strings.Contains(value, "'"):
+	case kind == "offset" && isOffset:
 		return azeventhubs.StartPosition{Offset: &value, Inclusive: true}, nil
-	case kind == "sequence" && notNumber == nil:
+	case kind == "sequence" && isNumber:
 		return azeventhubs.StartPosition{SequenceNumber: &number, Inclusive: true}, nil
 	}
 
