@@ -58,6 +58,7 @@ func (p *Page) handle(do func(who string, request *http.Request) error) http.Han
 			// The server's timeouts are meant for unauthenticated clients. Changes have their own timeouts.
 			connection := http.NewResponseController(response)
 			_ = errors.Join(connection.SetReadDeadline(time.Time{}), connection.SetWriteDeadline(time.Time{}))
+
 			if err = do(who, request); err != nil {
 				status := http.StatusServiceUnavailable
 				if _, known := errors.AsType[*problem.Error](err); known || errors.Is(err, tenure.ErrInvalidArgument) {
@@ -112,6 +113,8 @@ func (p *Page) change(who string, request *http.Request) error {
 		r.ExpiresAt = time.Now().Add(time.Duration(r.Seconds) * time.Second)
 	}
 
+	// If the partition has moved since the page showed it, a release would interrupt an owner that the operator has not
+	// chosen.
 	for _, id := range r.Names {
 		if owner := now.Snapshot.Ownerships[id].OwnerID; r.Action == "release" && owner != r.Owner {
 			return rejectf("partition %s has moved: its owner is %q now", id, owner)
@@ -120,7 +123,8 @@ func (p *Page) change(who string, request *http.Request) error {
 
 	err = r.Apply(ctx, p.Store, now.Snapshot)
 	if errors.Is(err, tenure.ErrOutcomeUnknown) {
-		// The operator canceled the change or saw an error, so it must not take effect later.
+		// The transaction may still be on its way. If the operator has canceled the change or is told that it failed, and
+		// etcd then applied it, a partition would, for example, be paused without anyone knowing. So undo it.
 		undoing, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 		defer cancel()
 

@@ -27,7 +27,7 @@ type Secrets struct {
 	// Identity enables this machine's Azure identity for hubs without a connection string.
 	Identity bool
 
-	// AuthFailures optionally receives the refusals of all event hubs.
+	// AuthFailures optionally receives the auth failures of all event hubs.
 	AuthFailures *authfail.Log
 }
 
@@ -50,7 +50,7 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 
 	for _, hub := range hubs {
 		if hub.ConnectionString != "" {
-			// It is for the group's hub.
+			// Open fails if the connection string is for another namespace or hub.
 			if client, err := hub.Open(group, "", s.AuthFailures); err == nil {
 				return client, nil
 			}
@@ -67,7 +67,8 @@ func (s Secrets) Open(group tenure.Group) (Hub, error) {
 
 	client, err := hubconn.Credentials{}.Open(group, "", s.AuthFailures)
 	if err != nil {
-		return nil, err // not client, which would be a nil pointer in an interface
+		// Returning client would put a nil pointer into the interface.
+		return nil, err
 	}
 
 	return client, nil
@@ -83,7 +84,8 @@ func (s Secrets) hubs() ([]hubconn.Credentials, error) {
 	files, err := os.ReadDir(s.Folder)
 	if err != nil {
 		if failed, ok := errors.AsType[*fs.PathError](err); ok {
-			err = failed.Err // /replicas is public, and the path may be a misplaced connection string.
+			// Omit the path: an operator may have put a connection string there by mistake, and /replicas is public.
+			err = failed.Err
 		}
 
 		return nil, fmt.Errorf("list the files in --connection-string-dir: %w", err)

@@ -51,6 +51,7 @@ const updatePause = 100 * time.Millisecond
 // followOne follows one group until ctx is canceled or the store is closed. It first discards any earlier, stale state.
 func (g *Groups) followOne(ctx context.Context, store *groups.Store, group tenure.Group) {
 	g.clear()
+
 	mirror, err := store.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
 	if err != nil {
 		// The member logs why it cannot use etcd.

@@ -53,14 +53,23 @@ type histories struct {
 
 // historyKey identifies a response.
 type historyKey struct {
-	tenure.Ownership // only its group, partition, owner and Since
+	group     tenure.Group
+	partition string
 
-	errors bool // the client may see the errors of handlers
+	// These change when the partition moves, but not when its owner renews the ownership. An unowned partition may have
+	// had an owner since the last request, so for it, since changes every unownedTTL.
+	owner string
+	since time.Time
+
+	showsErrors bool // the client may see the errors of handlers
 }
 
 func newHistories(page *Page) *histories {
 	h := &histories{
-		page: page, list: page.Store.ListMoves, scanning: semaphore.NewWeighted(1), seed: maphash.MakeSeed(),
+		page:     page,
+		list:     page.Store.ListMoves,
+		scanning: semaphore.NewWeighted(1),
+		seed:     maphash.MakeSeed(),
 	}
 
 	for i := range h.queues {
@@ -90,29 +99,35 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		return
 	}
 
-	of := tenure.Ownership{Group: group, PartitionID: id, Since: time.Now().Truncate(unownedTTL)}
+	key := historyKey{
+		group:       group,
+		partition:   id,
+		since:       time.Now().Truncate(unownedTTL),
+		showsErrors: visible != h.page.Groups,
+	}
+
 	if o := now.Snapshot.Ownerships[id]; o.OwnerID != "" {
-		// They stay the same when the owner renews its ownership.
-		of.OwnerID, of.Since = o.OwnerID, o.Since.UTC()
+		key.owner = o.OwnerID
+		key.since = o.Since.UTC()
 	}
 
 	ctx, cancel := context.WithTimeout(request.Context(), historyTimeout)
 	defer cancel()
 
-	answer, err := h.get(ctx, limits.ClientOf(ctx), historyKey{of, visible != h.page.Groups})
+	body, err := h.get(ctx, limits.ClientOf(ctx), key)
 	if err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 
-	writeJSON(response, answer)
+	writeJSON(response, body)
 }
 
 var errScanning = errors.New("etcd is busy with the history of other partitions")
 
 func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey) (any, error) {
-	if answer, known := h.cache.Load(of); known {
-		return answer, nil
+	if body, known := h.cache.Load(of); known {
+		return body, nil
 	}
 
 	queue := h.queueOf(client)
@@ -126,36 +141,39 @@ func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey)
 		return nil, errScanning
 	}
 
+	// The response does not wait for the pause after the scan, but the next scan does.
 	began := time.Now()
 	defer func() { time.AfterFunc(scanPauseFactor*time.Since(began), func() { h.scanning.Release(1) }) }()
 
-	// Another request has filled the cache.
-	if answer, known := h.cache.Load(of); known {
-		return answer, nil
+	// Another request may have filled the cache while this one waited.
+	if body, known := h.cache.Load(of); known {
+		return body, nil
 	}
 
-	all, since, err := h.list(ctx, of.Group, of.PartitionID)
+	all, since, err := h.list(ctx, of.group, of.partition)
 	if err != nil {
 		return nil, err
 	}
 
-	if !of.errors {
+	if !of.showsErrors {
 		all = publicMoves(all)
 	}
 
 	moves := inspect.Moves(all)
-	if now := h.page.Groups.Of(of.Group); now != nil {
+	if now := h.page.Groups.Of(of.group); now != nil {
 		moves = inspect.ShortNames(now.Snapshot).Moves(moves)
 	}
 
-	answer := map[string]any{"moves": slices.Clone(moves[max(0, len(moves)-maxMoves):]), "since": since}
-	if h.size++; h.size > maxHistories {
+	body := map[string]any{"moves": slices.Clone(moves[max(0, len(moves)-maxMoves):]), "since": since}
+
+	h.size++
+	if h.size > maxHistories {
 		h.cache.Clear()
 		h.size = 1
 	}
 
-	h.cache.Store(of, answer)
-	return answer, nil
+	h.cache.Store(of, body)
+	return body, nil
 }
 
 func (h *histories) queueOf(client netip.Prefix) *semaphore.Weighted {

@@ -106,14 +106,16 @@ type Hubs struct {
 type hubName struct{ namespace, name string }
 
 func hubOf(group tenure.Group) hubName {
-	return hubName{group.Namespace, group.Stream}
+	return hubName{namespace: group.Namespace, name: group.Stream}
 }
 
 // hub is one event hub.
 type hub struct {
-	own     bool      // a group under the prefix reads it
-	askedAt time.Time // the last request
-	latest  atomic.Pointer[Ends]
+	// Guarded by Hubs.mu.
+	hasGroup    bool      // a group under the prefix reads it
+	requestedAt time.Time // the last request
+
+	latest atomic.Pointer[Ends] // can be read during a query
 
 	turn      chan struct{} // semaphore that guards the following fields
 	client    Hub           // nil before the first query, after an error, and if no group reads the hub
@@ -127,9 +129,15 @@ type hub struct {
 func NewHubs(ctx context.Context, credentials Credentials, groups *Groups, log *zap.Logger) *Hubs {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	return &Hubs{
-		credentials: credentials, groups: groups, log: log, ctx: ctx, cancel: cancel,
-		unknown: limits.NewConnections(maxUnknownHubs), unknownLog: log.Named("unknown"), // rate-limited separately
-		hubs: make(map[hubName]*hub),
+		credentials: credentials,
+		groups:      groups,
+		log:         log,
+		ctx:         ctx,
+		cancel:      cancel,
+		unknown:     limits.NewConnections(maxUnknownHubs),
+		// Each logger is rate-limited separately, so requests for invented hubs cannot drown the warnings of real ones.
+		unknownLog: log.Named("unknown"),
+		hubs:       make(map[hubName]*hub),
 	}
 }
 
@@ -140,56 +148,63 @@ func (h *Hubs) Ends(ctx context.Context, group tenure.Group) (*Ends, error) {
 		return nil, fmt.Errorf("there is no event hub with such a long name: %.100s…", group.String())
 	}
 
-	own := h.groups.Of(group) != nil
-	one := h.hub(hubOf(group), own)
+	hasGroup := h.groups.Of(group) != nil
+	entry := h.hub(hubOf(group), hasGroup)
+
 	select {
-	case one.turn <- struct{}{}:
-		defer func() { <-one.turn }()
+	case entry.turn <- struct{}{}:
+		defer func() { <-entry.turn }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for event hub %s: %w", group.Stream, context.Cause(ctx))
 	}
 
-	if time.Since(one.queriedAt) >= hubInterval {
-		one.queriedAt = time.Now()
+	if time.Since(entry.queriedAt) >= hubInterval {
+		entry.queriedAt = time.Now()
 		bounded, cancel := context.WithTimeout(h.ctx, hubTimeout)
 		defer cancel()
 
+		// Anyone can request any name, and each query takes a connection. If there are too many queries of hubs without a
+		// group, the client that has the most loses one.
 		log := h.log
-		if !own {
+		if !hasGroup {
 			log = h.unknownLog
 			defer h.unknown.Add(limits.ClientOf(ctx), cancel)()
 		}
 
-		one.err = h.query(bounded, group, one, log)
-		if one.err != nil || !own {
-			// The credentials may have been replaced. The next query reads them again.
-			h.close(one.client)
-			one.client = nil
+		entry.err = h.query(bounded, group, entry, log)
+		if entry.err != nil || !hasGroup {
+			// After an error, the credentials may have been replaced, and the next query reads them again. A hub without a
+			// group keeps no connection, because it may be evicted without being closed.
+			h.close(entry.client)
+			entry.client = nil
 		}
 	}
 
-	return one.latest.Load(), one.err
+	return entry.latest.Load(), entry.err
 }
 
 // hub returns the entry for a hub, creating it if needed. It evicts hubs without a group if they are idle or there are
 // too many.
-func (h *Hubs) hub(name hubName, own bool) *hub {
+func (h *Hubs) hub(name hubName, hasGroup bool) *hub {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	if h.hubs[name] == nil {
 		tooMany := len(h.hubs) >= maxHubs
-		maps.DeleteFunc(h.hubs, func(_ hubName, one *hub) bool {
-			return !one.own && len(one.turn) == 0 && (tooMany || time.Since(one.askedAt) > hubIdleTimeout)
+		maps.DeleteFunc(h.hubs, func(_ hubName, entry *hub) bool {
+			isInUse := entry.hasGroup || len(entry.turn) > 0
+			isIdle := time.Since(entry.requestedAt) > hubIdleTimeout
+
+			return !isInUse && (tooMany || isIdle)
 		})
 
 		h.hubs[name] = &hub{turn: make(chan struct{}, 1)}
 	}
 
-	one := h.hubs[name]
-	one.own = one.own || own
-	one.askedAt = time.Now()
-	return one
+	entry := h.hubs[name]
+	entry.hasGroup = entry.hasGroup || hasGroup
+	entry.requestedAt = time.Now()
+	return entry
 }
 
 // lagsOf returns the latest lags of a group's partitions. It is nil if they are unknown or too old, or if h is nil. It
@@ -202,8 +217,8 @@ func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if one := h.hubs[hubOf(group)]; one != nil {
-		if ends := one.latest.Load(); ends != nil && time.Since(ends.At) <= endsTTL {
+	if entry := h.hubs[hubOf(group)]; entry != nil {
+		if ends := entry.latest.Load(); ends != nil && time.Since(ends.At) <= endsTTL {
 			return ends.Lags[group]
 		}
 	}
@@ -212,22 +227,25 @@ func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 }
 
 // query updates the ends of a hub.
-func (h *Hubs) query(ctx context.Context, group tenure.Group, one *hub, log *zap.Logger) error {
-	var ends *Ends
+func (h *Hubs) query(ctx context.Context, group tenure.Group, entry *hub, log *zap.Logger) error {
+	// Take the checkpoints before the query: see Ends.Lags.
 	all := h.groups.All()
+
+	var ends *Ends
 	err := background.Contain(log, func() (err error) {
-		if one.client == nil {
-			if one.client, err = h.credentials.Open(group); err != nil {
+		if entry.client == nil {
+			if entry.client, err = h.credentials.Open(group); err != nil {
 				return err
 			}
 		}
 
-		ends, err = endsOf(ctx, one.client, log)
+		ends, err = endsOf(ctx, entry.client, log)
 		return err
 	})
 
 	if err != nil {
-		if (one.err == nil || one.err.Error() != err.Error()) && h.ctx.Err() == nil {
+		isNewError := entry.err == nil || entry.err.Error() != err.Error()
+		if isNewError && h.ctx.Err() == nil {
 			log.Warn("reading an event hub's lag failed (will retry)", zap.String("namespace", group.Namespace),
 				zap.String("event_hub", limits.Truncate(group.Stream)), zap.Error(err))
 		}
@@ -246,17 +264,18 @@ func (h *Hubs) query(ctx context.Context, group tenure.Group, one *hub, log *zap
 		}
 	}
 
-	if before := one.latest.Load(); before != nil {
+	if before := entry.latest.Load(); before != nil {
 		ends.Arrived = ends.arrivedSince(before)
 	}
 
-	one.past = append(one.past, ends)
-	for len(one.past) > 2 && ends.At.Sub(one.past[1].At) >= arrivalSpan {
-		one.past = slices.Delete(one.past, 0, 1)
+	// Keep the results from the latest one that is at least arrivalSpan old.
+	entry.past = append(entry.past, ends)
+	for len(entry.past) > 2 && ends.At.Sub(entry.past[1].At) >= arrivalSpan {
+		entry.past = slices.Delete(entry.past, 0, 1)
 	}
 
-	ends.Arrivals = ends.since(one.past[0])
-	one.latest.Store(ends)
+	ends.Arrivals = ends.ratesSince(entry.past[0])
+	entry.latest.Store(ends)
 	return nil
 }
 
@@ -269,6 +288,7 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	}
 
 	ends.Stream = hubclient.GenerationOf(properties)
+
 	var mu sync.Mutex
 	queries, ctx := errgroup.WithContext(ctx)
 	queries.SetLimit(partitionConcurrency)
@@ -292,8 +312,8 @@ func endsOf(ctx context.Context, client Hub, log *zap.Logger) (*Ends, error) {
 	return ends, queries.Wait() //nolint:wrapcheck // The error names the partition.
 }
 
-// since returns how many events per minute have arrived since an earlier query, or nil if it is the same one.
-func (e *Ends) since(before *Ends) map[string]float64 {
+// ratesSince returns how many events per minute have arrived since an earlier query, or nil if it is the same one.
+func (e *Ends) ratesSince(before *Ends) map[string]float64 {
 	if e == before {
 		return nil
 	}
@@ -324,17 +344,19 @@ func (e *Ends) arrivedSince(before *Ends) map[string]int64 {
 func (h *Hubs) Start() { h.running.Go(func() { h.follow(h.ctx) }) }
 
 func (h *Hubs) follow(ctx context.Context) {
-	for pause := time.Duration(0); background.Pause(ctx, pause); {
+	var pause time.Duration
+	for background.Pause(ctx, pause) {
 		var queries errgroup.Group
 		queries.SetLimit(hubConcurrency)
 
-		// Do not wait a whole interval after the start.
+		// Just after the start, the groups may not be loaded yet. Until there is a hub to query, look again soon.
 		pause = time.Second
 		for _, v := range h.groups.All() {
 			if group := v.Snapshot.Group; IsHub(group) && ctx.Err() == nil {
 				pause = hubInterval
 				queries.Go(func() error {
-					_, _ = h.Ends(ctx, group) // query has logged the error
+					// query has logged the error.
+					_, _ = h.Ends(ctx, group)
 					return nil
 				})
 			}
@@ -348,11 +370,11 @@ func (h *Hubs) follow(ctx context.Context) {
 func (h *Hubs) Close() {
 	h.cancel()
 	h.mu.Lock()
-	for _, one := range h.hubs {
+	for _, entry := range h.hubs {
 		h.running.Go(func() {
-			// Never released, because the hub is no longer used.
-			one.turn <- struct{}{}
-			h.close(one.client)
+			// Wait for a query in progress. The turn is never released, so that no later query opens another client.
+			entry.turn <- struct{}{}
+			h.close(entry.client)
 		})
 	}
 

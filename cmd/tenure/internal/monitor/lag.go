@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -19,17 +20,22 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 	switch {
 	case !found && inspect.IsCorrupt(s, id):
 		return 0, fmt.Errorf("the checkpoint of partition %s cannot be read", id)
-	case checkpoint.Finished &&
-		(checkpoint.Position.Generation() == "" || checkpoint.Position.Generation() == ends.Stream):
+	case checkpoint.Finished && isOfHub(checkpoint.Position, ends):
 		return 0, nil
 	case checkpoint.Position.Generation() == "" && s.Revision > ends.Revision:
-		// The checkpoint may be past the end merely because it is newer than the query.
+		// A checkpoint that names no hub and is past the end normally belongs to an earlier hub, so that all events count as
+		// lag. But if it was written after the query, it may be past the end merely because more events have arrived.
 		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
 
 	// The record was validated.
 	processed, _, _ := seqset.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
+}
+
+// isOfHub reports whether a position names the hub that was queried, or none.
+func isOfHub(at tenure.Position, ends *Ends) bool {
+	return at.Generation() == "" || at.Generation() == ends.Stream
 }
 
 // lagsAt returns the known lags of a group's partitions.
@@ -71,19 +77,25 @@ func demandOf(s *groups.Snapshot, ends *Ends, of scaling) (needed demand, err er
 			return needed, err
 		}
 
+		// A checkpoint that was written after the query, and is past the end, shows that events have arrived since.
 		c := s.Checkpoints[id]
-		isNewer := c.Position.HasSequenceNumber() && c.Position.SequenceNumber() > partition.LastEnqueuedSequenceNumber &&
-			s.Revision > ends.Revision && (c.Position.Generation() == "" || c.Position.Generation() == ends.Stream)
-		needed.busy = needed.busy || lag > 0 || ends.Arrived[id] > 0 || isNewer
+		isPastEnd := c.Position.HasSequenceNumber() && c.Position.SequenceNumber() > partition.LastEnqueuedSequenceNumber
+		isNewer := isPastEnd && s.Revision > ends.Revision && isOfHub(c.Position, ends)
+
+		hasEvents := lag > 0 || ends.Arrived[id] > 0 || isNewer
+		needed.busy = needed.busy || hasEvents
+
 		if before := ends.Lags[s.Group][id]; before != nil {
-			// The checkpoint may be newer, and belong to a hub that was since recreated.
+			// If the hub was recreated after the query, a new checkpoint names another hub than ends, and all events of the
+			// old one would count as lag. So the lag at the time of the query is a limit.
 			lag = min(lag, *before)
 		}
 
-		// Events blocked behind a failing event with the same key would not keep another replica busy. The last replica
+		// Events blocked by a failing event with the same key would not keep another replica busy. The last replica
 		// must keep running, though.
 		_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag = max(lag-blocked, min(lag, 1))
+
 		if s.Ownerships[id].OwnerID != "" && lag > 0 {
 			if ends.Arrived == nil {
 				return needed, errLagUnknown
@@ -117,6 +129,8 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 		}
 
 		lag := *lags[p.ID]
+
+		// Subtract blocked events, as demandOf does, unless gaps in the sequence numbers make their count meaningless.
 		if c := s.Checkpoints[p.ID]; !isSparse || counted.Is(c.Position) {
 			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)

@@ -39,7 +39,8 @@ func (l *Logins) name(request *http.Request) (string, error) {
 	}
 
 	if request.TLS != nil && len(request.TLS.VerifiedChains) > 0 {
-		// The CA may have changed.
+		// A browser keeps its connection open. If the CA has been replaced since the handshake, the operator would
+		// otherwise keep access.
 		if err := l.TLS.VerifyConnection(*request.TLS); err != nil {
 			return "", err //nolint:wrapcheck // The error is complete.
 		}

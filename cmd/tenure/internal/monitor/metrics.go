@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 )
 
 const lagHelp = "Events after the partition's checkpoint, at most 90 s old. 0 for paused and finished partitions."
@@ -24,70 +26,91 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	gauge(to, "etcd_answers", "1 if etcd has answered within the last 15 s. Otherwise the other metrics are stale.",
 		flag(m.Pulse.Err() == nil), nil)
 	m.Quota.collect(to)
+
 	now := time.Now()
 	for _, v := range m.Groups.All() {
-		s := v.Snapshot
-		sum := v.Summary
-		of := prometheus.Labels{"group": sum.Group}
-		gauge(to, "group_partitions", "Partitions of the group.", float64(sum.Partitions), of)
-		gauge(to, "group_partitions_owned", "Partitions of the group that have an owner.", float64(sum.Owned), of)
-		gauge(to, "group_partitions_unowned", "Partitions without an owner that are neither paused nor finished.",
-			float64(sum.Unowned), of)
-		gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
-		gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
-		if sum.Finished+sum.Waiting > 0 {
-			gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished-sum.Failed), of)
-			gauge(to, "group_parts_failed", "Parts of the job that have failed permanently.", float64(sum.Failed), of)
+		collectGroup(to, v)
+		m.collectPartitions(to, v, now)
+		collectMembers(to, v)
+		m.collectLags(to, v)
+	}
+}
+
+func collectGroup(to chan<- prometheus.Metric, v *inspect.View) {
+	sum := v.Summary
+	of := prometheus.Labels{"group": sum.Group}
+
+	gauge(to, "group_partitions", "Partitions of the group.", float64(sum.Partitions), of)
+	gauge(to, "group_partitions_owned", "Partitions of the group that have an owner.", float64(sum.Owned), of)
+	gauge(to, "group_partitions_unowned", "Partitions without an owner that are neither paused nor finished.",
+		float64(sum.Unowned), of)
+	gauge(to, "group_partitions_failing", "Partitions of the group whose handlers fail.", float64(sum.Failing), of)
+	gauge(to, "group_partitions_paused", "Partitions of the group that are paused.", float64(sum.Paused), of)
+
+	if sum.Finished+sum.Waiting > 0 {
+		gauge(to, "group_parts_done", "Parts of the job that are done.", float64(sum.Finished-sum.Failed), of)
+		gauge(to, "group_parts_failed", "Parts of the job that have failed permanently.", float64(sum.Failed), of)
+	}
+
+	gauge(to, "group_members", "Members of the group, and SDK clients that own partitions.",
+		float64(sum.Members+sum.Clients), of)
+
+	if sum.Planner != "" || sum.Unplanned {
+		gauge(to, "group_planner", "1 if one of the members is the planner. It exists while the group has members.",
+			flag(!sum.Unplanned), of)
+	}
+
+	gauge(to, "group_corrupt_records", "Records of the group that cannot be decoded.", float64(sum.Corrupt), of)
+}
+
+func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View, now time.Time) {
+	ages := m.Groups.checkpointAges(v.Snapshot.Group, now)
+
+	for _, p := range v.Partitions {
+		if p.Condition.HasEnded() {
+			continue
 		}
 
-		gauge(to, "group_members", "Members of the group, and SDK clients that own partitions.",
-			float64(sum.Members+sum.Clients), of)
-		if sum.Planner != "" || sum.Unplanned {
-			gauge(to, "group_planner", "1 if one of the members is the planner. It exists while the group has members.",
-				flag(!sum.Unplanned), of)
+		partition := prometheus.Labels{"group": v.Summary.Group, "partition": p.ID}
+		if age, known := ages[p.ID]; known {
+			gauge(to, "partition_checkpoint_age_seconds",
+				"Time since the partition's checkpoint was written. Finished partitions have none.",
+				age.Seconds(), partition)
 		}
 
-		gauge(to, "group_corrupt_records", "Records of the group that cannot be decoded.", float64(sum.Corrupt), of)
-		ages := m.Groups.checkpointAges(s.Group, now)
-		for _, p := range v.Partitions {
-			if p.Condition.HasEnded() {
-				continue
-			}
+		if p.Load != nil {
+			gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to the average member.",
+				p.Load.Share, partition)
+		}
+	}
+}
 
-			partition := prometheus.Labels{"group": sum.Group, "partition": p.ID}
-			if age, known := ages[p.ID]; known {
-				gauge(to, "partition_checkpoint_age_seconds",
-					"Time since the partition's checkpoint was written. Finished partitions have none.",
-					age.Seconds(), partition)
-			}
+func collectMembers(to chan<- prometheus.Metric, v *inspect.View) {
+	for _, member := range v.Members {
+		if member.Load != nil {
+			gauge(to, "member_load_ratio", "Events that arrive for the member, relative to its share.", member.Load.Share,
+				prometheus.Labels{"group": v.Summary.Group, "member": member.OwnerID})
+		}
+	}
+}
 
-			if p.Load != nil {
-				gauge(to, "partition_load_ratio", "Events that arrive in the partition, relative to the average member.",
-					p.Load.Share, partition)
-			}
+// collectLags reports the lags that the monitor has measured at the hub, or else those that the owners have published.
+func (m *Metrics) collectLags(to chan<- prometheus.Metric, v *inspect.View) {
+	s := v.Snapshot
+
+	lags := m.Hubs.lagsOf(s.Group)
+	if lags == nil {
+		lags = s.Lags()
+	}
+
+	for id, lag := range lags {
+		events := float64(*lag)
+		if _, paused := s.Controls.Paused[id]; paused {
+			// No member can reduce the lag of a paused partition, so it must not raise alerts.
+			events = 0
 		}
 
-		for _, m := range v.Members {
-			if m.Load != nil {
-				gauge(to, "member_load_ratio", "Events that arrive for the member, relative to its share.", m.Load.Share,
-					prometheus.Labels{"group": sum.Group, "member": m.OwnerID})
-			}
-		}
-
-		lags := m.Hubs.lagsOf(s.Group)
-		if lags == nil {
-			lags = s.Lags()
-		}
-
-		for id, lag := range lags {
-			events := float64(*lag)
-			if _, paused := s.Controls.Paused[id]; paused {
-				// No member can reduce it, so it must not raise alerts.
-				events = 0
-			}
-
-			gauge(to, "partition_lag_events", lagHelp, events, prometheus.Labels{"group": sum.Group, "partition": id})
-		}
+		gauge(to, "partition_lag_events", lagHelp, events, prometheus.Labels{"group": v.Summary.Group, "partition": id})
 	}
 }
 

@@ -63,15 +63,16 @@ type Page struct {
 	PublicErrors bool
 
 	follow func(context.Context) // follows the group of a member; nil if the groups are always followed
-	mu     sync.Mutex            // also held while a state is computed, so that pages cannot use all CPUs
-	idle   *time.Timer           // cancels follow
-	states map[view]state        // cache of recent states
+
+	mu     sync.Mutex     // also held while a state is computed, so that pages cannot use all CPUs
+	idle   *time.Timer    // cancels follow
+	states map[view]state // cache of recent states
 }
 
 // view identifies what a page shows: one group, or all groups for the zero value, with or without handler errors.
 type view struct {
-	group  tenure.Group
-	errors bool
+	group       tenure.Group
+	showsErrors bool
 }
 
 // GroupPage returns the page of a member, which shows only the member's group. It follows the group only while a page
@@ -137,6 +138,7 @@ func (p *Page) Handler() http.Handler {
 	}
 
 	p.states = make(map[view]state)
+
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		header := response.Header()
 
@@ -158,6 +160,14 @@ type state struct {
 	minTTL  time.Duration // it is valid for at least that long
 	updates int           // the groups' update count at that time
 	since   time.Time     // inspect.Etcd.Since at that time
+}
+
+// isValid reports whether a cached state can be served instead of now, which has no text yet.
+func (s state) isValid(now state) bool {
+	age := now.at.Sub(s.at)
+	isUnchanged := now.updates == s.updates && now.since.Equal(s.since)
+
+	return age < s.minTTL || (isUnchanged && age < refreshInterval)
 }
 
 // state serves the state of all groups, or of one. Pages ask for it several times a second.
@@ -185,31 +195,27 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 	response.Header().Set("Content-Encoding", "gzip")
 	response.Header().Set("ETag", now.etag)
 
-	// The page may have it already.
+	// ServeContent responds with 304 if the page already has this etag.
 	http.ServeContent(response, request, "", time.Time{}, bytes.NewReader(now.text))
 }
 
 // latest returns the state of one of the groups, or of all for the zero value.
 func (p *Page) latest(groups *Groups, group tenure.Group) state {
-	of := view{group, groups != p.Groups}
+	of := view{group: group, showsErrors: groups != p.Groups}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.follow != nil && (p.idle == nil || !p.idle.Reset(followTimeout)) {
-		ctx, end := context.WithCancel(p.Store.Context())
-		p.idle = time.AfterFunc(followTimeout, end)
-		p.Store.Go(func() { p.follow(ctx) })
-	}
+	p.keepFollowing()
 
 	etcd := p.Pulse.State()
-	last := p.states[of]
 	now := state{at: time.Now(), updates: groups.count(), since: etcd.Since}
-	if age := now.at.Sub(last.at); age < last.minTTL ||
-		age < refreshInterval && now.updates == last.updates && now.since.Equal(last.since) {
+	if last := p.states[of]; last.isValid(now) {
 		return last
 	}
 
 	shown := p.content(groups, group, etcd, now.at)
+
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
 	encoder := json.NewEncoder(screen.QuotingIntegers(compressed))
@@ -219,9 +225,10 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	now.text = text.Bytes()
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
 	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
+
 	maps.DeleteFunc(p.states, func(_ view, old state) bool { return now.at.Sub(old.at) > refreshInterval })
 
-	// Anyone can request any name.
+	// Anyone can request any name. If we cached the states of groups that do not exist, the cache could fill the memory.
 	if group == (tenure.Group{}) || shown.Group != nil {
 		p.states[of] = now
 	}
@@ -229,9 +236,25 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	return now
 }
 
+// keepFollowing makes a member follow its group for another followTimeout. The caller must hold the mutex.
+func (p *Page) keepFollowing() {
+	if p.follow == nil {
+		return
+	}
+
+	// If Reset returns false, the timer has fired and canceled the previous follow.
+	if p.idle != nil && p.idle.Reset(followTimeout) {
+		return
+	}
+
+	ctx, end := context.WithCancel(p.Store.Context())
+	p.idle = time.AfterFunc(followTimeout, end)
+	p.Store.Go(func() { p.follow(ctx) })
+}
+
 // content is what a page shows.
 type content struct {
-	Etcd       time.Time   `json:"etcd,omitzero"`        // when etcd last answered, if it does not answer now
+	Etcd       time.Time   `json:"etcd,omitzero"`        // when etcd last responded, if it does not respond now
 	Banner     *findingRow `json:"banner,omitempty"`     // what is wrong with etcd
 	Logins     bool        `json:"logins,omitempty"`     // operators can authenticate
 	Changeable bool        `json:"changeable,omitempty"` // they can make changes
@@ -253,7 +276,9 @@ type findingRow struct {
 	Do []inspect.Span `json:"do,omitempty"`
 }
 
-func findingRowOf(f inspect.Finding) findingRow { return findingRow{f, inspect.Spans(f.Do)} }
+func findingRowOf(f inspect.Finding) findingRow {
+	return findingRow{Finding: f, Do: inspect.Spans(f.Do)}
+}
 
 type groupRow struct {
 	inspect.Group
@@ -297,7 +322,7 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 	}
 
 	if etcd.Silent != nil {
-		// Nothing is known about the time since.
+		// Show the groups as of etcd's last response. Ages that kept growing would make every member look stalled.
 		now.Etcd = etcd.Last
 		at = etcd.Last
 	}
@@ -309,33 +334,21 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 		}
 
 		live := groups.live(of, p.Hubs.lagsOf(of), at)
-		row := groupRow{live.Summary, live.Summary.Status(), live.Lag}
+		row := groupRow{Group: live.Summary, Notes: live.Summary.Status(), Lag: live.Lag}
 
-		// It changes with each checkpoint.
+		// The revision changes with each checkpoint, and would change the etag even if the page looks the same.
 		row.Revision = 0
+
 		found := live.Names.Findings(lists.Filter(live.Found, inspect.Finding.NeedsAttention))
 		if group == of {
-			now.Group, now.Rate, now.Changes, now.Findings = &row, live.Rate, live.Changes, lists.Map(found, findingRowOf)
-			now.Names = live.Names.With(ownersIn(live.Changes)...).All()
-			now.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow { return memberRow{m, m.StateWords()} })
-			now.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {
-				row := partitionRow{
-					Partition: p, Rate: p.Rate, Moved: live.Names.In(p.Moved()), Why: live.Names.In(live.Why(p, at)),
-					Ended: p.Condition.HasEnded(),
-				}
-
-				row.State, row.Condition.Reason = live.Names.In(p.State), live.Names.In(p.Condition.Reason)
-				if found := live.Of(p, at); len(found) > 0 {
-					row.Next = inspect.Spans(found[0].Do)
-				}
-
-				return row
-			})
+			now.Group = &row
+			now.Findings = lists.Map(found, findingRowOf)
+			now.addDetails(live, at)
 
 			return now
 		}
 
-		// Otherwise the notes already mention it.
+		// Add the first finding to the notes. If the group needs attention, they already mention it.
 		if len(found) > 0 && !row.NeedsAttention {
 			row.Notes = strings.TrimSuffix(found[0].What+"; "+row.Notes, "; ")
 			row.NeedsAttention = found[0].Severity == inspect.Problem
@@ -345,4 +358,33 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 	}
 
 	return now
+}
+
+// addDetails adds the partitions, members and changes for the page of one group.
+func (c *content) addDetails(live inspect.Live, at time.Time) {
+	c.Rate = live.Rate
+	c.Changes = live.Changes
+	c.Names = live.Names.With(ownersIn(live.Changes)...).All()
+
+	c.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow {
+		return memberRow{MemberView: m, State: m.StateWords()}
+	})
+
+	c.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {
+		row := partitionRow{
+			Partition: p,
+			Rate:      p.Rate,
+			Moved:     live.Names.In(p.Moved()),
+			Why:       live.Names.In(live.Why(p, at)),
+			Ended:     p.Condition.HasEnded(),
+		}
+		row.State = live.Names.In(p.State)
+		row.Condition.Reason = live.Names.In(p.Condition.Reason)
+
+		if found := live.Of(p, at); len(found) > 0 {
+			row.Next = inspect.Spans(found[0].Do)
+		}
+
+		return row
+	})
 }

@@ -16,40 +16,44 @@ const (
 	// pulseInterval is both the interval between probes of etcd and their timeout.
 	pulseInterval = 5 * time.Second
 
-	// staleAfter is how long after etcd's last answer the state of the groups becomes stale.
+	// staleAfter is how long after etcd's last response the state of the groups becomes stale.
 	staleAfter = 3 * pulseInterval
 )
 
-// Pulse tracks whether etcd answers and whether a fleet can write. A watch cannot tell, because it is equally silent
+// Pulse tracks whether etcd responds and whether a fleet can write. A watch cannot tell, because it is equally silent
 // when nothing changes and when etcd is down or out of space.
 type Pulse struct {
 	// Log receives a line whenever the state changes. Defaults to no logging.
 	Log   *zap.Logger
 	Delay time.Duration // before the first request
 
-	ask func(context.Context) inspect.Etcd
+	probe func(context.Context) inspect.Etcd
 
-	mu  sync.Mutex
-	now inspect.Etcd
+	mu    sync.Mutex
+	state inspect.Etcd // guarded by mu
 }
 
-// NewPulse returns a Pulse for an etcd that has just answered. ask probes it.
-func NewPulse(ask func(context.Context) inspect.Etcd) *Pulse {
-	return &Pulse{ask: ask, Log: zap.NewNop(), now: inspect.Etcd{Last: time.Now()}}
+// NewPulse returns a Pulse for an etcd that has just responded.
+func NewPulse(probe func(context.Context) inspect.Etcd) *Pulse {
+	return &Pulse{probe: probe, Log: zap.NewNop(), state: inspect.Etcd{Last: time.Now()}}
 }
 
 // Follow probes etcd until ctx is canceled. After a failure it probes more often, to detect recovery quickly.
 func (p *Pulse) Follow(ctx context.Context) {
-	for pause := p.Delay; background.Pause(ctx, pause); {
-		asked := time.Now()
+	pause := p.Delay
+	for background.Pause(ctx, pause) {
+		sentAt := time.Now()
 		bounded, cancel := context.WithTimeout(ctx, pulseInterval)
-		now := p.ask(bounded)
+		now := p.probe(bounded)
 		cancel()
+
+		// A probe that ctx has interrupted says nothing about etcd.
 		if ctx.Err() != nil {
 			return
 		}
 
-		p.note(asked, now)
+		p.note(sentAt, now)
+
 		pause = pulseInterval
 		if now.Silent != nil {
 			pause /= 10
@@ -57,34 +61,35 @@ func (p *Pulse) Follow(ctx context.Context) {
 	}
 }
 
-// note updates the state.
-func (p *Pulse) note(asked time.Time, now inspect.Etcd) {
+// note updates the state with the result of a probe. Last is when the latest probe that got a response was sent, and
+// Since is when the current problem was first seen.
+func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	before := p.now
-	now.Last = asked
+	before := p.state
+	now.Last = sentAt
 	now.Since = before.Since
 	if now.Silent != nil {
 		now.Last = before.Last
 	}
 
-	if is := trouble(now); is != trouble(before) {
-		now.Since = asked
-		if is == "" {
+	if reason := problemOf(now); reason != problemOf(before) {
+		now.Since = sentAt
+		if reason == "" {
 			now.Since = time.Time{}
 			p.Log.Warn("etcd works again")
 		} else {
-			p.Log.Warn("etcd cannot be used (will retry)", zap.String("reason", is), zap.Time("last_answer", now.Last),
-				zap.Error(now.Silent))
+			p.Log.Warn("etcd cannot be used (will retry)", zap.String("reason", reason),
+				zap.Time("last_answer", now.Last), zap.Error(now.Silent))
 		}
 	}
 
-	p.now = now
+	p.state = now
 }
 
-// trouble returns why a fleet cannot use etcd, or "".
-func trouble(e inspect.Etcd) string {
+// problemOf returns why a fleet cannot use etcd, or "".
+func problemOf(e inspect.Etcd) string {
 	switch {
 	case e.Blocked != nil:
 		return e.Blocked.What
@@ -100,8 +105,8 @@ func (p *Pulse) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if time.Since(p.now.Last) > staleAfter {
-		return fmt.Errorf("%w: its last answer was at %s", errNotCurrent, p.now.Last.Format(time.TimeOnly))
+	if time.Since(p.state.Last) > staleAfter {
+		return fmt.Errorf("%w: its last answer was at %s", errNotCurrent, p.state.Last.Format(time.TimeOnly))
 	}
 
 	return nil
@@ -112,5 +117,5 @@ func (p *Pulse) State() inspect.Etcd {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	return p.now
+	return p.state
 }

@@ -67,6 +67,6 @@ func TestSilenceIsNoticed(t *testing.T) {
 	require.Empty(t, now.Banner(time.Now()).What)
 	require.Equal(t, 2, log.FilterMessageSnippet("cannot be used").Len())
 	require.Equal(t, 1, log.FilterMessageSnippet("works again").Len())
-	p.now.Last = time.Now().Add(-staleAfter - time.Second)
+	p.state.Last = time.Now().Add(-staleAfter - time.Second)
 	require.ErrorIs(t, p.Err(), errNotCurrent)
 }

@@ -33,11 +33,14 @@ type Quota struct {
 // Follow takes samples until ctx is canceled. The groups must already be loaded, or all their checkpoints would count
 // as new writes.
 func (q *Quota) Follow(ctx context.Context) {
-	for pause := time.Duration(0); background.Pause(ctx, pause); pause = sampleInterval {
+	var pause time.Duration
+	for background.Pause(ctx, pause) {
 		if err := q.sample(ctx); err != nil && ctx.Err() == nil {
-			// The pulse reports an outage.
+			// This is no warning, because the pulse reports an outage.
 			q.Log.Debug("etcd's history not examined", zap.Error(err))
 		}
+
+		pause = sampleInterval
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"go.uber.org/zap"
@@ -23,7 +24,7 @@ type scaling struct {
 
 func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 	for name := range query {
-		if name != "group" && name != "lagPerReplica" && name != "loadPerReplica" {
+		if !slices.Contains([]string{"group", "lagPerReplica", "loadPerReplica"}, name) {
 			return s, fmt.Errorf("%.100q is unknown: the parameters are group, lagPerReplica and loadPerReplica", name)
 		}
 	}
@@ -32,26 +33,36 @@ func (p *Page) readScaling(query url.Values) (s scaling, err error) {
 		return s, fmt.Errorf("group: %w", err)
 	}
 
-	number := func(name, unit string) (n int64) {
-		text := query.Get(name)
-		if n, err = strconv.ParseInt(text, 10, 64); err != nil || n < 1 {
-			err = fmt.Errorf("%s must be a number of %s above 0, not %.100q", name, unit, text)
-		}
-
-		return n
+	if s.lag, err = readPositive(query, "lagPerReplica", "events"); err != nil {
+		return s, err
 	}
 
-	s.lag = number("lagPerReplica", "events")
-	if err == nil && query.Has("loadPerReplica") {
-		s.load = number("loadPerReplica", "events per minute")
+	if !query.Has("loadPerReplica") {
+		return s, nil
 	}
 
-	if err == nil && s.load > 0 && !IsHub(s.group) {
-		err = fmt.Errorf("loadPerReplica is only for event hubs, and %q is not the group of one: write "+
+	if s.load, err = readPositive(query, "loadPerReplica", "events per minute"); err != nil {
+		return s, err
+	}
+
+	if !IsHub(s.group) {
+		return s, fmt.Errorf("loadPerReplica is only for event hubs, and %q is not the group of one: write "+
 			"NAMESPACE/HUB/GROUP with the full namespace", query.Get("group"))
 	}
 
-	return s, err
+	return s, nil
+}
+
+// readPositive returns a parameter that must be a positive integer.
+func readPositive(query url.Values, name, unit string) (int64, error) {
+	text := query.Get(name)
+
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 1 {
+		return 0, fmt.Errorf("%s must be a number of %s above 0, not %.100q", name, unit, text)
+	}
+
+	return n, nil
 }
 
 // replicas serves the number of replicas that a group needs, for KEDA and other autoscalers. It is positive while there
@@ -66,7 +77,7 @@ func (p *Page) replicas(response http.ResponseWriter, request *http.Request) {
 	}
 
 	if err != nil {
-		// KEDA logs only the status.
+		// KEDA logs only the status, so the reason must be in our log.
 		p.Hubs.unknownLog.Warn("request for replicas failed", zap.String("error", limits.Truncate(err.Error())))
 		if errors.Is(err, errHubFailed) {
 			err = errHubFailed
@@ -92,7 +103,8 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	lacksCredentials := errors.Is(err, errNoConnectionString) || errors.Is(err, errNotAzure)
 	switch {
 	case lacksCredentials && s.load == 0:
-		// The namespace may also name a Kafka cluster.
+		// The hub cannot be queried, or the namespace names something else, such as a Kafka cluster. Fall back to the lags
+		// that the owners publish.
 		needed, unknown := p.neededByOwners(s)
 		if unknown != nil {
 			return 0, fmt.Errorf("%w, and %w", unknown, err)
@@ -109,7 +121,7 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 		return 0, err
 	}
 
-	// The fleet may never have run.
+	// If the fleet has never run, etcd has no group. All events count as lag then, so that the first replica starts.
 	now := &groups.Snapshot{Group: s.group}
 	if v := p.Groups.Of(s.group); v != nil {
 		now = v.Snapshot
@@ -122,6 +134,7 @@ func (p *Page) needed(ctx context.Context, s scaling) (needed float64, err error
 	case found.busy:
 		found.lag = max(found.lag, 1)
 	case ends.Arrived == nil && len(now.Ownerships) > 0:
+		// After the first query, a running fleet without lag may be idle or may be keeping up. 0 would stop it in both cases.
 		return 0, errLagUnknown
 	}
 

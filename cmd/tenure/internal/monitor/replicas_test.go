@@ -159,9 +159,9 @@ func TestReplicasForLoad(t *testing.T) {
 		return ends
 	}
 	first := look(0, 100, 100, 100, 5000)
-	require.Nil(t, first.since(first), "the first query has no arrivals")
+	require.Nil(t, first.ratesSince(first), "the first query has no arrivals")
 	now := look(2*time.Minute, 1100, 99_999, 1100, 10)
-	now.Arrivals = now.since(first)
+	now.Arrivals = now.ratesSince(first)
 	paused := map[string]groups.Control{"2": {}}
 	s := &groups.Snapshot{Controls: groups.Controls{Paused: paused}}
 	got, err := demandOf(s, now, scaling{lag: 1, load: 1000})
@@ -326,7 +326,7 @@ func TestUnknownReplicasAreAnError(t *testing.T) {
 		t.Parallel()
 		w := watch(t, &fakeHub{lasts: []int64{100}})
 		requireUnknown(t, w, scalingQuery+"&loadPerReplica=100", "the rate of arriving events")
-		w.page.Pulse.now.Last = time.Now().Add(-time.Minute)
+		w.page.Pulse.state.Last = time.Now().Add(-time.Minute)
 		requireUnknown(t, w, scalingQuery, "etcd does not answer")
 	})
 }

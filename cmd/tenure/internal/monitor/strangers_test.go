@@ -230,7 +230,7 @@ func TestHistoriesAreReadInTurn(t *testing.T) {
 		}
 		ask := func(client netip.Prefix, partition string) error {
 			_, err := h.get(t.Context(), client,
-				historyKey{Ownership: tenure.Ownership{Group: hubGroup, PartitionID: partition}})
+				historyKey{group: hubGroup, partition: partition})
 			return err
 		}
 		busy, other := netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("10.0.0.2/32")
