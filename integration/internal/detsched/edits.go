@@ -80,33 +80,22 @@ func bubbleRand32() uint32 {
 	globalRand.state.Init(*seed)
 `),
 
-		// The order of a large map of pointers depends on their addresses, and so on all earlier allocations. Make these
-		// independent of the program's path and of the number of threads, which depends on real time: allocate the first
-		// threads' data at the start.
-		edit("os", "executable_procfs.go", "path, err := Readlink(procfn)", "path, err := procfn, error(nil)"),
-		edit("runtime", "proc.go", "// Allocate a new m unassociated with any thread.\n", `const spareID = -2
+		// The order of a large map of pointers depends on their addresses, and so on all earlier allocations. Some of
+		// those depend on real time, for example on which thread runs the program. So give all pointers to the heap the
+		// same hash, which orders them by insertion. A map can then hold only a few hundred of them.
+		edit("runtime", "alg.go", "func alginit() {\n", `func alginit() {
+	for i := range hashkey { // Use the hash functions that are written in Go.
+		hashkey[i] = uintptr(bootstrapRand())
+	}
+}
 
-var (
-	spareMs     [32]*m
-	sparesTaken atomic.Int32
-)
-
-// Allocate a new m unassociated with any thread.
+func unusedAlginit() {
 `),
-		edit("runtime", "proc.go", "	allocmLock.rlock()\n\n	// The caller owns pp, but", `	if id == spareID {
-		id = -1
-	} else if next := int(sparesTaken.Add(1)) - 1; next < len(spareMs) {
-		spareMs[next].mstartfn = fn
-		return spareMs[next]
+		edit("runtime", "hash64.go", "func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {\n",
+			`func memhash64Fallback(p unsafe.Pointer, seed uintptr) uintptr {
+	if spanOfHeap(uintptr(r8(p))) != nil {
+		return seed
 	}
-	allocmLock.rlock()
-
-	// The caller owns pp, but`),
-		edit("runtime", "proc.go", "	// World is effectively started now, as P's can run.\n", `	for i := range spareMs {
-		spareMs[i] = allocm(nil, nil, spareID)
-	}
-
-	// World is effectively started now, as P's can run.
 `),
 
 		// The rest is for speed. A program that runs for 50 ms and frees nothing would spend much of that time on allocating
