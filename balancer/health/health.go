@@ -76,7 +76,7 @@ func NewHandler(options *Options) *Handler {
 // another checker, as for two members of the same group.
 func (h *Handler) Add(name string, checker Checker) error {
 	if checker == nil {
-		return &tenure.ArgumentError{Field: "member", Value: "nil", Want: "a member, a consumer or a job"}
+		return &tenure.ArgumentError{Field: "checker", Value: "nil", Want: "a member, a consumer or a job"}
 	}
 
 	h.mu.Lock()
