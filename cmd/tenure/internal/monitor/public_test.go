@@ -22,9 +22,10 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 		// It would let clients bypass the load balancer.
 		"Ownership.Address",
 		// No page needs these.
-		"Failure.Replaces", "Member.Lock", "Member.Replaced", "Member.Process", "PlannerRecord.Lock", "Checkpoint.Ledger",
+		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
+		"PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.Mixed", "Assignment.Finished", "Checkpoint.EmptyOffset", "Member.Command",
+		"Assignment.Mixed", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Assignment.Failed", "Control.Seconds", "Control.Transient", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)
