@@ -80,7 +80,8 @@ func InBin(name string, build func(root, binary string) error) (string, error) {
 // binary in dir.
 func Test(dir, pkg string, edits ...Edit) (string, error) {
 	binary := filepath.Join(dir, path.Base(pkg)+".test")
-	if err := run(dir, edits, "test", "-c", "-tags", "integration", "-o", binary, module+pkg); err != nil {
+	err := run(dir, edits, "test", "-c", "-vet=off", "-tags", "integration", "-o", binary, module+pkg)
+	if err != nil {
 		return "", fmt.Errorf("build the tests of %s: %w", pkg, err)
 	}
 	return binary, nil
