@@ -47,6 +47,7 @@ func (s *Store) SetCheckpoint(ctx context.Context, at tenure.Checkpoint, ops ...
 	if !s.writing.TryAcquire(1) {
 		return tenure.ErrClosed
 	}
+
 	defer s.writing.Release(1)
 
 	user.addFinished(s.session.Keys, at)

@@ -10,12 +10,12 @@ type claimRequest struct {
 
 // claimKind is what a claim does to the ownership record, depending on what etcd finds:
 //
-//	                        the expected record    no record    another record
-//	claimCreate             (expects none)         put          lose
-//	claimReplace            put                    lose         lose
-//	claimReplaceReleased    put                    put          lose
-//	claimRenew              put                    put          lose
-//	claimConfirm            keep                   put          lose
+//	                     | the expected record | no record | another record
+//	claimCreate          | (expects none)      | put       | lose
+//	claimReplace         | put                 | lose      | lose
+//	claimReplaceReleased | put                 | put       | lose
+//	claimRenew           | put                 | put       | lose
+//	claimConfirm         | keep                | put       | lose
 type claimKind int
 
 const (

@@ -371,6 +371,7 @@ func (p *ProcessorStore) writeUnowned(ctx context.Context, at tenure.Checkpoint)
 	if r.unowned.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+
 	defer r.unowned.Release(1)
 
 	return p.replaceUnowned(ctx, r, at)

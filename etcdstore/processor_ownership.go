@@ -187,6 +187,7 @@ func (p *ProcessorStore) ClaimOwnership(
 		p.releaseRelinquished(releasing, ownerships)
 		return nil, context.Cause(ctx)
 	}
+
 	defer p.claiming.Release(1)
 
 	won := make(map[partitionKey]tenure.Ownership, len(ownerships))
@@ -390,6 +391,7 @@ func (p *ProcessorStore) claimAgain(ctx context.Context, r *reader, ended *Claim
 	if p.claiming.Acquire(ctx, 1) != nil {
 		return false, context.Cause(ctx)
 	}
+
 	defer p.claiming.Release(1)
 
 	p.mu.Lock()

@@ -33,6 +33,7 @@ func (r *requests) shortestTTL(ctx context.Context) (time.Duration, error) {
 	if err := r.shared.probing.Acquire(ctx, 1); err != nil {
 		return 0, r.failure(ctx, err)
 	}
+
 	defer r.shared.probing.Release(1)
 
 	clients.Lock()

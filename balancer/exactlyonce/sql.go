@@ -151,12 +151,14 @@ func (d sqlDriver) checkPooler(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	defer func() { _ = one.Close() }()
 
 	other, err := d.pool.Conn(ctx)
 	if err != nil {
 		return err
 	}
+
 	defer func() { _ = other.Close() }()
 
 	return checkPooler(
@@ -166,6 +168,7 @@ func (d sqlDriver) checkPooler(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
+
 			defer func() { _ = tx.Rollback() }()
 
 			return f()

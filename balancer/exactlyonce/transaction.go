@@ -28,6 +28,7 @@ func (db *Database[Tx]) transact(
 	if err != nil {
 		return rolledBack, connectionFailed(fmt.Errorf("get a connection: %w", err))
 	}
+
 	defer func() { conn.release(causeOf(err) == byConnection) }()
 
 	// If the guard fails, the record is not as the epoch expects, or the connection is lost. Either ends the epoch.

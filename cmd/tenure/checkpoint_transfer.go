@@ -359,6 +359,7 @@ func readFile(name string) (_ []tenure.Checkpoint, err error) {
 		if file, err = os.Open(name); err != nil { //nolint:gosec // The user picks the name.
 			return nil, &problem.Error{Kind: problem.Usage, What: "FILE cannot be read", Err: err}
 		}
+
 		defer file.Close() //nolint:errcheck // It is only read.
 	}
 

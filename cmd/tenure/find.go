@@ -33,6 +33,7 @@ func (a *app) withCluster(ctx context.Context, work func(*cluster.Cluster, *grou
 	if err != nil {
 		return stopped(ctx, err)
 	}
+
 	defer func() { err = errors.Join(err, connected.Close()) }()
 
 	store, err := groups.Open(connected.Client, a.etcd.Prefix, a.log.Named("store"))
@@ -125,6 +126,7 @@ func (s *groupScope) follow(work func(*groupScope) error) (err error) {
 	if s.mirror, err = s.store.Watch(s.bounded, s.group, &groups.WatchOptions{Checkpoints: true}); err != nil {
 		return fmt.Errorf("read the group: %w", err)
 	}
+
 	defer s.mirror.Close()
 
 	s.mirror.Recall(s.bounded, s.store)

@@ -233,6 +233,7 @@ func startProgram(supervisor *guard.Guard) (*guard.Process, error) {
 	if err != nil {
 		return nil, err //nolint:wrapcheck // It names the file.
 	}
+
 	defer func() { _ = unused.Close() }()
 
 	// If this process dies, the guard kills a draining worker immediately, and any other one at its deadline. Drain

@@ -268,6 +268,7 @@ func (s *Store) WatchGroups(ctx context.Context, changed func([]*Snapshot)) erro
 	if err := s.follow(ctx, m, prefix, clientv3.GetPrefixRangeEnd(prefix)); err != nil {
 		return err
 	}
+
 	defer m.Close()
 
 	reported := make(map[tenure.Group]*Snapshot)

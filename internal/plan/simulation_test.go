@@ -227,7 +227,8 @@ func (s *stream) run(seed uint64, share rule) figures {
 	for minute := range s.minutes {
 		in.Members, in.Owner = s.members(minute), make([]int32, s.partitions)
 		for p, id := range owners {
-			in.Owner[p] = int32(slices.IndexFunc(in.Members, func(m Candidate) bool { return m.ID == id })) //nolint:gosec // small
+			owner := slices.IndexFunc(in.Members, func(m Candidate) bool { return m.ID == id })
+			in.Owner[p] = int32(owner) //nolint:gosec // small
 		}
 		to := share(in, arrived, handled, time.Unix(int64(minute)*60, 0))
 		expected := s.events(minute, of)

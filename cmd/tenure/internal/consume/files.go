@@ -78,7 +78,7 @@ func (f *Files) printLines(ctx context.Context, config Config, mirror *groups.Mi
 	c := &filesConsumer{config: config, files: f, records: groups.New(config.Store.Session()), mirror: mirror}
 	c.config.SourceInterval = sourceInterval
 	c.config.Driver = config.newDriver()
-	c.config.Options.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
+	c.config.Lag = func(ctx context.Context, partition string, after tenure.Position) (int64, error) {
 		lag, err := f.Lag(ctx, partition, after, nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			// The file was deleted, and the partition is about to be removed.

@@ -151,7 +151,8 @@ func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, e
 	// If the process was paused while it waited, its lease may have expired, and another member may be printing these
 	// lines. The Err method of a handler's context reads the clock, so it knows that before any timer has fired.
 	if ctx.Err() != nil {
-		return 0, 0, nil //nolint:nilerr // Callers check ctx when nothing is written.
+		// Callers check ctx when nothing is written.
+		return 0, 0, nil
 	}
 
 	o.adaptSize(wasUnread)

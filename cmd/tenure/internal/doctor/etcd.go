@@ -162,6 +162,7 @@ func (e *examination) renewals(ctx context.Context) {
 	if err != nil {
 		return // latency has reported it
 	}
+
 	defer func() {
 		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 		defer cancel()

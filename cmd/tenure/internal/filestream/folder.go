@@ -184,6 +184,7 @@ func (f *Folder) Lag(ctx context.Context, name string, from Place) (lines int64,
 	if err != nil {
 		return 0, err
 	}
+
 	defer f.close(file)
 
 	// Continue where the previous call stopped counting, unless the file was replaced or that place is before this one.

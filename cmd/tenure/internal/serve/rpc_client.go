@@ -109,6 +109,7 @@ func (c *rpcClient) resume(ctx context.Context, previous ownerships) (ownerships
 			claims.Ownerships = append(claims.Ownerships, o)
 		}
 	}
+
 	c.mu.Unlock()
 
 	won, err := c.claim(ctx, claims)
@@ -135,6 +136,7 @@ func (c *rpcClient) claim(ctx context.Context, requested ownerships) (ownerships
 		claims[i] = at.ownership(o.OwnerID, c.previous[at].currentETag(o.ETag))
 		names[at] = o
 	}
+
 	c.mu.Unlock()
 
 	won, err := withLease(ctx, c, func() ([]tenure.Ownership, error) {
