@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// A partition is owned by whoever wrote its ownership record last. A claim replaces that record with compare-and-swap,
+// The ownership record names the owner of a partition. A claim replaces that record with compare-and-swap,
 // and the new record's ModRevision is both its ETag and the fence of the owner's checkpoints (checkpoint.go).
 //
 // [Store.Claim] makes one attempt for each partition, in three steps:

@@ -228,7 +228,7 @@ func (s *stream) run(seed uint64, share rule) figures {
 		in.Members, in.Owner = s.members(minute), make([]int32, s.partitions)
 		for p, id := range owners {
 			owner := slices.IndexFunc(in.Members, func(m Candidate) bool { return m.ID == id })
-			in.Owner[p] = int32(owner) //nolint:gosec // small
+			in.Owner[p] = int32(owner) //nolint:gosec // An index of the few members fits.
 		}
 		to := share(in, arrived, handled, time.Unix(int64(minute)*60, 0))
 		expected := s.events(minute, of)
