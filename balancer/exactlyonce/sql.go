@@ -58,11 +58,24 @@ func (d sqlDriver) connect(ctx context.Context) (connection[*sql.Tx], error) {
 }
 
 type sqlConnection struct {
-	conn *sql.Conn
-	tx   *sql.Tx // nil if BEGIN has failed
+	conn  *sql.Conn
+	tx    *sql.Tx         // nil if BEGIN has failed
+	txCtx context.Context // the context with which tx began
+}
+
+// isAbandoned reports whether database/sql may have taken the connection over. When a transaction's context is
+// canceled, a goroutine of database/sql rolls it back and decides whether to discard the connection. From then on, we
+// only call Close.
+//
+// Call it after Commit or Rollback. If the context is still live then, that goroutine will find the transaction ended,
+// and do nothing.
+func (c *sqlConnection) isAbandoned() bool {
+	return c.tx != nil && c.txCtx.Err() != nil
 }
 
 func (c *sqlConnection) begin(ctx context.Context, guard statement) (*sql.Tx, error) {
+	c.txCtx = ctx
+
 	var err error
 	c.tx, err = c.conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
@@ -99,6 +112,8 @@ func (c *sqlConnection) commit(ctx context.Context) error {
 		return errAborted
 	case isEndedByFunction(ctx, err):
 		return errEnded
+	case c.isAbandoned():
+		return err
 	}
 
 	// Other drivers, such as lib/pq, report an aborted transaction with their own error. If the connection still works,
@@ -130,7 +145,7 @@ func isEndedByFunction(ctx context.Context, err error) bool {
 }
 
 func (c *sqlConnection) release(isStale bool) {
-	if isStale {
+	if isStale && !c.isAbandoned() {
 		// database/sql closes a connection for which Raw returns ErrBadConn.
 		_ = c.conn.Raw(func(any) error { return sqldriver.ErrBadConn })
 	}
