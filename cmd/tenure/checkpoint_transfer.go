@@ -51,7 +51,7 @@ checkpoint import" reads this format. All checkpoints are read at the same etcd 
 
 If FILE is the URL of an Azure Blob storage container, the command writes the checkpoints to it, and
 Event Hubs clients that use the container resume from them. Stop the fleet first. See
-docs/blob-storage.md for the steps.
+docs/migration.md for the steps.
 
 The .NET, Java, JavaScript and Python clients look for blobs with lowercase names, while the Go
 client uses the names exactly as configured. The command writes the lowercase names and every other
@@ -238,7 +238,7 @@ their Postgres database. Any other import acts like a reset. See docs/exactly-on
 If FILE is the URL of an Azure Blob storage container, the command reads the checkpoints written by
 the Event Hubs clients for Go, .NET, Java, JavaScript and Python, and by current versions of Azure
 Functions. It does not modify the container. First stop the fleet that uses the container.
-See docs/blob-storage.md for the steps.
+See docs/migration.md for the steps.
 
 With --source eventhubs, the command completes the checkpoints from the event hub. It adds missing
 offsets, which the Python and JavaScript clients require, and the event hub's creation time, which
@@ -388,9 +388,9 @@ func (a *app) readBlobs(ctx context.Context, address string, group tenure.Group)
 		return nil, fmt.Errorf("read the checkpoints in the container, nothing was changed: %w", err)
 	}
 
-	if len(found.Older) > 0 {
+	if len(found.Legacy) > 0 {
 		a.log.Warn("partitions have only checkpoints of retired clients, which are not imported",
-			zap.Strings("partition_ids", found.Older), zap.String("remedy", "tenure checkpoint reset"))
+			zap.Strings("partition_ids", found.Legacy), zap.String("remedy", "tenure checkpoint reset"))
 	}
 
 	switch {

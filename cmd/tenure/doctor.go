@@ -60,7 +60,7 @@ func (a *app) doctor(ctx context.Context, f *outputFlags, ttl, stale time.Durati
 	err := a.withCluster(ctx, func(connected *cluster.Cluster, store *groups.Store) error {
 		findings = doctor.Examine(ctx, doctor.Config{
 			Client: connected.Client, Store: store, Prefix: a.etcd.Prefix, User: connect.RedactUser(a.etcd.User),
-			Own: a.etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.etcd.Check(ctx, connected.Client),
+			Private: a.etcd.Dev, TTL: ttl, Stale: stale, Etcd: a.etcd.Check(ctx, connected.Client),
 		})
 
 		return ctx.Err()

@@ -69,7 +69,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 		}
 
 		config := top.Config{
-			Terminal: terminal, Colours: kind != "dumb" && noColor == "", Title: func() string { return "tenure top" },
+			Terminal: terminal, Colors: kind != "dumb" && noColor == "", Title: func() string { return "tenure top" },
 			Store: s.store, Mirror: s.mirror, Pulse: s.pulse.State,
 		}
 

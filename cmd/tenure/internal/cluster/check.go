@@ -26,7 +26,7 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 	key := s.Prefix + "/"
 	_, err := client.Get(ctx, key, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	if err != nil {
-		found.Silent = err
+		found.Unavailable = err
 		if known, ok := errors.AsType[*problem.Error](asProblem(s.Rejection(err))); ok {
 			found.Blocked = known
 		}
@@ -34,17 +34,20 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 		return found
 	}
 
-	if found.Blocked = alarm(ctx, client); found.Blocked != nil {
+	found.Blocked = alarm(ctx, client)
+	if found.Blocked != nil {
 		return found
 	}
 
-	// etcd commits this transaction like any other, but its compare never holds.
+	// etcd commits this transaction like any other, but its compare never holds. It checks permissions regardless of the
+	// compare, so the delete tests for write access to the whole prefix.
 	never := clientv3.Compare(clientv3.CreateRevision(key), ">", 1<<62)
-	all := clientv3.OpDelete(key, clientv3.WithPrefix())
+	deleteAll := clientv3.OpDelete(key, clientv3.WithPrefix())
+
 	bounded, cancel := context.WithTimeout(ctx, slowCommit)
 	defer cancel()
 
-	_, err = client.Txn(bounded).If(never).Then(all).Commit()
+	_, err = client.Txn(bounded).If(never).Then(deleteAll).Commit()
 	switch {
 	case err == nil:
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
@@ -53,19 +56,24 @@ func (s Settings) Check(ctx context.Context, client *clientv3.Client) (found ins
 		found.Blocked = problem.InEtcd(fmt.Sprintf("etcd answers, but needs more than %v to store a write", slowCommit),
 			"Its disks or the network between its nodes are too slow. See etcd_disk_wal_fsync_duration_seconds.")
 	default:
-		found.Blocked = &problem.Error{Kind: problem.Etcd, What: "etcd accepts no writes", Err: err,
-			Do: "See: etcdctl endpoint status --cluster"}
+		found.Blocked = &problem.Error{
+			Kind: problem.Etcd,
+			What: "etcd accepts no writes",
+			Err:  err,
+			Do:   "See: etcdctl endpoint status --cluster",
+		}
 	}
 
 	return found
 }
 
-// alarm returns a problem if etcd has raised an alarm. Alarms are cluster-wide, so one node's answer is enough.
+// alarm returns a problem if etcd has raised an alarm. Alarms are cluster-wide, so one node's response is enough.
 func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 	for _, endpoint := range client.Endpoints() {
 		bounded, cancel := context.WithTimeout(ctx, statusTimeout)
 		status, err := client.Status(bounded, endpoint)
 		cancel()
+
 		if err == nil {
 			return AlarmIn(status)
 		}
@@ -76,7 +84,8 @@ func alarm(ctx context.Context, client *clientv3.Client) *problem.Error {
 
 // AlarmIn returns a problem if a node's status reports an alarm that blocks all writes, and nil otherwise.
 func AlarmIn(status *clientv3.StatusResponse) *problem.Error {
-	switch text := strings.Join(status.Errors, " "); {
+	text := strings.Join(status.Errors, " ")
+	switch {
 	case strings.Contains(text, "NOSPACE"):
 		return NoSpace(status.Header.Revision)
 	case strings.Contains(text, "CORRUPT"):

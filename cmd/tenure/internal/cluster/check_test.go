@@ -43,7 +43,7 @@ func TestWhyNothingIsStored(t *testing.T) {
 	require.NoError(t, err)
 	found := settings.Check(t.Context(), client)
 	require.Nil(t, found.Blocked)
-	require.NoError(t, found.Silent)
+	require.NoError(t, found.Unavailable)
 	now, err := client.Get(t.Context(), prefix+"/key")
 	require.NoError(t, err)
 	require.Equal(t, before.Header.Revision, now.Header.Revision)
@@ -51,7 +51,7 @@ func TestWhyNothingIsStored(t *testing.T) {
 	found = settings.Check(t.Context(), client)
 	require.Contains(t, found.Blocked.What, "out of space")
 	require.Regexp(t, `etcdctl compact \d+`, found.Blocked.Do)
-	require.NoError(t, found.Silent)
+	require.NoError(t, found.Unavailable)
 
 	slow := etcdtest.Start(t).Client(t)
 	slow.KV = slowWrites{slow.KV}

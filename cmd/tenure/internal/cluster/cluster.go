@@ -45,10 +45,13 @@ func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster,
 			return c, nil
 		}
 
-		// The --dev etcd may have died, in which case it must be restarted.
-		again := settings.Dev && settings.Wait && errors.Is(err, tenure.ErrUnreachable) && ctx.Err() == nil
-		if err = errors.Join(asProblem(err), c.Close()); !again {
-			return nil, err
+		// If the --dev etcd dies after the session has found it running, a new session restarts it.
+		devUnreachable := settings.Dev && errors.Is(err, tenure.ErrUnreachable)
+		retry := devUnreachable && settings.Wait && ctx.Err() == nil
+
+		closeErr := c.Close()
+		if !retry {
+			return nil, errors.Join(asProblem(err), closeErr)
 		}
 	}
 }
@@ -56,7 +59,8 @@ func Connect(ctx context.Context, settings Settings, log *zap.Logger) (*Cluster,
 func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 	settings := c.settings.Settings
 	if c.settings.Dev {
-		if c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, log); err != nil {
+		c.session, err = devetcd.Open(ctx, c.settings.DevDir, c.settings.DevCommand, log)
+		if err != nil {
 			return &problem.Error{Kind: problem.Etcd, What: "the --dev etcd cannot be used", Err: err}
 		}
 
@@ -66,12 +70,14 @@ func (c *Cluster) open(ctx context.Context, log *zap.Logger) (err error) {
 	}
 
 	connection, err := connect.Open(ctx, settings, log)
-	if err == nil {
-		c.Client = connection.Client
-		c.revision = connection.Revision
+	if err != nil {
+		return err
 	}
 
-	return err
+	c.Client = connection.Client
+	c.revision = connection.Revision
+
+	return nil
 }
 
 // asProblem returns a [connect.Error] as a [problem.Error], and any other error unchanged.
@@ -107,8 +113,12 @@ func (c *Cluster) Explain(err error) error {
 	case errors.Is(err, tenure.ErrUnsupported):
 		return problem.InEtcd(err.Error(), "docs/operations.md lists the supported endpoints.")
 	case errors.Is(err, tenure.ErrNoLeader), errors.Is(err, tenure.ErrUnreachable):
-		return &problem.Error{Kind: problem.Etcd, What: "etcd cannot serve requests", Err: err,
-			Do: "Check with: etcdctl endpoint status --cluster"}
+		return &problem.Error{
+			Kind: problem.Etcd,
+			What: "etcd cannot serve requests",
+			Err:  err,
+			Do:   "Check with: etcdctl endpoint status --cluster",
+		}
 	}
 
 	return err

@@ -60,7 +60,8 @@ func TakeSample(
 	}
 
 	s.Revision = now.Header.Revision
-	if s.Compacted, err = findCompacted(ctx, client, key, previous.Compacted, s.Revision); err != nil {
+	s.Compacted, err = findCompacted(ctx, client, key, previous.Compacted, s.Revision)
+	if err != nil {
 		return Sample{}, err
 	}
 
@@ -70,7 +71,10 @@ func TakeSample(
 		return s, nil //nolint:nilerr // Some etcd releases answer only root. The quota is then unknown.
 	}
 
-	s.Used, s.Quota = status.GetDbSizeInUse(), max(0, status.GetDbSizeQuota())
+	s.Used = status.GetDbSizeInUse()
+	s.Quota = max(0, status.GetDbSizeQuota())
+
+	// If etcd reports no quota, assume the default, unless the database has already outgrown it.
 	if status.GetDbSizeQuota() == 0 && status.GetDbSize() < defaultQuota {
 		s.Quota = defaultQuota
 		s.QuotaAssumed = true
@@ -85,7 +89,11 @@ func TakeSample(
 func findCompacted(ctx context.Context, client *clientv3.Client, key string, guess, latest int64) (int64, error) {
 	low := int64(1)
 	high := latest
+
+	// If etcd has not compacted since the last sample, guess is readable and its predecessor is not, so these two reads
+	// finish the search.
 	guesses := []int64{max(1, guess), guess - 1}
+
 	for low < high {
 		revision := low + (high-low)/2
 		if len(guesses) > 0 {
@@ -130,10 +138,12 @@ type Forecast struct {
 // the database if that is larger, as on an etcd shared with other programs.
 func NewForecast(from, to Sample) Forecast {
 	f := Forecast{Sample: to, SecondsLeft: math.Inf(1)}
+
 	var written float64
 	for group, now := range to.writes {
 		if count := now.Count - from.writes[group].Count; count > 0 {
-			written += float64(count) * float64(now.Bytes/now.Keys+revisionOverhead) / pageFill
+			bytesPerRevision := now.Bytes/now.Keys + revisionOverhead
+			written += float64(count) * float64(bytesPerRevision) / pageFill
 		}
 	}
 
@@ -143,7 +153,8 @@ func NewForecast(from, to Sample) Forecast {
 
 	seconds := to.At.Sub(from.At).Seconds()
 	revisions := to.Revision - from.Revision
-	if seconds <= 0 || revisions <= 0 || written == 0 {
+	isIdle := revisions <= 0 || written == 0
+	if seconds <= 0 || isIdle {
 		return f
 	}
 

@@ -33,29 +33,33 @@ type Change struct {
 
 // Kinds returns the kinds of controls that an action sets or removes, or nil for an unknown action.
 func Kinds(action string) []groups.ControlKind {
-	return map[string][]groups.ControlKind{
-		"cordon": {groups.Cordon}, "drain": {groups.Drain}, "uncordon": {groups.Drain, groups.Cordon},
-		"pause": {groups.Pause}, "resume": {groups.Pause}, "pin": {groups.Pin}, "unpin": {groups.Pin},
-		"release": {groups.Exclude},
-	}[action]
+	switch action {
+	case "cordon":
+		return []groups.ControlKind{groups.Cordon}
+	case "drain":
+		return []groups.ControlKind{groups.Drain}
+	case "uncordon":
+		return []groups.ControlKind{groups.Drain, groups.Cordon}
+	case "pause", "resume":
+		return []groups.ControlKind{groups.Pause}
+	case "pin", "unpin":
+		return []groups.ControlKind{groups.Pin}
+	case "release":
+		return []groups.ControlKind{groups.Exclude}
+	default:
+		return nil
+	}
 }
 
 // Apply makes the change. now is the state that the operator saw. Apply does not wait for members to act on it.
-func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snapshot) (err error) {
+func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snapshot) error {
 	kinds := Kinds(c.Action)
-	what := "partition"
-	switch c.Action {
-	default:
-		if kinds == nil {
-			return problem.Misuse(fmt.Sprintf("there is no action %q", c.Action), "")
-		}
-	case "cordon", "drain", "uncordon":
-		what = "member"
-	case "pin":
-		err = Check(now, "member", c.OwnerID)
+	if kinds == nil {
+		return problem.Misuse(fmt.Sprintf("there is no action %q", c.Action), "")
 	}
 
-	if err = errors.Join(err, Check(now, what, c.Names...)); err != nil {
+	err := c.checkNames(now)
+	if err != nil {
 		return err
 	}
 
@@ -77,32 +81,61 @@ func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snap
 	return nil
 }
 
+// checkNames returns an error if the change names a member or a partition that is not in the group.
+func (c Change) checkNames(now *groups.Snapshot) error {
+	what := "partition"
+	var targetErr error
+
+	switch c.Action {
+	case "cordon", "drain", "uncordon":
+		what = "member"
+	case "pin":
+		targetErr = Check(now, "member", c.OwnerID)
+	}
+
+	return errors.Join(targetErr, Check(now, what, c.Names...))
+}
+
 // release excludes the owners from their partitions. It ignores partitions without an owner.
 func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Snapshot) error {
 	var owned []tenure.Ownership
 	var clients []string // partitions whose owners are not members
 	for _, id := range c.Names {
-		if o := now.Ownerships[id]; o.OwnerID != "" {
-			owned = append(owned, o)
-			if _, isMember := now.Members[o.OwnerID]; !isMember {
-				clients = append(clients, id)
+		o := now.Ownerships[id]
+		if o.OwnerID == "" {
+			continue
+		}
+
+		owned = append(owned, o)
+		if _, isMember := now.Members[o.OwnerID]; !isMember {
+			clients = append(clients, id)
+		}
+	}
+
+	// A graceful release needs an owner that obeys the exclusion, and another member to take over.
+	if !c.Force && len(owned) > 0 {
+		if len(clients) > 0 {
+			return problem.Misuse("an SDK client owns these, and ignores controls: "+inspect.Some(clients, 8),
+				"Stop the client, or use: tenure partition release --force")
+		}
+
+		if len(now.Members) < 2 {
+			return &problem.Error{
+				What: "there is no other member that could own them",
+				Do: "Start one. To restart their handlers on the same member: tenure partition release --force. " +
+					"To stop them: tenure partition pause",
 			}
 		}
 	}
 
-	switch {
-	case c.Force || len(owned) == 0:
-	case len(clients) > 0:
-		return problem.Misuse("an SDK client owns these, and ignores controls: "+inspect.Some(clients, 8),
-			"Stop the client, or use: tenure partition release --force")
-	case len(now.Members) < 2:
-		return &problem.Error{What: "there is no other member that could own them", Do: "Start one. To restart their " +
-			"handlers on the same member: tenure partition release --force. To stop them: tenure partition pause"}
-	}
-
+	// Exclude first. If a forced release began with the deletion, the owner could claim the partition again before its
+	// exclusion is written.
 	for _, o := range owned {
-		c.OwnerID, c.ExpiresAt = o.OwnerID, time.Now().Add(releaseExclusion)
-		if err := store.SetControl(ctx, now.Group, groups.Exclude, c.Control, o.PartitionID); err != nil {
+		exclusion := c.Control
+		exclusion.OwnerID = o.OwnerID
+		exclusion.ExpiresAt = time.Now().Add(releaseExclusion)
+
+		if err := store.SetControl(ctx, now.Group, groups.Exclude, exclusion, o.PartitionID); err != nil {
 			return err
 		}
 	}
@@ -118,15 +151,17 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 // delayed copies of the change.
 func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
 	kinds := Kinds(c.Action)
+
+	// RemoveControl does not accept exclusions, so Readmit undoes a release. The pins are only rewritten as they were.
 	if c.Action == "release" {
-		// Readmit may write nothing, and would not reject delayed copies.
 		kinds = []groups.ControlKind{groups.Pin}
 	}
 
 	for _, kind := range kinds {
 		for _, name := range c.Names {
 			was, found := before.Controls.Of(kind)[name]
-			if found && (was.ExpiresAt.IsZero() || time.Now().Before(was.ExpiresAt)) {
+			isActive := found && (was.ExpiresAt.IsZero() || time.Now().Before(was.ExpiresAt))
+			if isActive {
 				err = errors.Join(err, store.SetControl(ctx, before.Group, kind, was, name))
 			} else {
 				err = errors.Join(err, store.RemoveControl(ctx, before.Group, kind, name))
@@ -147,11 +182,10 @@ func Check(now *groups.Snapshot, what string, names ...string) error {
 	known := inspect.PartitionNames(now)
 	kinds := []groups.ControlKind{groups.Pause, groups.Pin}
 	if what == "member" {
+		// SDK clients are listed as members, but ignore controls.
+		members := lists.Filter(inspect.Members(now), func(m inspect.MemberView) bool { return m.State != inspect.Client })
+		known = lists.Map(members, func(m inspect.MemberView) string { return m.OwnerID })
 		kinds = []groups.ControlKind{groups.Cordon, groups.Drain}
-		known = lists.Map(lists.Filter(inspect.Members(now), func(m inspect.MemberView) bool {
-			// Such owners ignore controls.
-			return m.State != inspect.Client
-		}), func(m inspect.MemberView) string { return m.OwnerID })
 	}
 
 	for _, name := range names {

@@ -75,45 +75,52 @@ const nextSteps = `
 // early. By the time it returns, its processes and its etcd have stopped. Run removes its temporary directory, unless
 // something failed, in which case the error names the directory.
 func Run(ctx context.Context, config Config) error {
-	folder, err := os.MkdirTemp("", "tenure-demo-")
+	dir, err := os.MkdirTemp("", "tenure-demo-")
 	if err != nil {
 		return fmt.Errorf("create a directory for logs: %w", err)
 	}
 
-	r := &runner{Config: config, folder: folder}
-	var lines bytes.Buffer // printed at the end, because the view fills the terminal
+	// The view fills the terminal, so the log is buffered until the view has closed.
+	var lines bytes.Buffer
 	log := config.Output
 	if config.Terminal != nil {
 		log = &lines
 	}
 
+	r := &runner{config: config, dir: dir}
 	r.tracker = newTracker(r.script(), log)
+
 	err = r.run(ctx)
 	_, _ = lines.WriteTo(config.Output)
+
 	if err == nil {
 		table, passed := r.report()
-		if _, err = fmt.Fprint(config.Output, "\n", table); err == nil && !passed {
+		_, err = fmt.Fprint(config.Output, "\n", table)
+		if err == nil && !passed {
 			err = errors.New("a check failed")
 		}
 	}
 
-	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.EPIPE) {
-		return fmt.Errorf("%w\n  The logs of the members and of etcd are kept in %s", err, folder)
+	isInterrupted := errors.Is(err, context.Canceled) || errors.Is(err, syscall.EPIPE)
+	if err != nil && !isInterrupted {
+		return fmt.Errorf("%w\n  The logs of the members and of etcd are kept in %s", err, dir)
 	}
 
-	if err = errors.Join(err, os.RemoveAll(folder)); err == nil {
-		_, err = fmt.Fprintf(config.Output, nextSteps, config.Command)
+	err = errors.Join(err, os.RemoveAll(dir))
+	if err != nil {
+		return err
 	}
 
+	_, err = fmt.Fprintf(config.Output, nextSteps, config.Command)
 	return err //nolint:wrapcheck // It needs no context.
 }
 
 // runner runs the phases, with the members, the etcd and the stream.
 type runner struct {
 	*tracker
-	Config
 
-	folder        string
+	config        Config
+	dir           string
 	etcd          *clientv3.Client
 	goroutines    sync.WaitGroup // one for each member, and follow
 	stopAppending func()
@@ -153,36 +160,38 @@ func (r *runner) script() []*phase {
 // pauseDave stops dave while some of its checkpoints are in flight. They reach etcd after other members have taken over
 // its partitions.
 func (r *runner) pauseDave() {
+	// Hold back its checkpoints for more than one interval, so that it has sent some by the time it is stopped.
 	r.update(func() { r.delayed = "dave" })
 	background.Pause(r.ctx, checkpointInterval*3/2)
+
 	r.signal("dave", syscall.SIGSTOP)
 	r.logf("  its lease of %v expires, with checkpoints in transit to etcd", ttl)
 	r.await("other members own dave's partitions", r.isShared)
+
 	r.update(func() { r.delayed = "" })
 	r.logf("  these checkpoints arrive now, and etcd must reject them")
 }
 
 // run runs all phases.
-func (r *runner) run(ctx context.Context) (err error) {
-	if err = os.Mkdir(r.stream(""), 0o700); err != nil {
+func (r *runner) run(ctx context.Context) error {
+	if err := os.Mkdir(r.stream(""), 0o700); err != nil {
 		return fmt.Errorf("create the stream's directory: %w", err)
 	}
 
 	for id := range r.partitions {
-		if err = os.WriteFile(r.stream(id), nil, 0o600); err != nil {
+		if err := os.WriteFile(r.stream(id), nil, 0o600); err != nil {
 			return fmt.Errorf("create a partition: %w", err)
 		}
 	}
 
-	address := url.URL{Scheme: "unix", Path: filepath.Join(r.folder, "socket")}
-	server, err := devetcd.Embed(ctx, filepath.Join(r.folder, "etcd"), address.Path, func(c *embed.Config) {
+	address := url.URL{Scheme: "unix", Path: filepath.Join(r.dir, "socket")}
+	server, err := devetcd.Embed(ctx, filepath.Join(r.dir, "etcd"), address.Path, func(c *embed.Config) {
 		// The demo deletes its data, and should not depend on the disk.
 		c.UnsafeNoFsync = true
 		c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(r.intercept)}
-		c.LogOutputs = []string{filepath.Join(r.folder, "etcd.log")}
+		c.LogOutputs = []string{filepath.Join(r.dir, "etcd.log")}
 		c.LogLevel = zapcore.WarnLevel.String()
 	})
-
 	if err != nil {
 		return err
 	}
@@ -199,7 +208,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 	defer r.fail(nil)
 
 	r.goroutines.Go(r.follow)
-	if r.Terminal != nil {
+	if r.config.Terminal != nil {
 		r.goroutines.Go(func() { r.fail(cmp.Or(r.show(), context.Canceled)) })
 	}
 
@@ -212,25 +221,34 @@ func (r *runner) run(ctx context.Context) (err error) {
 		}
 
 		r.update(func() { r.current = i })
-		r.logf("%s", p.what)
-		p.change()
-		r.await("the members share the partitions", r.isShared)
-		r.update(func() { p.duration = time.Since(p.began) })
-		r.awaitPrinted()
-		r.update(func() {
-			if p.mustMove > 0 {
-				r.logf("  %d moved within %s, unowned for at most %s; %d repeated",
-					p.moved, shortDuration(p.duration), shortDuration(p.unowned), p.repeated)
-			}
-		})
+		r.runPhase(p)
 	}
 
 	return context.Cause(r.ctx)
 }
 
+// runPhase makes the change of the current phase, and waits for its effects.
+func (r *runner) runPhase(p *phase) {
+	r.logf("%s", p.what)
+	p.change()
+
+	r.await("the members share the partitions", r.isShared)
+	r.update(func() { p.duration = time.Since(p.began) })
+
+	// If the next phase began before the new owners have caught up, it would be blamed for the events that they repeat.
+	r.awaitPrinted()
+
+	r.update(func() {
+		if p.mustMove > 0 {
+			r.logf("  %d moved within %s, unowned for at most %s; %d repeated",
+				p.moved, shortDuration(p.duration), shortDuration(p.unowned), p.repeated)
+		}
+	})
+}
+
 // stream returns the path of a partition's file, which has one event on each line.
 func (r *runner) stream(partition string) string {
-	return filepath.Join(r.folder, "orders", partition)
+	return filepath.Join(r.dir, "orders", partition)
 }
 
 // check fails the demo if err is not nil.
@@ -248,7 +266,9 @@ func (r *runner) appendEvents(ctx context.Context) {
 			id := ids[rand.IntN(len(ids))]
 			file, err := os.OpenFile(r.stream(id), os.O_WRONLY|os.O_APPEND, 0)
 			if err == nil {
-				_, err = fmt.Fprintln(file, r.recordAppend(id))
+				// Record the event first. Otherwise a member could print it before the tracker knows that it exists.
+				text := r.recordAppend(id)
+				_, err = fmt.Fprintln(file, text)
 				err = errors.Join(err, file.Close())
 			}
 
@@ -282,18 +302,22 @@ func (r *runner) show() error {
 	defer mirror.Close()
 
 	return top.Run(r.ctx, top.Config{
-		Terminal: r.Terminal, Colours: true, Store: store, Mirror: mirror, Title: r.title,
-		Pulse: func() inspect.Etcd { return inspect.Etcd{} },
+		Terminal: r.config.Terminal,
+		Colors:   true,
+		Store:    store,
+		Mirror:   mirror,
+		Title:    r.title,
+		Pulse:    func() inspect.Etcd { return inspect.Etcd{} },
 	})
 }
 
 // start starts a member.
 func (r *runner) start(name string) {
-	log, err := os.Create(filepath.Join(r.folder, name+".log")) //nolint:gosec // The directory is the demo's own.
+	log, err := os.Create(filepath.Join(r.dir, name+".log")) //nolint:gosec // The directory is the demo's own.
 	r.check("create a log", err)
 	defer log.Close() //nolint:errcheck // The process has its own copy.
 
-	process := exec.CommandContext(r.ctx, r.Program, //nolint:gosec // It is this program.
+	process := exec.CommandContext(r.ctx, r.config.Program, //nolint:gosec // It is this program.
 		"consume", "--source", "files:"+r.stream(""), "--group", group,
 		"--owner-id", name, "--ttl", ttl.String(), "--checkpoint-interval", checkpointInterval.String(),
 		"--endpoints", r.etcd.Endpoints()[0], "--log-format", "json")
@@ -303,11 +327,12 @@ func (r *runner) start(name string) {
 
 	// Ctrl-C in the terminal must not reach the members.
 	process.SysProcAttr = guard.Attributes()
+
 	process.Stderr = log
 	stdout, err := process.StdoutPipe()
 	if err == nil {
 		r.update(func() {
-			r.members[name] = &consumerProcess{process: process, runs: make(map[string]span)}
+			r.members[name] = &consumerProcess{process: process, spans: make(map[string]span)}
 			r.phases[r.current].began = time.Now()
 		})
 
@@ -320,8 +345,13 @@ func (r *runner) start(name string) {
 	}
 
 	r.goroutines.Go(func() {
-		var e event
-		for lines := json.NewDecoder(stdout); lines.Decode(&e) == nil; e = (event{}) {
+		lines := json.NewDecoder(stdout)
+		for {
+			var e event
+			if err := lines.Decode(&e); err != nil {
+				break
+			}
+
 			r.update(func() { r.recordPrint(name, e) })
 		}
 
@@ -335,6 +365,12 @@ func (r *runner) start(name string) {
 func (r *runner) signal(name string, signal syscall.Signal) {
 	exits := map[syscall.Signal]string{syscall.SIGTERM: "exit status 0", syscall.SIGKILL: "signal: killed"}
 	m := r.members[name]
-	r.update(func() { m.exits, r.phases[r.current].began = exits[signal], time.Now() })
+
+	// If the signal were sent first, the member could exit before the tracker expects it to, which fails the demo.
+	r.update(func() {
+		m.expectedExit = exits[signal]
+		r.phases[r.current].began = time.Now()
+	})
+
 	r.check("signal "+name, m.process.Process.Signal(signal))
 }

@@ -22,25 +22,27 @@ func (t *tracker) report() (table string, passed bool) {
 		}
 	}
 
-	planned := 0
-	crashed := 0
 	fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n", "", "partitions", "had to", "", "events")
 	fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n", "what happened", "moved", "move", "took", "repeated")
+
+	plannedRepeats := 0
+	crashRepeats := 0
 	for _, p := range t.phases {
 		moved := "-"
 		mustMove := "-"
 		if p.mustMove > 0 {
-			moved, mustMove = screen.Number(p.moved), screen.Number(p.mustMove)
+			moved = screen.Number(p.moved)
+			mustMove = screen.Number(p.mustMove)
 			expectf(p.moved == p.mustMove, "%s: %s moved, and %d had to", p.what,
 				screen.Count(p.moved, "partition", "partitions"), p.mustMove)
 		}
 
 		if p.planned {
-			planned += p.repeated
+			plannedRepeats += p.repeated
 			expectf(p.repeated == 0, "%s: %s repeated by a planned change", p.what,
 				screen.Count(p.repeated, "event was", "events were"))
 		} else {
-			crashed += p.repeated
+			crashRepeats += p.repeated
 		}
 
 		fmt.Fprintf(&out, "  %-30s %10s %10s %9s %10s\n",
@@ -49,13 +51,14 @@ func (t *tracker) report() (table string, passed bool) {
 
 	appended := 0
 	lost := 0
-	wrongStarts := 0
 	for _, p := range t.partitions {
 		appended += len(p.events)
 		lost += len(p.events) - p.printed
 	}
 
 	expectf(lost == 0, "%s lost", screen.Count(lost, "event was", "events were"))
+
+	wrongStarts := 0
 	for _, s := range t.starts {
 		if !t.claims[s] {
 			wrongStarts++
@@ -65,20 +68,21 @@ func (t *tracker) report() (table string, passed bool) {
 	}
 
 	check := func(what string, n int, ok bool, note string) {
-		mark := "ok"
+		verdict := "ok"
 		if !ok {
-			mark = "WRONG"
+			verdict = "WRONG"
 		}
 
-		line := fmt.Sprintf("  %-30s %10s   %-5s %s", what, screen.Number(n), mark, note)
+		line := fmt.Sprintf("  %-30s %10s   %-5s %s", what, screen.Number(n), verdict, note)
 		fmt.Fprintln(&out, strings.TrimRight(line, " "))
 	}
 
 	fmt.Fprintf(&out, "\n  %-30s %10s\n", "events appended to the stream", screen.Number(appended))
 	check("lost", lost, lost == 0, "")
-	check("repeated by planned changes", planned, planned == 0, "")
-	check("repeated by crashes", crashed, wrongStarts == 0, "all after their checkpoints")
+	check("repeated by planned changes", plannedRepeats, plannedRepeats == 0, "")
+	check("repeated by crashes", crashRepeats, wrongStarts == 0, "all after their checkpoints")
 	check("late checkpoints rejected", len(t.late)-t.accepted, t.accepted == 0, fmt.Sprintf("%d accepted", t.accepted))
+
 	for _, text := range problems {
 		fmt.Fprintf(&out, "\n  WRONG: %s", text)
 	}

@@ -76,7 +76,7 @@ type phase struct {
 
 // partition is the state of a partition.
 type partition struct {
-	events  []int // for each event, the latest phase of a run with it, or unprinted
+	events  []int // for each event, the latest phase of a span with it, or unprinted
 	printed int   // number of events that have been printed
 
 	owner            string // "" if it is unowned
@@ -96,21 +96,27 @@ type start struct {
 
 // consumerProcess is a process of "tenure consume".
 type consumerProcess struct {
-	process *exec.Cmd
-	runs    map[string]span // the latest run of each partition
-	exits   string          // the expected exit status, or "" if the process must keep running
+	process      *exec.Cmd
+	spans        map[string]span // the latest span of each partition
+	expectedExit string          // the expected exit status, or "" if the process must keep running
 }
 
 // span is a sequence of a partition's events that a member prints without a gap.
 type span struct {
-	next  int // the event that would continue the run
-	phase int // the phase in which the run started
+	next  int // the event that would continue the span
+	phase int // the phase in which the span started
 }
 
 func newTracker(phases []*phase, log io.Writer) *tracker {
 	t := &tracker{
-		began: time.Now(), log: log, phases: phases, changed: make(chan struct{}), claims: make(map[start]bool),
-		partitions: make(map[string]*partition), members: make(map[string]*consumerProcess), late: make(map[string]bool),
+		began:      time.Now(),
+		log:        log,
+		changed:    make(chan struct{}),
+		phases:     phases,
+		partitions: make(map[string]*partition),
+		members:    make(map[string]*consumerProcess),
+		claims:     make(map[start]bool),
+		late:       make(map[string]bool),
 	}
 
 	for p := range partitions {
@@ -126,6 +132,7 @@ func (t *tracker) update(change func()) {
 	defer t.mu.Unlock()
 
 	change()
+
 	close(t.changed)
 	t.changed = make(chan struct{})
 }
@@ -135,10 +142,12 @@ func (t *tracker) update(change func()) {
 func (t *tracker) await(condition string, holds func() bool) {
 	timeout := time.After(waitTimeout)
 	for t.ctx.Err() == nil {
+		// Read both under one lock. If an update came between them, we would wait on the new channel and miss it.
 		t.mu.Lock()
 		ok := holds()
 		changed := t.changed
 		t.mu.Unlock()
+
 		if ok {
 			return
 		}
@@ -154,19 +163,22 @@ func (t *tracker) await(condition string, holds func() bool) {
 
 // isShared reports whether the current phase's owners have equal shares and no member is still exiting.
 func (t *tracker) isShared() bool {
+	for _, m := range t.members {
+		if m.expectedExit != "" {
+			return false
+		}
+	}
+
 	shares := make(map[string]int)
 	for _, p := range t.partitions {
 		shares[p.owner]++
 	}
 
-	for _, m := range t.members {
-		if m.exits != "" {
-			return false
-		}
-	}
-
+	// Without owners, this yields the single name "", so all partitions must be unowned.
 	owners := strings.Split(t.phases[t.current].owners, " ")
-	return !slices.ContainsFunc(owners, func(name string) bool { return shares[name] != partitions/len(owners) })
+	equalShare := partitions / len(owners)
+
+	return !slices.ContainsFunc(owners, func(name string) bool { return shares[name] != equalShare })
 }
 
 // awaitPrinted locks the mutex, and waits until all events that have been appended by now are printed.
@@ -209,7 +221,7 @@ func (t *tracker) title() string {
 
 // recordExit records that a member's process exited.
 func (t *tracker) recordExit(name, how string) {
-	if how != t.members[name].exits {
+	if how != t.members[name].expectedExit {
 		t.fail(fmt.Errorf("%s exited unexpectedly: %s", name, how))
 	}
 
@@ -243,24 +255,25 @@ type event struct {
 func (t *tracker) recordPrint(name string, e event) {
 	p := t.partitions[e.Partition]
 	n := e.SequenceNumber
-	if p == nil || n < 0 || n >= len(p.events) || e.Body != body(e.Partition, n) {
+	isAppended := p != nil && 0 <= n && n < len(p.events)
+	if !isAppended || e.Body != body(e.Partition, n) {
 		t.problems = append(t.problems, fmt.Sprintf("%s printed an event that was not appended: %+v", name, e))
 		return
 	}
 
-	runs := t.members[name].runs
-	r, begun := runs[e.Partition]
-	if !begun || r.next != n {
-		r.phase = t.current
-		t.starts = append(t.starts, start{name, e.Partition, n})
+	spans := t.members[name].spans
+	s, found := spans[e.Partition]
+	if !found || s.next != n {
+		s.phase = t.current
+		t.starts = append(t.starts, start{member: name, partition: e.Partition, event: n})
 	}
 
-	r.next = n + 1
-	runs[e.Partition] = r
+	s.next = n + 1
+	spans[e.Partition] = s
 
-	// If two members print an event, the repeat is attributed to the later run, even if the member with the earlier run
+	// If two members print an event, the repeat is attributed to the later span, even if the member with the earlier span
 	// was paused and prints the event only now.
-	phase := max(p.events[n], r.phase)
+	phase := max(p.events[n], s.phase)
 	if p.events[n] == unprinted {
 		p.printed++
 	} else {
@@ -274,6 +287,7 @@ func (t *tracker) recordPrint(name string, e event) {
 func (t *tracker) recordChange(e *clientv3.Event) {
 	kind, name, _ := strings.Cut(strings.TrimPrefix(string(e.Kv.Key), groupPrefix), "/")
 	put := e.Type == clientv3.EventTypePut
+
 	var r struct {
 		OwnerID        string `json:"owner_id"`
 		SequenceNumber int    `json:"sequence_number"`
@@ -281,8 +295,13 @@ func (t *tracker) recordChange(e *clientv3.Event) {
 
 	// A deleted ownership has no value, and means no owner.
 	_ = json.Unmarshal(e.Kv.Value, &r)
-	switch p, m := t.partitions[name], t.members[name]; {
-	case kind == "member" && !put && m != nil && m.exits == "" && name != t.delayed:
+
+	p := t.partitions[name]
+	m := t.members[name]
+	mustKeepLease := m != nil && m.expectedExit == "" && name != t.delayed
+
+	switch {
+	case kind == "member" && !put && mustKeepLease:
 		t.fail(fmt.Errorf("%s lost its lease unexpectedly: this machine may be too busy for a lease of %v",
 			name, ttl))
 	case kind == "ownership" && r.OwnerID != p.owner:
@@ -290,7 +309,9 @@ func (t *tracker) recordChange(e *clientv3.Event) {
 	case kind == "checkpoint" && put:
 		// The owner may write its last checkpoint in the transaction that releases the partition.
 		releasing := p.releasedRevision == e.Kv.ModRevision && p.previousOwner == r.OwnerID
-		if p.owner != r.OwnerID && !releasing || r.SequenceNumber+1 < p.nextEvent {
+		isOwner := p.owner == r.OwnerID || releasing
+		movesBackwards := r.SequenceNumber+1 < p.nextEvent
+		if !isOwner || movesBackwards {
 			t.accepted++
 			t.problems = append(t.problems, fmt.Sprintf(
 				"%s wrote checkpoint %d of partition %s, which %q owns, after checkpoint %d",
@@ -311,12 +332,16 @@ func (t *tracker) recordOwner(id, owner string, revision int64) {
 	}
 
 	p.owner = owner
-	if owner != "" {
-		t.claims[start{owner, id, p.nextEvent}] = true
-		if p.previousOwner != "" && p.previousOwner != owner {
-			t.phases[t.current].moved++
-			t.phases[t.current].unowned = max(t.phases[t.current].unowned, time.Since(p.released))
-		}
+	if owner == "" {
+		return
+	}
+
+	t.claims[start{member: owner, partition: id, event: p.nextEvent}] = true
+
+	if p.previousOwner != "" && p.previousOwner != owner {
+		current := t.phases[t.current]
+		current.moved++
+		current.unowned = max(current.unowned, time.Since(p.released))
 	}
 }
 
@@ -332,11 +357,13 @@ func (t *tracker) intercept(
 			return
 		}
 
-		// This includes the values in nested transactions.
+		// Searching the encoded request also finds the checkpoints in nested transactions.
 		all, _ := proto.Marshal(txn)
 		checkpoint := regexp.MustCompile(`"owner_id":"` + t.delayed + `"[^}]*"write_id":"([^"]+)"`)
 		for _, found := range checkpoint.FindAllSubmatch(all, -1) {
-			late, t.late[string(found[1])] = true, true
+			writeID := string(found[1])
+			t.late[writeID] = true
+			late = true
 		}
 	})
 

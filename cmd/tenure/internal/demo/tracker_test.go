@@ -30,7 +30,7 @@ func newTestTracker(t *testing.T, change phase) *testTracker {
 	s := &testTracker{tracker: newTracker([]*phase{{planned: true}, &change}, io.Discard)}
 	s.ctx, s.fail = context.WithCancelCause(t.Context())
 	for _, name := range []string{"alice", "bob"} {
-		s.members[name] = &consumerProcess{runs: make(map[string]span)}
+		s.members[name] = &consumerProcess{spans: make(map[string]span)}
 		s.record("member/"+name, "{}")
 	}
 	for range 30 {
@@ -187,7 +187,7 @@ func TestMembersThatEndOrLoseTheirLease(t *testing.T) {
 		s.partitions[id].owner = []string{"alice", "bob"}[i%2]
 	}
 	require.True(t, s.isShared())
-	s.members["alice"].exits = "exit status 0"
+	s.members["alice"].expectedExit = "exit status 0"
 	require.False(t, s.isShared(), "alice has not ended yet")
 	s.recordExit("alice", "exit status 0")
 	require.True(t, s.isShared())

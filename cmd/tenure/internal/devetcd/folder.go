@@ -65,7 +65,8 @@ const marker = ".tenure-dev"
 // adopt marks an empty directory, and refuses one with files but no marker: the server replaces files such as "new" and
 // "socket", and users are told to delete the whole directory.
 func (f folder) adopt() error {
-	// List first. A process that adopts the directory concurrently creates the marker before any other file.
+	// List before looking for the marker. In the other order, another process could adopt the directory and start a
+	// server in between, and we would take its files for foreign ones. It creates the marker before any other file.
 	files, err := os.ReadDir(string(f))
 	if err != nil {
 		return fmt.Errorf("check the --dev data directory: %w", err)
@@ -95,5 +96,13 @@ func (f folder) adopt() error {
 func (f folder) isFree() bool {
 	server := f.lock("server")
 	free, err := server.TryLock()
-	return free && server.Unlock() == nil || err != nil
+	if err != nil {
+		return true
+	}
+
+	if !free {
+		return false
+	}
+
+	return server.Unlock() == nil
 }

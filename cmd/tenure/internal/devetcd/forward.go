@@ -15,8 +15,10 @@ func (s *Session) Forward(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	// Accept then returns.
+	// Accept takes no context, but returns when the listener is closed.
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
+
+	// If Accept fails, the open connections must be canceled before we wait for them.
 	var open sync.WaitGroup
 	defer open.Wait()
 	defer cancel()
@@ -50,13 +52,13 @@ func join(ctx context.Context, a, b net.Conn) {
 	stop := context.AfterFunc(ctx, closeBoth)
 	defer stop()
 
-	var copies sync.WaitGroup
-	for _, way := range [][2]net.Conn{{a, b}, {b, a}} {
-		copies.Go(func() {
-			_, _ = io.Copy(way[0], way[1])
-			closeBoth()
-		})
+	pipe := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		closeBoth()
 	}
 
+	var copies sync.WaitGroup
+	copies.Go(func() { pipe(a, b) })
+	copies.Go(func() { pipe(b, a) })
 	copies.Wait()
 }

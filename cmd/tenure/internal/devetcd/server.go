@@ -36,7 +36,8 @@ var ErrInUse = errors.New("another etcd serves the --dev data directory")
 // Serve runs the directory's etcd until it has had no clients for the linger, or until ctx is canceled.
 func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	// Only this user may access the socket and files.
-	defer syscall.Umask(syscall.Umask(0o077))
+	previousUmask := syscall.Umask(0o077)
+	defer syscall.Umask(previousUmask)
 
 	f := folder(dir)
 	if err := f.create(); err != nil {
@@ -45,11 +46,13 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 
 	server := f.lock("server")
 
-	// Clients hold the lock only briefly.
+	// A client holds this lock for a moment when it checks for a server. If we tried only once, we could mistake that
+	// client for another server.
 	waiting, cancel := context.WithTimeout(ctx, 10*lockInterval)
 	defer cancel()
 
-	switch _, err := server.TryLockContext(waiting, lockInterval); {
+	_, err = server.TryLockContext(waiting, lockInterval)
+	switch {
 	case ctx.Err() != nil:
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
@@ -61,6 +64,8 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	// This runs last: etcd must have closed its data before the next server starts.
 	defer func() { err = errors.Join(err, server.Unlock()) }()
 
+	// etcd listens before it is ready, and clients take a successful dial for readiness. The socket therefore gets its
+	// final name only once etcd is ready.
 	starting := f.path("new")
 	etcd, err := Embed(ctx, f.path("data"), starting, func(c *embed.Config) {
 		// This leaves only gRPC on the socket that [Session.Forward] exposes. etcd's HTTP endpoints would be open to every
@@ -81,7 +86,6 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-
 	defer etcd.Close()
 
 	if err := os.Rename(starting, f.socket()); err != nil {
@@ -97,23 +101,28 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 // awaitUnused waits until no client has held the clients lock for the linger, and keeps the lock. It also returns nil
 // when ctx is canceled.
 func awaitUnused(ctx context.Context, clients *flock.Flock, linger time.Duration, failed <-chan error) error {
-	for lastUsed := time.Now(); background.Pause(ctx, clientsInterval); {
+	lastUsed := time.Now()
+	for background.Pause(ctx, clientsInterval) {
 		if len(failed) > 0 {
 			return fmt.Errorf("the embedded etcd stopped: %w", <-failed)
 		}
 
 		unused, err := clients.TryLock()
-		if err == nil && unused {
-			if time.Since(lastUsed) >= linger {
-				return nil
-			}
-
-			err = clients.Unlock()
-		} else {
-			lastUsed = time.Now()
+		if err != nil {
+			return fmt.Errorf("check for clients: %w", err)
 		}
 
-		if err != nil {
+		if !unused {
+			lastUsed = time.Now()
+			continue
+		}
+
+		if time.Since(lastUsed) >= linger {
+			return nil
+		}
+
+		// New clients must be able to connect during the linger.
+		if err := clients.Unlock(); err != nil {
 			return fmt.Errorf("check for clients: %w", err)
 		}
 	}
@@ -139,7 +148,9 @@ func Embed(ctx context.Context, dir, socket string, configure func(*embed.Config
 
 	// etcd uses the token only for new data. It makes the cluster ID unique.
 	c.InitialClusterToken = uuid.NewString()
+
 	configure(c)
+
 	etcd, err := embed.StartEtcd(c)
 	if err != nil {
 		return nil, fmt.Errorf("start the embedded etcd: %w", err)

@@ -48,7 +48,7 @@ func Open(ctx context.Context, dir string, command []string, log *zap.Logger) (*
 	return s, nil
 }
 
-// connect locks "clients", which keeps the server running, and returns when a server answers. It creates the directory
+// connect locks "clients", which keeps the server running, and returns when a server is up. It creates the directory
 // and starts a server if necessary.
 func (s *Session) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
@@ -67,16 +67,17 @@ func (s *Session) connect(ctx context.Context) error {
 	// The file of a previous lock may have been removed with the directory.
 	_ = s.lock.Unlock()
 	s.lock = clients
-	var ended <-chan error // from the server that this call started; nil if it started none
-	for !s.serverAnswers(ctx) {
+
+	var exited <-chan error // from the server that this call started; nil if it started none
+	for !s.isServerUp(ctx) {
 		var err error
 		switch {
-		case ended == nil && s.folder.isFree():
-			ended, err = s.spawn()
-		case len(ended) > 0:
+		case exited == nil && s.folder.isFree():
+			exited, err = s.spawn()
+		case len(exited) > 0:
 			// A nil error means that the server yielded to another one, which may have exited since.
-			err = <-ended
-			ended = nil
+			err = <-exited
+			exited = nil
 		}
 
 		if err != nil {
@@ -111,11 +112,12 @@ func (s *Session) Close() error {
 // watch restarts the server whenever it exits.
 func (s *Session) watch(ctx context.Context) {
 	for background.Pause(ctx, watchInterval) {
-		if s.serverAnswers(ctx) {
+		if s.isServerUp(ctx) {
 			continue
 		}
 
 		s.log.Warn("dev etcd ended, restarting it", zap.String("dir", string(s.folder)))
+
 		if _, err := os.Stat(string(s.folder)); errors.Is(err, fs.ErrNotExist) {
 			// Give the old server time to notice and exit.
 			background.Pause(ctx, watchInterval)
@@ -127,10 +129,14 @@ func (s *Session) watch(ctx context.Context) {
 	}
 }
 
-// serverAnswers reports whether a server accepts connections.
-func (s *Session) serverAnswers(ctx context.Context) bool {
+// isServerUp reports whether a server accepts connections.
+func (s *Session) isServerUp(ctx context.Context) bool {
 	connection, err := (&net.Dialer{}).DialContext(ctx, "unix", s.folder.socket())
-	return err == nil && connection.Close() == nil
+	if err != nil {
+		return false
+	}
+
+	return connection.Close() == nil
 }
 
 // spawn starts the server as a detached process. It has its own session and no terminal, and does not inherit this
@@ -156,9 +162,9 @@ func (s *Session) spawn() (<-chan error, error) {
 		return nil, fmt.Errorf("start the --dev etcd: %w", err)
 	}
 
-	s.log.Info("dev etcd started", zap.String("dir", string(s.folder)),
-		zap.Int("pid", command.Process.Pid))
-	ended := make(chan error, 1)
+	s.log.Info("dev etcd started", zap.String("dir", string(s.folder)), zap.Int("pid", command.Process.Pid))
+
+	exited := make(chan error, 1)
 
 	// Nothing waits for this goroutine: it runs as long as the server, which may outlive this process.
 	go func() {
@@ -167,10 +173,10 @@ func (s *Session) spawn() (<-chan error, error) {
 			err = fmt.Errorf("the --dev etcd did not start: %w (its log ends with: %s)", err, s.lastLogLine())
 		}
 
-		ended <- err
+		exited <- err
 	}()
 
-	return ended, nil
+	return exited, nil
 }
 
 // lastLogLine returns the last line of the server's log, which is its error.

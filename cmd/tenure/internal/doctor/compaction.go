@@ -30,23 +30,31 @@ func (e *examination) sample(ctx context.Context, previous cluster.Sample) (s cl
 		return s, false, err
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, 2*answerTimeout) // for up to 64 small requests
+	// A sample takes up to 64 small requests.
+	bounded, cancel := context.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 
 	s, err = cluster.TakeSample(bounded, e.Client, e.Prefix+"/", all, previous)
-	return s, slices.ContainsFunc(all, func(s *groups.Snapshot) bool { return len(s.Ownerships) > 0 }), err
+	owned = slices.ContainsFunc(all, func(group *groups.Snapshot) bool { return len(group.Ownerships) > 0 })
+
+	return s, owned, err
 }
 
 // compaction checks whether etcd compacts its history and, if not, how soon it will reach its quota.
 func (e *examination) compaction(ctx context.Context) {
 	first, owned, err := e.sample(ctx, cluster.Sample{})
 	last := first
-	if err == nil && owned && background.Pause(ctx, writeWindow-time.Since(first.At)) {
-		last, _, err = e.sample(ctx, first)
+
+	// The write rate takes a second sample. Without owners there are no checkpoints to wait for.
+	if err == nil && owned {
+		waited := background.Pause(ctx, writeWindow-time.Since(first.At))
+		if waited {
+			last, _, err = e.sample(ctx, first)
+		}
 	}
 
 	if err != nil {
-		e.found(inspect.Warning, "compaction", "cannot be examined: "+err.Error(), "")
+		e.report(inspect.Warning, "compaction", "cannot be examined: "+err.Error(), "")
 		return
 	}
 
@@ -54,34 +62,36 @@ func (e *examination) compaction(ctx context.Context) {
 }
 
 func judgeCompaction(f cluster.Forecast) inspect.Finding {
-	found := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
+	// etcd keeps up to twice its retention. Recommend an hour only if two hours of writes fit in half of the quota.
 	retention := "1h"
-	if f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota) { // etcd keeps up to twice its retention.
+	if f.Quota > 0 && f.BytesPerSecond*4*hour > float64(f.Quota) {
 		retention = "5m"
 	}
 
-	found.Do = "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention +
+	finding := inspect.Finding{Severity: inspect.Warning, About: "compaction"}
+	finding.Do = "Start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=" + retention +
 		". At the quota, etcd rejects the writes of all programs. "
+
 	switch {
 	case f.Compacts():
-		found.Severity = inspect.OK
-		found.Do = ""
-		found.What = fmt.Sprintf("etcd has compacted its history up to revision %d of %d", f.Compacted, f.Revision)
+		finding.Severity = inspect.OK
+		finding.Do = ""
+		finding.What = fmt.Sprintf("etcd has compacted its history up to revision %d of %d", f.Compacted, f.Revision)
 		if f.HistorySeconds > 0 {
-			found.What += ", and keeps about " + roughly(f.HistorySeconds) + " of writes"
+			finding.What += ", and keeps about " + roughly(f.HistorySeconds) + " of writes"
 		}
 
-		return found
+		return finding
 	case f.Compacted == 0:
-		found.What = "etcd has never compacted its history"
-		found.Do += "If these flags are set, the first compaction runs after one retention period."
+		finding.What = "etcd has never compacted its history"
+		finding.Do += "If these flags are set, the first compaction runs after one retention period."
 	default:
-		found.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
-		found.Do += "If these flags are set, shorten the retention, or raise --quota-backend-bytes."
+		finding.What = "etcd has not compacted the writes of about " + roughly(f.HistorySeconds)
+		finding.Do += "If these flags are set, shorten the retention, or raise --quota-backend-bytes."
 	}
 
 	if f.BytesPerSecond == 0 || f.Quota == 0 {
-		return found
+		return finding
 	}
 
 	limit := "its quota of " + bytes(f.Quota)
@@ -89,15 +99,16 @@ func judgeCompaction(f cluster.Forecast) inspect.Finding {
 		limit = "the default quota of " + bytes(f.Quota)
 	}
 
-	found.What += fmt.Sprintf(". At %s an hour, it reaches %s in about %s", bytes(int64(f.BytesPerSecond*hour)), limit,
+	finding.What += fmt.Sprintf(". At %s an hour, it reaches %s in about %s", bytes(int64(f.BytesPerSecond*hour)), limit,
 		roughly(f.SecondsLeft))
 
 	// An etcd with less than an hour of history may just not be due for its first compaction.
-	if f.SecondsLeft < hour || f.SecondsLeft < week && f.HistorySeconds > hour {
-		found.Severity = inspect.Problem
+	isOverdue := f.HistorySeconds > hour
+	if f.SecondsLeft < hour || (isOverdue && f.SecondsLeft < week) {
+		finding.Severity = inspect.Problem
 	}
 
-	return found
+	return finding
 }
 
 // roughly formats an estimate.

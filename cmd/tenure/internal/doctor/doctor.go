@@ -12,11 +12,11 @@ import (
 
 // Config specifies the etcd to examine and the settings of its fleets.
 type Config struct {
-	Client *clientv3.Client
-	Store  *groups.Store
-	Prefix string // key prefix, without a trailing slash
-	User   string // etcd user; "" without a password
-	Own    bool   // only this user can connect to the etcd
+	Client  *clientv3.Client
+	Store   *groups.Store
+	Prefix  string // key prefix, without a trailing slash
+	User    string // etcd user; "" without a password
+	Private bool   // only this user can connect to the etcd
 
 	// TTL is the TTL of the fleet's leases, or 0 for the default.
 	TTL time.Duration
@@ -39,23 +39,25 @@ type examination struct {
 func Examine(ctx context.Context, config Config) []inspect.Finding {
 	e := &examination{Config: config}
 	if blocked := config.Etcd.Blocked; blocked != nil {
-		e.found(inspect.Problem, "etcd", blocked.What, blocked.Do)
+		e.report(inspect.Problem, "etcd", blocked.What, blocked.Do)
 	}
 
 	e.nodes(ctx)
 	e.latency(ctx)
 	e.renewals(ctx)
 	e.transactions(ctx)
-	if !e.Own {
+
+	if !e.Private {
 		e.compaction(ctx)
 		e.authentication(ctx)
 	}
 
 	e.permissions()
 	e.groups(ctx)
+
 	return e.findings
 }
 
-func (e *examination) found(severity inspect.Severity, about, what, do string) {
+func (e *examination) report(severity inspect.Severity, about, what, do string) {
 	e.findings = append(e.findings, inspect.Finding{Severity: severity, About: about, What: what, Do: do})
 }

@@ -21,18 +21,18 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// answerTimeout bounds each request.
-const answerTimeout = 3 * time.Second
+// requestTimeout bounds each request.
+const requestTimeout = 3 * time.Second
 
 // nodes examines each etcd node.
 func (e *examination) nodes(ctx context.Context) {
 	leaders := make(map[uint64]bool)
 	for _, endpoint := range e.Client.Endpoints() {
-		bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 		status, err := e.Client.Status(bounded, endpoint)
 		cancel()
 		if err != nil {
-			e.found(inspect.Warning, endpoint, "does not answer: "+err.Error(),
+			e.report(inspect.Warning, endpoint, "does not answer: "+err.Error(),
 				"Clients use the other nodes. To investigate: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
 			continue
 		}
@@ -41,44 +41,48 @@ func (e *examination) nodes(ctx context.Context) {
 		e.node(endpoint, status)
 	}
 
+	// A node that has no leader reports the ID 0.
 	if len(leaders) > 1 || leaders[0] {
-		e.found(inspect.Problem, "etcd", "its nodes do not agree on a leader",
+		e.report(inspect.Problem, "etcd", "its nodes do not agree on a leader",
 			"See: etcdctl endpoint status --cluster. The network between them may be partitioned.")
 	}
 }
 
 func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
-	about := fmt.Sprintf("version %s, database %s of %s, Raft term %d", status.Version, bytes(status.DbSizeInUse),
+	summary := fmt.Sprintf("version %s, database %s of %s, Raft term %d", status.Version, bytes(status.DbSizeInUse),
 		bytes(status.DbSizeQuota), status.RaftTerm)
-	if status.DbSizeQuota == 0 { // before 3.6
-		about = fmt.Sprintf("version %s, database %s, Raft term %d",
+
+	// Before 3.6, etcd does not report its quota.
+	if status.DbSizeQuota == 0 {
+		summary = fmt.Sprintf("version %s, database %s, Raft term %d",
 			status.Version, bytes(status.DbSizeInUse), status.RaftTerm)
 	}
 
 	advice, err := cluster.CheckVersion(endpoint, status.Version)
 	switch {
 	case err != nil:
-		e.found(inspect.Problem, endpoint, err.Error(), "")
+		e.report(inspect.Problem, endpoint, err.Error(), "")
 	case advice != "":
-		e.found(inspect.Warning, endpoint, advice, "Upgrade etcd.")
+		e.report(inspect.Warning, endpoint, advice, "Upgrade etcd.")
 	default:
-		e.found(inspect.OK, endpoint, about, "")
+		e.report(inspect.OK, endpoint, summary, "")
 	}
 
-	// Otherwise Etcd.Blocked has the alarm.
+	// Alarms are among these errors, but [Examine] has already reported them from Etcd.Blocked.
 	if len(status.Errors) > 0 && cluster.AlarmIn(status) == nil {
-		e.found(inspect.Problem, endpoint, strings.Join(status.Errors, "; "), "See: etcdctl alarm list")
+		e.report(inspect.Problem, endpoint, strings.Join(status.Errors, "; "), "See: etcdctl alarm list")
 	}
 
 	const nearlyFull = 0.8
-	if quota := float64(status.DbSizeQuota); quota > 0 && float64(status.DbSize) > nearlyFull*quota {
-		e.found(inspect.Warning, endpoint,
+	quota := float64(status.DbSizeQuota)
+	if quota > 0 && float64(status.DbSize) > nearlyFull*quota {
+		e.report(inspect.Warning, endpoint,
 			fmt.Sprintf("the database file is %s of %s", bytes(status.DbSize), bytes(status.DbSizeQuota)),
 			"Compact and defragment it, or raise --quota-backend-bytes. At the quota, etcd rejects claims and checkpoints.")
 	}
 
 	if status.IsLearner {
-		e.found(inspect.Note, endpoint, "is a learner, and does not serve a fleet's requests", "")
+		e.report(inspect.Note, endpoint, "is a learner, and does not serve a fleet's requests", "")
 	}
 }
 
@@ -88,26 +92,37 @@ func bytes(n int64) string { return humanize.IBytes(uint64(max(0, n))) }
 func (e *examination) latency(ctx context.Context) {
 	var reads, commits []time.Duration
 	var shortest time.Duration
-	for samples, end := 10, time.Now().Add(2*answerTimeout); samples > 0 && time.Now().Before(end); samples-- {
-		bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+
+	const samples = 10
+	deadline := time.Now().Add(2 * requestTimeout)
+	for i := 0; i < samples && time.Now().Before(deadline); i++ {
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
+
 		began := time.Now()
-		if _, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithKeysOnly(), clientv3.WithLimit(1)); err == nil {
+		_, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithKeysOnly(), clientv3.WithLimit(1))
+		if err == nil {
 			reads = append(reads, time.Since(began))
 		}
 
+		// A grant is a Raft commit that writes no key. etcd raises the TTL of one second to its minimum.
 		began = time.Now()
-		if granted, err := e.Client.Grant(bounded, 1); err == nil {
-			commits, shortest = append(commits, time.Since(began)), time.Duration(granted.TTL)*time.Second
+		granted, err := e.Client.Grant(bounded, 1)
+		if err == nil {
+			commits = append(commits, time.Since(began))
+			shortest = time.Duration(granted.TTL) * time.Second
 
-			// Otherwise it expires.
+			// If this fails, the lease expires.
 			_, _ = e.Client.Revoke(bounded, granted.ID)
 		}
 
 		cancel()
 	}
 
+	// The default TTL depends on etcd's minimum, so it is known only now. The checks that follow rely on it.
 	e.TTL = cmp.Or(e.TTL, defaults.LeaseTTL(shortest))
+
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
+
 	if len(commits) == 0 && e.Etcd.Blocked != nil {
 		// Etcd.Blocked explains why there were none.
 		return
@@ -124,51 +139,55 @@ func (e *examination) latency(ctx context.Context) {
 
 func (e *examination) judgeLatency(what string, took []time.Duration, slow time.Duration, why string) {
 	if len(took) == 0 {
-		e.found(inspect.Problem, "latency", what+" takes more than "+answerTimeout.String(), why)
+		e.report(inspect.Problem, "latency", what+" takes more than "+requestTimeout.String(), why)
 		return
 	}
 
 	slices.Sort(took)
 	median := took[len(took)/2]
 	longest := took[len(took)-1]
+
 	const precision = 10 * time.Microsecond
 	text := fmt.Sprintf("%s takes %v, %v at most", what, median.Round(precision), longest.Round(precision))
+
 	switch {
 	case longest > e.TTL/6:
-		e.found(inspect.Problem, "latency", text, fmt.Sprintf("%s Members renew leases of %v with two requests "+
+		e.report(inspect.Problem, "latency", text, fmt.Sprintf("%s Members renew leases of %v with two requests "+
 			"every %v. A longer --ttl tolerates slower answers.", why, e.TTL, e.TTL/3))
 	case median > slow:
-		e.found(inspect.Warning, "latency", text, why)
+		e.report(inspect.Warning, "latency", text, why)
 	default:
-		e.found(inspect.OK, "latency", text, "")
+		e.report(inspect.OK, "latency", text, "")
 	}
 }
 
 // renewals renews a lease with an attached key, as members do. With authentication enabled, etcd renews a lease only
 // for users that may write its keys.
 func (e *examination) renewals(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	keeper, err := lease.NewKeeper(bounded, e.Client, &lease.Options{
-		TTL: e.TTL, ReadKey: e.Prefix + "/", Logger: zap.NewNop(), // The findings report the results.
+		TTL:     e.TTL,
+		ReadKey: e.Prefix + "/",
+		Logger:  zap.NewNop(), // the findings report the results
 	})
-
 	if errors.Is(err, tenure.ErrUnsupported) {
-		e.found(inspect.Problem, "renewals", err.Error(), "docs/operations.md lists the endpoints that work.")
+		e.report(inspect.Problem, "renewals", err.Error(), "docs/operations.md lists the endpoints that work.")
 		return
 	}
 
 	if err != nil {
-		return // latency has reported it
+		// The latency check has reported that etcd grants no leases.
+		return
 	}
 
 	defer func() {
-		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 		defer cancel()
 
-		// Otherwise the lease expires.
-		_ = keeper.Close(leaving)
+		// If this fails, the lease expires.
+		_ = keeper.Close(cleanup)
 	}()
 
 	term, err := keeper.Term(bounded)
@@ -176,23 +195,27 @@ func (e *examination) renewals(ctx context.Context) {
 		return
 	}
 
-	// It belongs to no group.
+	// The key belongs to no group, and etcd deletes it with the lease.
 	key := fmt.Sprintf("%s/doctor/%x", e.Prefix, int64(term.ID()))
-	if _, err := e.Client.Put(bounded, key, "", clientv3.WithLease(term.ID())); err != nil {
-		return // nodes and permissions report why
+	_, err = e.Client.Put(bounded, key, "", clientv3.WithLease(term.ID()))
+	if err != nil {
+		// The checks of nodes and permissions report why.
+		return
 	}
 
 	began := time.Now()
-	answers, err := e.Client.KeepAlive(bounded, term.ID())
+	responses, err := e.Client.KeepAlive(bounded, term.ID())
 	if err == nil {
-		if answer := <-answers; answer != nil {
-			e.found(inspect.OK, "renewals", fmt.Sprintf("a lease with a key was renewed in %v",
+		// If etcd does not respond in time, the client closes the channel.
+		response := <-responses
+		if response != nil {
+			e.report(inspect.OK, "renewals", fmt.Sprintf("a lease with a key was renewed in %v",
 				time.Since(began).Round(time.Millisecond)), "")
 			return
 		}
 	}
 
-	e.found(inspect.Problem, "renewals", fmt.Sprintf("a lease with a key was not renewed within %v", answerTimeout),
+	e.report(inspect.Problem, "renewals", fmt.Sprintf("a lease with a key was not renewed within %v", requestTimeout),
 		"Members would lose their partitions after each --ttl. If the endpoint is etcd's gRPC proxy, its connection to "+
 			"etcd may be dead: start the proxy with --dial-keepalive-time 10s.")
 }
@@ -201,19 +224,20 @@ func (e *examination) renewals(ctx context.Context) {
 func (e *examination) transactions(ctx context.Context) {
 	const enough = 128
 	for ops := enough; ops > 0; ops /= 2 {
-		bounded, cancel := context.WithTimeout(ctx, answerTimeout)
 		reads := make([]clientv3.Op, ops)
 		for i := range reads {
 			reads[i] = clientv3.OpGet(e.Prefix+"/", clientv3.WithCountOnly())
 		}
 
+		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 		_, err := e.Client.Txn(bounded).Then(reads...).Commit()
 		cancel()
+
 		switch {
 		case err == nil && ops == enough:
-			e.found(inspect.OK, "transactions", "can have 128 operations or more", "")
+			e.report(inspect.OK, "transactions", "can have 128 operations or more", "")
 		case err == nil:
-			e.found(inspect.Note, "transactions", fmt.Sprintf("can have fewer than 128 operations, but at least %d", ops),
+			e.report(inspect.Note, "transactions", fmt.Sprintf("can have fewer than 128 operations, but at least %d", ops),
 				"Claims and checkpoints need more transactions. The default of etcd's --max-txn-ops is 128.")
 		case errors.Is(err, rpctypes.ErrTooManyOps):
 			continue
@@ -227,21 +251,23 @@ func (e *examination) transactions(ctx context.Context) {
 // authentication checks whether etcd has authentication enabled. Only root may query that, so a permission error also
 // means that it is enabled.
 func (e *examination) authentication(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	status, err := e.Client.AuthStatus(bounded)
+	isEnabled := errors.Is(err, rpctypes.ErrPermissionDenied) || (err == nil && status.Enabled)
+
 	const how = "Give each fleet its own user and prefix: docs/operations.md, \"Access control\"."
 	switch {
-	case errors.Is(err, rpctypes.ErrPermissionDenied), err == nil && status.Enabled:
-		e.found(inspect.OK, "authentication", "is enabled", "")
+	case isEnabled:
+		e.report(inspect.OK, "authentication", "is enabled", "")
 	case err != nil:
 		// The findings about etcd's nodes explain it.
 	case e.User != "":
-		e.found(inspect.Warning, "authentication", fmt.Sprintf("is disabled: etcd ignores user %q and its password, and "+
+		e.report(inspect.Warning, "authentication", fmt.Sprintf("is disabled: etcd ignores user %q and its password, and "+
 			"every client that can connect may read and write all keys", e.User), how)
 	default:
-		e.found(inspect.Warning, "authentication", "is disabled: every client that can connect may read and write "+
+		e.report(inspect.Warning, "authentication", "is disabled: every client that can connect may read and write "+
 			"all keys", how)
 	}
 }
@@ -249,9 +275,9 @@ func (e *examination) authentication(ctx context.Context) {
 // permissions reports whether the user may read and write the prefix.
 func (e *examination) permissions() {
 	if denied := e.Etcd.ReadOnly; denied != nil {
-		e.found(inspect.Problem, "permissions", denied.What, denied.Do)
+		e.report(inspect.Problem, "permissions", denied.What, denied.Do)
 		return
 	}
 
-	e.found(inspect.OK, "permissions", "this user may read and write everything under "+e.Prefix+"/", "")
+	e.report(inspect.OK, "permissions", "this user may read and write everything under "+e.Prefix+"/", "")
 }

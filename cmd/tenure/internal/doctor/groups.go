@@ -25,17 +25,20 @@ const rebalanceTime = 3 * time.Second
 func (e *examination) groups(ctx context.Context) {
 	all, err := e.Store.ListGroups(ctx)
 	if err != nil {
-		e.found(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
+		e.report(inspect.Problem, "groups", "cannot be read: "+err.Error(), "")
 		return
 	}
 
 	e.foreignKeys(ctx, all)
 	e.similarNames(all)
+
 	before := lists.KeyBy(lists.Map(all, inspect.New), func(v *inspect.View) tenure.Group { return v.Snapshot.Group })
 	for _, v := range before {
 		if slices.ContainsFunc(v.Findings(v, time.Now()), inspect.Finding.NeedsAttention) {
 			background.Pause(ctx, rebalanceTime)
-			if again, err := e.Store.ListGroups(ctx); err == nil {
+
+			again, err := e.Store.ListGroups(ctx)
+			if err == nil {
 				all = again
 			}
 
@@ -44,42 +47,49 @@ func (e *examination) groups(ctx context.Context) {
 	}
 
 	e.Store.Recall(ctx, e.Stale, all...)
+
 	for _, s := range all {
+		// If the group was created during the pause, we cannot tell which of its states are transient.
 		old := before[s.Group]
-		v := inspect.New(s)
 		if old == nil {
-			// It is too new for findings.
 			continue
 		}
 
-		found := v.Findings(old, time.Now())
-		sum := v.Summary
-		e.findings = append(e.findings, found...)
-		if len(found) > 0 {
-			continue
-		}
+		v := inspect.New(s)
+		findings := v.Findings(old, time.Now())
+		e.findings = append(e.findings, findings...)
 
-		owners := screen.Count(sum.Members, "member", "members")
-		if sum.Clients > 0 {
-			owners = screen.Count(sum.Members+sum.Clients, "owner", "owners")
-		}
-
-		partitions := screen.Count(sum.Partitions, "partition", "partitions")
-		text := fmt.Sprintf("%s, %d owned, by %s", partitions, sum.Owned, owners)
-		if sum.Unclaimed > 0 {
-			text = fmt.Sprintf("%s, %d owned, %d read without a claim", partitions, sum.Owned, sum.Unclaimed)
-		}
-
-		if sum.Job {
-			text = sum.Progress()
-		}
-
-		if blocked := e.Etcd.Blocked; blocked != nil {
-			e.found(inspect.Problem, sum.Group, text+", but nothing is stored: "+blocked.What, blocked.Do)
-		} else {
-			e.found(inspect.OK, sum.Group, text, "")
+		if len(findings) == 0 {
+			e.reportSummary(v.Summary)
 		}
 	}
+}
+
+// reportSummary reports a group that has no findings of its own.
+func (e *examination) reportSummary(g inspect.Group) {
+	partitions := screen.Count(g.Partitions, "partition", "partitions")
+	owners := screen.Count(g.Members, "member", "members")
+	if g.Clients > 0 {
+		owners = screen.Count(g.Members+g.Clients, "owner", "owners")
+	}
+
+	var text string
+	switch {
+	case g.Job:
+		text = g.Progress()
+	case g.Unclaimed > 0:
+		text = fmt.Sprintf("%s, %d owned, %d read without a claim", partitions, g.Owned, g.Unclaimed)
+	default:
+		text = fmt.Sprintf("%s, %d owned, by %s", partitions, g.Owned, owners)
+	}
+
+	// If etcd rejects writes but still renews leases, the group's records look healthy.
+	if blocked := e.Etcd.Blocked; blocked != nil {
+		e.report(inspect.Problem, g.Group, text+", but nothing is stored: "+blocked.What, blocked.Do)
+		return
+	}
+
+	e.report(inspect.OK, g.Group, text, "")
 }
 
 // foreignKeys reports the keys under the prefix that belong to none of the groups.
@@ -91,21 +101,23 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 		known[s.Group] = true
 	}
 
-	bounded, cancel := context.WithTimeout(ctx, answerTimeout)
+	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
+	// If we read the current revision, the keys of a group that was created since the snapshots would look foreign.
 	listed, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(),
 		clientv3.WithRev(revision))
 	if err != nil {
-		// They do no harm.
+		// Foreign keys do no harm, so a failure to list them is not worth a finding.
 		return
 	}
 
 	foreign := lists.Filter(listed.Kvs, func(kv *mvccpb.KeyValue) bool {
 		key := string(kv.Key)
 		group, _ := e.Store.Keys.GroupOf(key)
-		return !known[group] && !strings.HasPrefix(key, e.Prefix+"/doctor/") &&
-			!strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
+		isReserved := strings.HasPrefix(key, e.Prefix+"/doctor/") || strings.HasPrefix(key, e.Store.Keys.AcrossStreams())
+
+		return !known[group] && !isReserved
 	})
 
 	if len(foreign) == 0 {
@@ -118,7 +130,7 @@ func (e *examination) foreignKeys(ctx context.Context, all []*groups.Snapshot) {
 		what = fmt.Sprintf("the key %.200q belongs to no group", foreign[0].Key)
 	}
 
-	e.found(inspect.Note, "prefix", what, "Tenure ignores such keys. If another program writes them, give each its own "+
+	e.report(inspect.Note, "prefix", what, "Tenure ignores such keys. If another program writes them, give each its own "+
 		"prefix. For a fleet with a longer prefix, run this command with its --prefix.")
 }
 
@@ -129,7 +141,7 @@ func (e *examination) similarNames(all []*groups.Snapshot) {
 		name := s.Group.String()
 		folded := strings.ToLower(name)
 		if other := seen[folded]; other != "" {
-			e.found(inspect.Warning, name, "differs from "+other+" in letter case only",
+			e.report(inspect.Warning, name, "differs from "+other+" in letter case only",
 				"They are two groups with separate members and checkpoints. Event Hubs ignores case, so clients must write "+
 					"names as described in docs/wire-format.md.")
 		}

@@ -20,8 +20,10 @@ func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
 	next := make(writeTimes, len(s.Written))
 	for id, revision := range s.Written {
 		was := w[id]
+		stated := s.Checkpoints[id].LastModifiedTime
+
 		at := now
-		switch stated := s.Checkpoints[id].LastModifiedTime; {
+		switch {
 		case revision == was.revision:
 			at = was.at
 		case w != nil && revision > was.revision:
@@ -31,7 +33,7 @@ func (w writeTimes) next(s *groups.Snapshot, now time.Time) writeTimes {
 			at = stated
 		}
 
-		next[id] = writeTime{revision, at}
+		next[id] = writeTime{revision: revision, at: at}
 	}
 
 	return next

@@ -26,8 +26,12 @@ var (
 func Spans(advice string) (all []Span) {
 	end := 0
 	for _, at := range code.FindAllStringSubmatchIndex(advice, -1) {
-		all = append(all, Span{Text: advice[end:at[2]]}, Span{Text: advice[at[2]:at[3]], Code: true})
+		// The submatch excludes the space or parenthesis before the code.
+		start := at[2]
+		all = append(all, Span{Text: advice[end:start]})
+
 		end = at[3]
+		all = append(all, Span{Text: advice[start:end], Code: true})
 	}
 
 	if end < len(advice) {
@@ -44,7 +48,8 @@ func wrapAdvice(advice string, width int) (lines []string) {
 		return []string{advice}
 	}
 
-	const glue = "\n" // stands in for spaces in commands; printable text has no line breaks
+	// A command must count as one word, so glue stands in for its spaces. Printable text has no line breaks of its own.
+	const glue = "\n"
 	var glued strings.Builder
 	for _, span := range Spans(advice) {
 		if span.Code {
@@ -65,7 +70,8 @@ func wrapAdvice(advice string, width int) (lines []string) {
 			continue
 		}
 
-		const indent, continued = "  ", ` \`
+		const indent = "  "
+		const continued = ` \`
 		parts := fill(arguments.FindAllString(line, -1), width-len(indent)-len(continued))
 		lines = append(lines, strings.Split(strings.Join(parts, continued+"\n"+indent), "\n")...)
 	}
@@ -76,7 +82,9 @@ func wrapAdvice(advice string, width int) (lines []string) {
 // fill joins words into lines of at most width columns. A longer word gets its own line.
 func fill(words []string, width int) (lines []string) {
 	for _, word := range words {
-		if last := len(lines) - 1; last >= 0 && ansi.StringWidth(lines[last])+1+ansi.StringWidth(word) <= width {
+		last := len(lines) - 1
+		fits := last >= 0 && ansi.StringWidth(lines[last])+1+ansi.StringWidth(word) <= width
+		if fits {
 			lines[last] += " " + word
 		} else {
 			lines = append(lines, word)

@@ -10,8 +10,8 @@ import (
 
 // Etcd describes the health of etcd as seen by a reader.
 type Etcd struct {
-	// Silent is the reason why etcd does not answer this user, or nil.
-	Silent error
+	// Unavailable is the reason why etcd does not respond to this user, or nil.
+	Unavailable error
 
 	// Blocked is the reason why a fleet cannot write, or nil. etcd may still serve reads and renew leases.
 	Blocked *problem.Error
@@ -19,12 +19,18 @@ type Etcd struct {
 	// ReadOnly is set if this user has only read access, which is enough for a monitor but not for a fleet.
 	ReadOnly *problem.Error
 
-	// Last is when etcd last answered, and Since is when the current problem started. Either may be zero.
-	Last, Since time.Time
+	// Last is when etcd last responded. It may be zero.
+	Last time.Time
+
+	// Since is when the current problem started. It may be zero.
+	Since time.Time
 }
 
 // Banner returns the etcd problem that every screen shows at the top. Its What is empty if etcd is healthy.
 func (e Etcd) Banner(now time.Time, all ...*View) Finding {
+	// Read access is enough for a monitor. But if a fleet runs as the same user, its members cannot even join.
+	lacksMembers := func(v *View) bool { return v.Summary.Unowned > 0 && v.Summary.Members == 0 }
+
 	f := Finding{Severity: Problem, About: "etcd"}
 	switch {
 	case e.Blocked != nil:
@@ -35,13 +41,11 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 		}
 
 		f.What += ". No checkpoint is stored, and no partition moves."
-	case e.Silent != nil:
+	case e.Unavailable != nil:
 		f.What = fmt.Sprintf("etcd has not answered for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
 		f.Do = "Handlers stop when their leases expire, and resume when etcd is back. For details: tenure doctor"
-	case e.ReadOnly != nil && slices.ContainsFunc(all, func(v *View) bool {
-		return v.Summary.Unowned > 0 && v.Summary.Members == 0
-	}):
+	case e.ReadOnly != nil && slices.ContainsFunc(all, lacksMembers):
 		f.What = e.ReadOnly.What + ". If the fleet runs as the same user, it cannot work."
 		f.Do = e.ReadOnly.Do
 	}

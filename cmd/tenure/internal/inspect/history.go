@@ -44,13 +44,15 @@ type Live struct {
 func (h *History) Add(s *groups.Snapshot, now time.Time) {
 	h.rates.add(s, now)
 	h.written = h.written.next(s, now)
+
 	if h.last != nil && !hasSameMembers(h.last, s) {
 		added := slices.Concat(MemberChanges(h.last, s, now), PartitionChanges(h.last, s, now))
 		all := slices.Concat(h.changes, lists.Map(added, ShortNames(h.last, s).Change))
 		h.changes = slices.Clone(all[max(0, len(all)-changesKept):])
 	}
 
-	h.last, h.latest = s, sync.OnceValue(func() *View { return New(s) })
+	h.last = s
+	h.latest = sync.OnceValue(func() *View { return New(s) })
 	h.names = sync.OnceValue(func() Names { return ShortNames(s) })
 }
 
@@ -67,6 +69,9 @@ func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 	}
 
 	v := h.latest().Measure(lags, h.rates.all(at))
+
+	// If we compared with the previous frame, a handover that spans two frames would be reported as stuck. A view
+	// therefore waits in next for settleTime before it becomes the one to compare with.
 	if h.next != nil && at.Sub(h.nextSince) >= settleTime {
 		h.before = h.next
 		h.next = nil
@@ -77,10 +82,11 @@ func (h *History) Live(lags map[string]*int64, at time.Time) Live {
 		h.nextSince = at
 	}
 
+	// Until a view is old enough, an empty one suppresses all transient findings.
 	before := h.before
 	if before == nil {
 		before = &View{Snapshot: new(groups.Snapshot)}
 	}
 
-	return Live{v, h.names(), v.Findings(before, at), h.changes}
+	return Live{View: v, Names: h.names(), Found: v.Findings(before, at), Changes: h.changes}
 }

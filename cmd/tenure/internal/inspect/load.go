@@ -29,22 +29,24 @@ func (l *Load) Text() string {
 // addLoads adds the loads of partitions and members, unless too few events arrive to compare them.
 func (v *View) addLoads() {
 	s := v.Snapshot
+
 	sum := 0.0
-	weight := 0.0
 	arrivals := make(map[string]int64)
 	byMember := make(map[string]int64)
 	for id, c := range s.Checkpoints {
 		_, paused := s.Controls.Paused[id]
 		_, finished := s.Controls.Finished[id]
-		if c.Arrivals != nil && !paused && !finished {
+		isActive := !paused && !finished
+		if isActive && c.Arrivals != nil {
 			arrivals[id] = *c.Arrivals
 			byMember[s.Ownerships[id].OwnerID] += *c.Arrivals
 			sum += float64(*c.Arrivals)
 		}
 	}
 
+	totalWeight := 0.0
 	for _, m := range s.Members {
-		weight += float64(max(1, m.Weight))
+		totalWeight += float64(max(1, m.Weight))
 	}
 
 	members := float64(len(s.Members))
@@ -54,15 +56,16 @@ func (v *View) addLoads() {
 
 	for i := range v.Partitions {
 		if n, known := arrivals[v.Partitions[i].ID]; known {
-			v.Partitions[i].Load = &Load{n, round(float64(n) / sum * members)}
+			v.Partitions[i].Load = &Load{Arrivals: n, Share: round(float64(n) / sum * members)}
 		}
 	}
 
 	for i := range v.Members {
-		// Otherwise it is not a member.
-		if m := &v.Members[i]; m.Weight > 0 {
+		// SDK clients and absent members have no weight.
+		m := &v.Members[i]
+		if m.Weight > 0 {
 			n := byMember[m.OwnerID]
-			m.Load = &Load{n, round(float64(n) / sum * weight / float64(m.Weight))}
+			m.Load = &Load{Arrivals: n, Share: round(float64(n) / sum * totalWeight / float64(m.Weight))}
 		}
 	}
 }

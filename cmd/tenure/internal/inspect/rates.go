@@ -33,7 +33,7 @@ type rate struct {
 	position  int64
 	at        time.Time     // when the checkpoint was first seen
 	isNew     bool          // it was written at that time, not before the first call to add
-	every     time.Duration // since the previous checkpoint
+	interval  time.Duration // since the previous checkpoint
 	perSecond float64
 }
 
@@ -48,38 +48,51 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 			continue
 		}
 
+		// If an operator moves a checkpoint forward, the events in between were not handled.
 		_, byMember := s.Members[c.OwnerID]
 		byOperator := c.OwnerID != "" && !byMember && s.Ownerships[id].OwnerID == ""
-		was, known := before[id]
-		if !known || byOperator || c.Position.SequenceNumber() != was.position &&
-			(!was.isNew || c.Position.SequenceNumber() < was.position) {
-			was = rate{c.Position.SequenceNumber(), now, before != nil, 0, UnknownRate}
+
+		position := c.Position.SequenceNumber()
+		current, known := before[id]
+		isRewound := position < current.position
+
+		// A checkpoint in the first snapshot may be minutes old. If the next one came a second later and we measured
+		// between the two, the events of those minutes would count for that second.
+		isFirstChange := !current.isNew && position != current.position
+
+		startsOver := !known || byOperator || isRewound || isFirstChange
+		if startsOver {
+			current = rate{position: position, at: now, isNew: before != nil, perSecond: UnknownRate}
 		}
 
-		if passed := now.Sub(was.at); c.Position.SequenceNumber() > was.position && passed >= minSpan {
-			latest := float64(c.Position.SequenceNumber()-was.position) / passed.Seconds()
-			if was.perSecond != UnknownRate {
-				latest += (was.perSecond - latest) * math.Exp(-passed.Seconds()/rateSpan.Seconds())
+		elapsed := now.Sub(current.at)
+		if position > current.position && elapsed >= minSpan {
+			perSecond := float64(position-current.position) / elapsed.Seconds()
+
+			// This is an exponential moving average, weighted by time because checkpoints come at irregular intervals.
+			if current.perSecond != UnknownRate {
+				perSecond += (current.perSecond - perSecond) * math.Exp(-elapsed.Seconds()/rateSpan.Seconds())
 			}
 
-			was = rate{c.Position.SequenceNumber(), now, true, passed, latest}
+			current = rate{position: position, at: now, isNew: true, interval: elapsed, perSecond: perSecond}
 		}
 
-		(*r)[id] = was
+		(*r)[id] = current
 	}
 }
 
 // all returns the rates of all partitions that have a checkpoint.
 func (r *rates) all(now time.Time) map[string]float64 {
 	all := make(map[string]float64, len(*r))
-	for id, of := range *r {
-		limit := max(2*rateSpan, 2*of.every)
-		if of.perSecond == UnknownRate {
+	for id, last := range *r {
+		// When events stop, so do checkpoints. Without a limit, the last rate would be shown forever.
+		limit := max(2*rateSpan, 2*last.interval)
+		if last.perSecond == UnknownRate {
 			limit = idleAfter
 		}
 
-		all[id] = of.perSecond
-		if now.Sub(of.at) > limit {
+		all[id] = last.perSecond
+		if now.Sub(last.at) > limit {
 			all[id] = 0
 		}
 	}

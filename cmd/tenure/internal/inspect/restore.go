@@ -10,8 +10,8 @@ import (
 // seconds.
 const restoreShown = 24 * time.Hour
 
-// restores returns the findings about databases that were missing events covered by the checkpoints.
-func (v *View) restores(now time.Time) (all []Finding) {
+// restoreFindings returns the findings about databases that were missing events covered by the checkpoints.
+func (v *View) restoreFindings(now time.Time) (all []Finding) {
 	var rewound, missing []string
 	for _, p := range v.Partitions {
 		text := v.Snapshot.Checkpoints[p.ID].Ledger
@@ -19,12 +19,12 @@ func (v *View) restores(now time.Time) (all []Finding) {
 			continue
 		}
 
-		mark, _ := ledger.Decode(text)
-		if now.Sub(mark.Rewound) < restoreShown {
+		summary, _ := ledger.Decode(text)
+		if now.Sub(summary.Rewound) < restoreShown {
 			rewound = append(rewound, p.ID)
 		}
 
-		if now.Sub(mark.Missing) < restoreShown {
+		if now.Sub(summary.Missing) < restoreShown {
 			missing = append(missing, p.ID)
 		}
 	}
@@ -32,18 +32,22 @@ func (v *View) restores(now time.Time) (all []Finding) {
 	group := v.Summary.Group
 	if len(missing) > 0 {
 		all = append(all, Finding{
-			Warning, group, "the database had no record of earlier events within the last day, and these partitions " +
+			Severity: Warning,
+			About:    group,
+			What: "the database had no record of earlier events within the last day, and these partitions " +
 				"continued at their checkpoints: " + Some(missing, maxNamed),
-			"That is expected after the handler was renamed. If the database lacks the earlier events: tenure checkpoint " +
-				"reset " + Quoted(group) + " --all --to earliest --force",
+			Do: "That is expected after the handler was renamed. If the database lacks the earlier events: " +
+				"tenure checkpoint reset " + Quoted(group) + " --all --to earliest --force",
 		})
 	}
 
 	if len(rewound) > 0 {
 		all = append(all, Finding{
-			Note, group, "the database has lost events within the last day, as after a restore, and these partitions " +
+			Severity: Note,
+			About:    group,
+			What: "the database has lost events within the last day, as after a restore, and these partitions " +
 				"were rewound: " + Some(rewound, maxNamed),
-			"Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
+			Do: "Their owners apply the lost events again. The log has the positions, and reports events that have expired.",
 		})
 	}
 

@@ -46,7 +46,8 @@ func (t *Table) Drop(heads ...string) {
 // dropEmpty removes the columns that are empty in every row, except for the first one.
 func (t *Table) dropEmpty() {
 	for column := len(t.Head) - 1; column > 0 && len(t.Rows) > 0; column-- {
-		if !slices.ContainsFunc(t.Rows, func(row []string) bool { return row[column] != "" && row[column] != "-" }) {
+		hasValue := func(row []string) bool { return !isEmptyCell(row[column]) }
+		if !slices.ContainsFunc(t.Rows, hasValue) {
 			t.Drop(t.Head[column])
 		}
 	}
@@ -79,6 +80,7 @@ func (t *Table) Width() (width int) {
 	for column, head := range t.Head {
 		widest := len(head)
 		for _, row := range t.Rows {
+			// A cell is never wider than its length in bytes, which is cheaper to get.
 			if len(row[column]) > widest && head != "WHY" {
 				widest = max(widest, ansi.StringWidth(row[column]))
 			}
@@ -89,6 +91,8 @@ func (t *Table) Width() (width int) {
 
 	return width
 }
+
+func isEmptyCell(cell string) bool { return cell == "" || cell == "-" }
 
 func orDash(s string) string { return cmp.Or(s, "-") }
 
@@ -134,15 +138,20 @@ func Wrap(text string, width, indent int) (lines []string) {
 	for width > 0 && ansi.StringWidth(text) > width {
 		end := strings.LastIndex(ansi.Truncate(text, width+1, ""), " ")
 
-		// The first word is too long.
+		// If not even the first word fits, the line ends after that word.
 		if strings.TrimSpace(text[:max(0, end)]) == "" {
-			if end = strings.Index(strings.TrimLeft(text, " "), " ") + len(text) - len(strings.TrimLeft(text, " ")); end < 1 {
+			trimmed := strings.TrimLeft(text, " ")
+			leadingSpaces := len(text) - len(trimmed)
+
+			end = leadingSpaces + strings.Index(trimmed, " ")
+			if end < 1 {
 				break
 			}
 		}
 
 		lines = append(lines, text[:end])
 		text = text[end+1:]
+
 		if len(lines) == 1 {
 			width = max(1, width-indent)
 		}
@@ -154,13 +163,17 @@ func Wrap(text string, width, indent int) (lines []string) {
 // Findings adds findings and their advice.
 func (p *Page) Findings(all []Finding) {
 	const indent = 9
+
+	// A width of 0 disables wrapping, so 0 must stay 0, and no other width may become 0.
+	adviceWidth := min(p.Width, max(1, p.Width-indent))
+
 	for _, f := range p.Names.Findings(all) {
 		p.line(indent, fmt.Sprintf("%-8s %s", strings.ToUpper(string(f.Severity)), f.What))
 		if f.Do == "" {
 			continue
 		}
 
-		for _, line := range wrapAdvice(screen.Printable(f.Do), min(p.Width, max(1, p.Width-indent))) {
+		for _, line := range wrapAdvice(screen.Printable(f.Do), adviceWidth) {
 			_, _ = p.WriteString(strings.Repeat(" ", indent) + line + "\n")
 		}
 	}
@@ -169,10 +182,12 @@ func (p *Page) Findings(all []Finding) {
 // Problems adds an empty line followed by the groups' problems and warnings, if there are any. It lists only the first
 // few, to fit on a screen.
 func (p *Page) Problems(now time.Time, views ...*View) {
-	const most = 5
+	const limit = 5
+
 	var all []Finding
 	for _, v := range views {
-		for _, f := range p.NamesOf(v.Snapshot).Findings(lists.Filter(v.Findings(v, now), Finding.NeedsAttention)) {
+		problems := lists.Filter(v.Findings(v, now), Finding.NeedsAttention)
+		for _, f := range p.NamesOf(v.Snapshot).Findings(problems) {
 			if len(views) > 1 {
 				f.What = f.About + ": " + f.What
 			}
@@ -186,9 +201,9 @@ func (p *Page) Problems(now time.Time, views ...*View) {
 	}
 
 	p.Linef("")
-	p.Findings(all[:min(most, len(all))])
-	if len(all) > most {
-		p.Linef("%d more: tenure doctor", len(all)-most)
+	p.Findings(all[:min(limit, len(all))])
+	if len(all) > limit {
+		p.Linef("%d more: tenure doctor", len(all)-limit)
 	}
 }
 
@@ -196,29 +211,37 @@ func (p *Page) Problems(now time.Time, views ...*View) {
 // printed below their row.
 func (p *Page) Table(t Table) {
 	t = t.Named(p.Names)
+
 	columns := len(t.Head)
-	for columns > 1 && len(t.Rows) > 0 &&
-		!slices.ContainsFunc(t.Rows, func(row []string) bool { return row[columns-1] != "" }) {
+	for columns > 1 && len(t.Rows) > 0 {
+		usesLastColumn := func(row []string) bool { return row[columns-1] != "" }
+		if slices.ContainsFunc(t.Rows, usesLastColumn) {
+			break
+		}
+
 		columns--
 	}
 
 	rows := lists.Map(t.Rows, func(row []string) []string { return lists.Map(row[:columns], screen.Printable) })
 	lines := p.grid(t.Head[:columns], rows)
+
 	tooLong := func(line string) bool { return p.Width > 0 && ansi.StringWidth(line) > p.Width }
-	for ; columns > 1 && slices.ContainsFunc(lines, tooLong); lines = p.grid(t.Head[:columns], rows) {
+	for columns > 1 && slices.ContainsFunc(lines, tooLong) {
 		columns--
+		lines = p.grid(t.Head[:columns], rows)
 	}
 
 	for i, line := range lines {
 		p.Linef("%s", line)
+
+		// The first line is the header.
 		if i == 0 {
 			continue
 		}
 
 		const indent = 4
-		if below := slices.DeleteFunc(slices.Clone(rows[i-1][columns:]), func(cell string) bool {
-			return cell == "" || cell == "-"
-		}); len(below) > 0 {
+		below := slices.DeleteFunc(slices.Clone(rows[i-1][columns:]), isEmptyCell)
+		if len(below) > 0 {
 			p.line(indent, strings.Repeat(" ", indent)+strings.Join(below, "; "))
 		}
 	}
@@ -227,6 +250,7 @@ func (p *Page) Table(t Table) {
 func (*Page) grid(head []string, rows [][]string) []string {
 	heads := lists.Map(head, func(head string) screen.Column { return screen.Column{Head: head} })
 	cells := lists.Map(rows, func(row []string) []string { return row[:len(head)] })
+
 	return lists.Map(screen.Grid(heads, cells, math.MaxInt, screen.Ink{}), func(line string) string {
 		return strings.TrimPrefix(line, " ")
 	})
@@ -238,7 +262,8 @@ func Ago(now, then time.Time) string {
 		return ""
 	}
 
-	return span(max(0, now.Sub(then))) // clocks differ
+	// If the writer's clock is ahead of ours, then may be in the future.
+	return span(max(0, now.Sub(then)))
 }
 
 // span formats a duration in at most two units.
@@ -246,6 +271,7 @@ func span(d time.Duration) string {
 	seconds := int(d.Seconds())
 	minutes := int(d.Minutes())
 	hours := int(d.Hours())
+
 	switch {
 	case seconds < 60:
 		return fmt.Sprintf("%ds", seconds)
@@ -277,10 +303,20 @@ func addKeys[V any](to map[string]bool, of map[string]V) {
 func Near(name string, names []string) []string {
 	notDigits := regexp.MustCompile(`\D`)
 	digits := func(text string) string { return notDigits.ReplaceAllString(text, "") }
-	distances := make(map[string]int)
+
 	folded := strings.ToLower(name)
+	short := strings.TrimPrefix(folded, ellipsis)
+
+	distances := make(map[string]int)
 	for _, n := range names {
 		other := strings.ToLower(n)
+
+		// The operator may have copied a shortened name from a screen. See [ShortNames].
+		if len(short) >= shortestName && strings.HasSuffix(other, "-"+short) {
+			distances[n] = 0
+			continue
+		}
+
 		distance := levenshtein.ComputeDistance(folded, other)
 		switch {
 		case strings.HasPrefix(other, folded):
@@ -289,15 +325,16 @@ func Near(name string, names []string) []string {
 			distance = min(distance, 2)
 		}
 
-		if short := strings.TrimPrefix(folded, ellipsis); len(short) >= shortestName && strings.HasSuffix(other, "-"+short) {
-			distances[n] = 0 // as screens show it
-		} else if distance <= max(1, len(name)/3) && (digits(name) == "" || digits(name) == digits(n)) {
+		isClose := distance <= max(1, len(name)/3)
+		digitsMatch := digits(name) == "" || digits(name) == digits(n)
+		if isClose && digitsMatch {
 			distances[n] = distance
 		}
 	}
 
 	near := Sorted(distances)
 	slices.SortStableFunc(near, func(a, b string) int { return distances[a] - distances[b] })
+
 	return near[:min(len(near), 3)]
 }
 
@@ -312,11 +349,11 @@ func Unknown(what, name, where string, names []string, list string) error {
 	return problem.Misuse(fmt.Sprintf("there is no %s %q %s", what, name, where), do)
 }
 
-// Some joins the first most names, followed by a count of the rest.
-func Some(names []string, most int) string {
-	if len(names) <= most {
+// Some joins up to limit names, followed by a count of the rest.
+func Some(names []string, limit int) string {
+	if len(names) <= limit {
 		return strings.Join(names, " ")
 	}
 
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], " "), len(names)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], " "), len(names)-limit)
 }

@@ -36,15 +36,19 @@ func New(s *groups.Snapshot) *View {
 	v.unassigned = whyUnassigned(s, v.Members)
 	v.Partitions = partitionsOf(s, v.unassigned.What)
 	v.Summary = summaryOf(s, v.Partitions, v.Members)
+
 	v.addLoads()
-	v.markAttention()
+	v.setStates()
+
 	return v
 }
 
 // Measure returns a copy of the view with the given per-partition lags and rates. Either may be nil.
 func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 	measured := *v
-	measured.Partitions, measured.Members = slices.Clone(v.Partitions), slices.Clone(v.Members)
+	measured.Partitions = slices.Clone(v.Partitions)
+	measured.Members = slices.Clone(v.Members)
+
 	for id, lag := range lags {
 		if _, paused := v.Snapshot.Controls.Paused[id]; !paused {
 			measured.Lag = max(0, measured.Lag) + *lag
@@ -59,11 +63,14 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 
 		// A sum without this partition could be 0 while all of the backlog waits here for an owner.
 		_, paused := v.Snapshot.Controls.Paused[p.ID]
-		if p.Lag == nil && !paused && !p.Condition.HasEnded() {
+		isActive := !paused && !p.Condition.HasEnded()
+		if isActive && p.Lag == nil {
 			measured.Lag = UnknownLag
 		}
 
-		if p.Condition.State == Quiet && p.Lag != nil && *p.Lag == 0 {
+		// A handler that has no events to handle writes no checkpoints, but does not hang.
+		isCaughtUp := p.Lag != nil && *p.Lag == 0
+		if p.Condition.State == Quiet && isCaughtUp {
 			p.Condition = Condition{}
 		}
 
@@ -80,24 +87,33 @@ func (v *View) Measure(lags map[string]*int64, rates map[string]float64) *View {
 	}
 
 	measured.Rate = sumRates(all)
-	measured.markAttention()
+	measured.setStates()
+
 	return &measured
 }
 
-// markAttention sets NeedsAttention on the group and its partitions. A group with no members and no pending events may
-// have been scaled to zero, so its partitions need no owners.
-func (v *View) markAttention() {
+// setStates sets the State of each partition, and NeedsAttention on the group and its partitions.
+func (v *View) setStates() {
 	g := &v.Summary
-	atRest := g.Members+g.Clients == 0 && v.Lag == 0
 	g.NeedsAttention = g.Unplanned || g.Corrupt > 0
+
+	// A group with no members and no pending events may have been scaled to zero, so its partitions need no owners.
+	scaledToZero := g.Members+g.Clients == 0 && v.Lag == 0
+
 	for i := range v.Partitions {
 		p := &v.Partitions[i]
 		state := p.Condition.State
-		p.NeedsAttention = len(p.Corrupt) > 0 || state == Failing || state == Failed || state == Unowned && !atRest
+
+		isBroken := len(p.Corrupt) > 0 || state == Failing || state == Failed
+		needsOwner := state == Unowned && !scaledToZero
+		p.NeedsAttention = isBroken || needsOwner
 		g.NeedsAttention = g.NeedsAttention || p.NeedsAttention
+
 		words := lists.Map(v.facts(*p, time.Time{}), func(f fact) string { return f.word })
 		p.State = strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), ", ")
-		if g.Job && p.OwnerID != "" && p.State == "" {
+
+		isRunningPart := g.Job && p.OwnerID != ""
+		if isRunningPart && p.State == "" {
 			p.State = "running"
 		}
 	}
@@ -107,15 +123,18 @@ func (v *View) markAttention() {
 func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 	var unavailable []string // members that accept no partitions
 	present := 0
-	clients := false
+	hasClients := false
+
 	for _, m := range members {
+		if m.State != Working && m.State != Leaving {
+			hasClients = hasClients || m.State == Client
+			continue
+		}
+
 		present++
 		switch {
 		case m.State == Leaving:
 			unavailable = append(unavailable, m.OwnerID+" is leaving")
-		case m.State != Working:
-			present--
-			clients = clients || m.State == Client
 		case len(m.Controls) > 0:
 			unavailable = append(unavailable, m.OwnerID+" is "+states(m.Controls))
 		case m.Capacity > 0 && len(m.Partitions) >= m.Capacity:
@@ -125,7 +144,7 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 
 	see := "See: tenure member list " + Quoted(s.Group.String())
 	switch {
-	case present == 0 && clients:
+	case present == 0 && hasClients:
 		return Finding{Severity: Note, What: "no SDK client has claimed it yet",
 			Do: "With balanced load balancing, each client claims one partition every 10 to 30 s by default. If it stays " +
 				"unowned, the logs of the clients' tenure serve show why."}
@@ -143,7 +162,7 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 		return Finding{Severity: Problem, What: "no member is the planner", Do: see}
 	case len(unavailable) < present:
 		return Finding{Severity: Problem, What: "the planner " + s.Planner.OwnerID + " has not assigned it yet",
-			Do: restart(s.Planner.OwnerID)}
+			Do: restartAdvice(s.Planner.OwnerID)}
 	case present > maxNamed:
 		unavailable = append(unavailable[:maxNamed],
 			fmt.Sprintf("and the other %d members are not available either", present-maxNamed))

@@ -321,7 +321,7 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 		now.Banner = new(findingRowOf(banner))
 	}
 
-	if etcd.Silent != nil {
+	if etcd.Unavailable != nil {
 		// Show the groups as of etcd's last response. Ages that kept growing would make every member look stalled.
 		now.Etcd = etcd.Last
 		at = etcd.Last

@@ -55,7 +55,7 @@ func (p *Pulse) Follow(ctx context.Context) {
 		p.note(sentAt, now)
 
 		pause = pulseInterval
-		if now.Silent != nil {
+		if now.Unavailable != nil {
 			pause /= 10
 		}
 	}
@@ -70,7 +70,7 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 	before := p.state
 	now.Last = sentAt
 	now.Since = before.Since
-	if now.Silent != nil {
+	if now.Unavailable != nil {
 		now.Last = before.Last
 	}
 
@@ -81,7 +81,7 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 			p.Log.Warn("etcd works again")
 		} else {
 			p.Log.Warn("etcd cannot be used (will retry)", zap.String("reason", reason),
-				zap.Time("last_answer", now.Last), zap.Error(now.Silent))
+				zap.Time("last_answer", now.Last), zap.Error(now.Unavailable))
 		}
 	}
 
@@ -93,7 +93,7 @@ func problemOf(e inspect.Etcd) string {
 	switch {
 	case e.Blocked != nil:
 		return e.Blocked.What
-	case e.Silent != nil:
+	case e.Unavailable != nil:
 		return "etcd does not answer"
 	}
 

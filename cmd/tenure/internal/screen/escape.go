@@ -24,7 +24,9 @@ func Escape(text []byte) []byte {
 	copied := 0
 
 	for i := 0; i < len(text); {
-		if c := text[i]; (' ' <= c && c <= '~') || c == '\n' || c == '\t' {
+		c := text[i]
+		isPlain := (' ' <= c && c <= '~') || c == '\n' || c == '\t'
+		if isPlain {
 			i++
 			continue
 		}
@@ -33,7 +35,8 @@ func Escape(text []byte) []byte {
 		isInvalid := r == utf8.RuneError && size == 1
 		isColor := r == '\x1b' && color.Match(text[i:])
 		if isInvalid || (isUnsafe(r) && !isColor) {
-			escaped = fmt.Appendf(append(escaped, text[copied:i]...), `\u%04x`, r)
+			escaped = append(escaped, text[copied:i]...)
+			escaped = fmt.Appendf(escaped, `\u%04x`, r)
 			copied = i + size
 		}
 
@@ -48,7 +51,7 @@ func Escape(text []byte) []byte {
 }
 
 // Escaping returns a writer that applies [Escape] to each write. A write must not end within a character.
-func Escaping(w io.Writer) io.Writer { return escaping{w} }
+func Escaping(w io.Writer) io.Writer { return escaping{w: w} }
 
 type escaping struct{ w io.Writer }
 

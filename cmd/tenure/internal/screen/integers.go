@@ -13,7 +13,7 @@ import (
 
 // QuotingIntegers returns a writer that quotes the integers in JSON that are beyond 2^53-1, because JavaScript and jq
 // would round them. Each write must consist of complete JSON values.
-func QuotingIntegers(w io.Writer) io.Writer { return quoting{w} }
+func QuotingIntegers(w io.Writer) io.Writer { return quoting{to: w} }
 
 type quoting struct{ to io.Writer }
 

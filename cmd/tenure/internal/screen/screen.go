@@ -52,16 +52,17 @@ func Cut(text string, width int) string { return ansi.Truncate(text, max(0, widt
 
 // Justify returns a line with one text at each end.
 func Justify(left, right string, width int) string {
-	return left + strings.Repeat(" ", max(1, width-ansi.StringWidth(left)-ansi.StringWidth(right))) + right
+	gap := max(1, width-ansi.StringWidth(left)-ansi.StringWidth(right))
+	return left + strings.Repeat(" ", gap) + right
 }
 
 // Ink styles text. The zero value returns it unchanged.
 type Ink struct {
-	Names []string // each name has the colour of its index
+	Names []string // each name has the color of its index
 }
 
 // colors returns colors of the Okabe-Ito palette, which color-blind people can distinguish.
-func colours() []string { return []string{"#56B4E9", "#E69F00", "#009E73", "#CC79A7"} }
+func colors() []string { return []string{"#56B4E9", "#E69F00", "#009E73", "#CC79A7"} }
 
 // Name returns a text in the color of a name. If Names does not contain the name, the text stays unchanged.
 func (i Ink) Name(name, text string) string {
@@ -70,7 +71,10 @@ func (i Ink) Name(name, text string) string {
 		return text
 	}
 
-	return lipgloss.NewStyle().Foreground(lipgloss.Color(colours()[n%len(colours())])).Render(text)
+	palette := colors()
+	foreground := lipgloss.Color(palette[n%len(palette)])
+
+	return lipgloss.NewStyle().Foreground(foreground).Render(text)
 }
 
 // Strong returns a text in bold.
@@ -79,10 +83,10 @@ func (i Ink) Strong(text string) string { return i.draw(text, lipgloss.NewStyle(
 // Faint returns a text in a fainter color.
 func (i Ink) Faint(text string) string { return i.draw(text, lipgloss.NewStyle().Faint(true)) }
 
-// Chosen returns the selected line of a list with inverted colors. Callers must also mark it in another way, because
+// Selected returns the selected line of a list with inverted colors. Callers must also mark it in another way, because
 // there may be no colors.
-func (i Ink) Chosen(text string) string {
-	// The end of a colour would end the inversion.
+func (i Ink) Selected(text string) string {
+	// The end of a color would end the inversion.
 	return i.draw(ansi.Strip(text), lipgloss.NewStyle().Reverse(true))
 }
 
@@ -115,6 +119,7 @@ func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 		var text strings.Builder
 		for i, cell := range cells {
 			text.WriteString(strings.Repeat(" ", min(i+1, 2)))
+
 			pad := strings.Repeat(" ", widths[i]-ansi.StringWidth(cell))
 			switch {
 			case columns[i].Right:
@@ -133,10 +138,10 @@ func Grid(columns []Column, rows [][]string, width int, ink Ink) []string {
 	return append([]string{ink.Faint(line(heads))}, lists.Map(rows, line)...)
 }
 
-// Window returns the range of a list's rows to show when only room of them fit. The range includes the chosen row.
-func Window(rows, chosen, room int) (from, to int) {
+// Window returns the range of a list's rows to show when only room of them fit. The range includes the selected row.
+func Window(rows, selected, room int) (from, to int) {
 	room = max(0, room)
-	from = min(max(0, chosen-room/2), max(0, rows-room))
+	from = min(max(0, selected-room/2), max(0, rows-room))
 	return from, min(rows, from+room)
 }
 
@@ -190,5 +195,6 @@ func View(title, text string) tea.View {
 	v := tea.NewView(string(Escape([]byte(text))))
 	v.AltScreen = true
 	v.WindowTitle = Printable(title)
+
 	return v
 }

@@ -2,6 +2,7 @@ package top
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ func Choose(
 		return "", err
 	}
 
-	return c.opened, c.failed
+	return c.opened, c.err
 }
 
 // chooser implements [tea.Model].
@@ -37,9 +38,9 @@ type chooser struct {
 	list          func(context.Context) ([]inspect.Group, error)
 	width, height int
 	groups        []inspect.Group
-	chosen        int
+	selected      int
 	opened        string
-	failed        error
+	err           error
 }
 
 // Init implements [tea.Model].
@@ -50,9 +51,11 @@ func (c *chooser) update(pause time.Duration) tea.Cmd {
 	return func() tea.Msg {
 		background.Pause(c.ctx, pause)
 		groups, err := c.list(c.ctx)
+
 		return event(func() tea.Cmd {
+			// Only a failure of the first read is fatal. After that, the last list stays on the screen.
 			if c.groups == nil && err != nil {
-				c.failed = err
+				c.err = err
 				return tea.Quit
 			}
 
@@ -79,11 +82,11 @@ func (c *chooser) Update(message tea.Msg) (tea.Model, tea.Cmd) { //nolint:iretur
 			return c, tea.Quit
 		case "enter":
 			if len(c.groups) > 0 {
-				c.opened = c.groups[min(c.chosen, len(c.groups)-1)].Group
+				c.opened = c.groups[min(c.selected, len(c.groups)-1)].Group
 				return c, tea.Quit
 			}
 		default:
-			c.chosen = screen.Move(key, c.chosen, len(c.groups), c.height/2)
+			c.selected = screen.Move(key, c.selected, len(c.groups), c.height/2)
 		}
 	}
 
@@ -95,7 +98,7 @@ func (c *chooser) View() tea.View {
 	var ink screen.Ink
 	table := inspect.GroupTable(c.groups)
 
-	// The notes matter more.
+	// On a narrow terminal, make room for the notes, which matter more than the counts.
 	if table.Width() > c.width {
 		table.Drop("PARTITIONS", "OWNED")
 		for _, row := range table.Rows {
@@ -103,17 +106,20 @@ func (c *chooser) View() tea.View {
 		}
 	}
 
+	const otherLines = 5 // the title, the header, the keys and two blank lines
+	selected := min(c.selected, len(table.Rows)-1)
+	from, to := screen.Window(len(table.Rows), selected, c.height-otherLines)
+
 	columns := lists.Map(table.Head, func(head string) screen.Column { return screen.Column{Head: head} })
-	chosen := min(c.chosen, len(table.Rows)-1)
-	const others = 5 // lines
-	from, to := screen.Window(len(table.Rows), chosen, c.height-others)
-	lines := []string{ink.Strong(" tenure top ") + " " + screen.Count(len(c.groups), "group", "groups"), ""}
 	rows := screen.Grid(columns, table.Rows[from:to], c.width, ink)
 	if from < to {
-		rows[1+chosen-from] = ink.Chosen(">" + strings.TrimPrefix(rows[1+chosen-from], " "))
+		rows[1+selected-from] = ink.Selected(">" + strings.TrimPrefix(rows[1+selected-from], " "))
 	}
 
-	lines = append(append(lines, rows...), "", ink.Faint(" enter open  arrows select  q quit"))
+	title := ink.Strong(" tenure top ") + " " + screen.Count(len(c.groups), "group", "groups")
+	keys := ink.Faint(" enter open  arrows select  q quit")
+	lines := slices.Concat([]string{title, ""}, rows, []string{"", keys})
 	lines = lists.Map(lines, func(line string) string { return screen.Cut(line, c.width) })
+
 	return screen.View("tenure top", strings.Join(lines, "\n"))
 }

@@ -11,6 +11,10 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 )
 
+// minHeightForExtras is the terminal height below which the worst problem and the latest changes are omitted, to leave
+// room for the table.
+const minHeightForExtras = 18
+
 // frame is what the screen shows: a group at one moment, and what the user has selected.
 type frame struct {
 	inspect.Live
@@ -27,7 +31,7 @@ type frame struct {
 	filter   string
 	owner    string // if set, only this owner's partitions are shown
 	typing   bool   // keys go to the filter
-	chosen   int    // the selected row
+	selected int    // the selected row
 	detail   *detail
 	scroll   int // the first line of a text
 }
@@ -44,19 +48,23 @@ type detail struct {
 // render draws the frame. The layout is designed for 80 by 24 characters.
 func (f *frame) render(width, height int, ink screen.Ink) string {
 	head := []string{f.title(width, ink)}
-	if f.etcd.Silent == nil {
-		head = append(head, f.line(ink))
+	if f.etcd.Unavailable == nil {
+		head = append(head, f.summaryLine(ink))
 	}
 
-	trouble := f.trouble(width, height, ink)
-	head = append(append(head, f.hint(width, ink)), trouble...)
+	problem := f.worstProblem(width, height, ink)
+	head = append(head, f.hint(width, ink))
+	head = append(head, problem...)
 	head = append(head, "")
+
 	text := f.text(width)
-	foot := f.foot(height-len(trouble), text != nil, ink)
+	foot := f.foot(height-len(problem), text != nil, ink)
+
 	body := make([]string, max(0, height-len(head)-len(foot)))
 	if text != nil {
 		f.scroll = max(0, min(f.scroll, len(text)-len(body)))
 		copy(body, text[f.scroll:])
+
 		if hidden := len(text) - f.scroll - len(body); hidden > 0 && len(body) > 0 {
 			body[len(body)-1] = ink.Faint(fmt.Sprintf(" %d more lines (arrows)", hidden+1))
 		}
@@ -65,7 +73,9 @@ func (f *frame) render(width, height int, ink screen.Ink) string {
 	}
 
 	lines := slices.Concat(head, body, foot)
-	lines = lists.Map(lines[:min(len(lines), max(0, height))], func(line string) string { return screen.Cut(line, width) })
+	lines = lines[:min(len(lines), max(0, height))]
+	lines = lists.Map(lines, func(line string) string { return screen.Cut(line, width) })
+
 	return strings.Join(lines, "\n")
 }
 
@@ -74,7 +84,7 @@ func (f *frame) title(width int, ink screen.Ink) string {
 	return screen.Justify(left, ink.Faint(f.at.Format("15:04:05")), width-1)
 }
 
-func (f *frame) line(ink screen.Ink) string {
+func (f *frame) summaryLine(ink screen.Ink) string {
 	if f.Summary.Job {
 		return " " + f.Summary.Progress() + "   " + screen.Count(f.Summary.Members, "member", "members")
 	}
@@ -121,19 +131,23 @@ func (f *frame) hint(width int, ink screen.Ink) string {
 	return hint
 }
 
-// trouble returns the most severe finding and its advice. The problems tab lists the others.
-func (f *frame) trouble(width, height int, ink screen.Ink) (lines []string) {
-	const most, enough = 5, 18
+// worstProblem returns the most severe finding and its advice. The problems tab lists the others.
+func (f *frame) worstProblem(width, height int, ink screen.Ink) []string {
 	found := lists.Filter(f.Found, inspect.Finding.NeedsAttention)
-	if len(found) == 0 || f.tab == problems || height < enough {
+	isHidden := f.tab == problems || height < minHeightForExtras
+	if isHidden || len(found) == 0 {
 		return nil
 	}
 
 	page := f.page(width)
 	page.Findings(found[:1])
-	if lines = linesOf(page); len(lines) > most || len(found) > 1 {
-		lines = append(lines[:min(len(lines), most)], ink.Faint(fmt.Sprintf("          %s (press 4)",
-			screen.Count(len(found), "problem", "problems"))))
+	lines := linesOf(page)
+
+	const maxLines = 5
+	if len(lines) > maxLines || len(found) > 1 {
+		count := screen.Count(len(found), "problem", "problems")
+		lines = lines[:min(len(lines), maxLines)]
+		lines = append(lines, ink.Faint(fmt.Sprintf("          %s (press 4)", count)))
 	}
 
 	return lines
@@ -163,34 +177,36 @@ func (f *frame) page(width int) *inspect.Page {
 }
 
 func linesOf(page *inspect.Page) []string {
-	return lists.Map(strings.Split(strings.TrimRight(page.String(), "\n"), "\n"), func(line string) string {
-		return " " + line
-	})
+	lines := strings.Split(strings.TrimRight(page.String(), "\n"), "\n")
+	return lists.Map(lines, func(line string) string { return " " + line })
 }
 
 // grid draws the rows around the selected one that fit in room, and a count of the hidden rows. Pinned rows do not
 // scroll, unless they need more than half of the room.
 func (f *frame) grid(width, room int, ink screen.Ink) []string {
 	t := f.table(width)
-	chosen := min(f.chosen, len(t.rows)-1)
+	selected := min(f.selected, len(t.rows)-1)
+
 	room-- // for the header
 	if len(t.rows) > room {
-		room--
+		room-- // for the count of hidden rows
 	}
 
 	pinned := max(0, min(t.pinned, room/2))
-	from, to := screen.Window(len(t.rows)-pinned, chosen-pinned, room-pinned)
+	from, to := screen.Window(len(t.rows)-pinned, selected-pinned, room-pinned)
 	rows := slices.Concat(t.rows[:pinned], t.rows[pinned+from:pinned+to])
+
+	// Only the cells that name a member get a color.
 	for _, row := range rows {
 		for i, cell := range row {
-			// Members have colours.
 			row[i] = ink.Name(cell, cell)
 		}
 	}
 
 	lines := screen.Grid(t.columns, rows, width, ink)
-	if line := 1 + chosen - from; len(rows) > 0 {
-		lines[line] = ink.Chosen(">" + strings.TrimPrefix(lines[line], " "))
+	if len(rows) > 0 {
+		line := 1 + selected - from
+		lines[line] = ink.Selected(">" + strings.TrimPrefix(lines[line], " "))
 	}
 
 	if hidden := len(t.rows) - len(rows); hidden > 0 {
@@ -201,19 +217,19 @@ func (f *frame) grid(width, room int, ink screen.Ink) []string {
 }
 
 // foot returns the latest changes, if there is room for them, and the keys.
-func (f *frame) foot(height int, text bool, ink screen.Ink) []string {
+func (f *frame) foot(height int, isText bool, ink screen.Ink) []string {
 	keys := " q quit  tab " + ((f.tab + 1) % tabs).String() + "  s sort  r reverse  / filter  enter open  esc back"
 	if f.typing {
 		keys = " enter done  esc all"
 	}
 
-	// The table has priority.
-	const most, enough = 4, 18
-	if height < enough || f.tab == changes || text || len(f.Changes) == 0 {
+	hidesChanges := height < minHeightForExtras || f.tab == changes || isText
+	if hidesChanges || len(f.Changes) == 0 {
 		return []string{ink.Faint(keys)}
 	}
 
-	lines := make([]string, min(most, max(1, height-enough-1)))
+	const maxChanges = 4
+	lines := make([]string, min(maxChanges, max(1, height-minHeightForExtras-1)))
 	for i := range min(len(lines), len(f.Changes)) {
 		lines[i] = " " + f.Changes[len(f.Changes)-1-i].String()
 	}
@@ -225,6 +241,7 @@ func (f *frame) foot(height int, text bool, ink screen.Ink) []string {
 func (f *frame) details(width int) []string {
 	page := f.page(width)
 	d := f.detail
+
 	i := slices.IndexFunc(f.Partitions, func(p inspect.Partition) bool { return p.ID == d.partition })
 	if i >= 0 {
 		page.Partition(f.View, f.Partitions[i], f.at)

@@ -68,12 +68,12 @@ func TestFrames(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(f *frame){
 		"partitions":      func(*frame) {},
-		"by-rate":         func(f *frame) { f.sort[partitions], f.chosen = "RATE", 28 },
+		"by-rate":         func(f *frame) { f.sort[partitions], f.selected = "RATE", 28 },
 		"members":         func(f *frame) { f.tab = members },
 		"changes":         func(f *frame) { f.tab = changes },
 		"by-lag":          func(f *frame) { f.sort[partitions] = "LAG"; f.lag() },
 		"filtered":        func(f *frame) { f.filter, f.typing = "unowned", true },
-		"of-one-member":   func(f *frame) { f.owner, f.chosen = "pod-10", 2 },
+		"of-one-member":   func(f *frame) { f.owner, f.selected = "pod-10", 2 },
 		"partition":       func(f *frame) { f.detail = &detail{partition: "7"} },
 		"partition-moves": func(f *frame) { f.detail = details(f.at) },
 	} {
@@ -101,14 +101,14 @@ func details(at time.Time) *detail {
 	}}
 }
 
-// Colours change nothing but the color, and nothing is wider or higher than the screen.
+// Colors change nothing but the color, and nothing is wider or higher than the screen.
 func TestFramesFit(t *testing.T) {
 	t.Parallel()
 	colours := regexp.MustCompile("\x1b\\[[0-9;]*m")
 	for v := range tabs {
 		for _, open := range []*detail{nil, details(sampleFrame().at)} {
 			f := sampleFrame()
-			f.tab, f.detail, f.chosen = v, open, 20
+			f.tab, f.detail, f.selected = v, open, 20
 			const widths = 130
 			for width := 0; width < widths; width += widths / testkit.Trials(widths) {
 				for _, height := range []int{0, 1, 5, 12, 24, 60} {
@@ -138,7 +138,7 @@ func TestFailingPartitionsStayOnTheScreen(t *testing.T) {
 		for _, reversed := range []bool{false, true} {
 			f.sort[partitions], f.reversed[partitions] = by, reversed
 			selected := make(map[string]bool)
-			for f.chosen = range len(f.Partitions) {
+			for f.selected = range len(f.Partitions) {
 				shown := f.render(80, 24, screen.Ink{})
 				require.Regexp(t, `\n[ >]21 .*FAILING`, shown)
 				selected[regexp.MustCompile(`\n>\d+`).FindString(shown)] = true

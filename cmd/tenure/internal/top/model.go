@@ -26,7 +26,7 @@ const (
 // Config specifies the group to show and the terminal.
 type Config struct {
 	Terminal screen.Terminal
-	Colours  bool
+	Colors   bool
 
 	// Title returns the text at the start of the first line.
 	Title func() string
@@ -46,17 +46,17 @@ func Run(ctx context.Context, config Config) error {
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
 
-	m := &model{Config: config, ctx: ctx}
+	m := &model{config: config, ctx: ctx}
 	if err := screen.Show(ctx, config.Terminal, m); err != nil {
 		return err
 	}
 
-	return m.failed
+	return m.err
 }
 
 // model implements [tea.Model].
 type model struct {
-	Config
+	config Config
 
 	ctx           context.Context
 	width, height int
@@ -64,10 +64,11 @@ type model struct {
 	history       inspect.History
 	lags          map[string]*int64
 	frame         frame
-	failed        error
+	err           error
 }
 
-// event is a message that changes the model and returns the next command.
+// event is a message that changes the model and returns the next command. Commands run in their own goroutines and
+// would race with View if they changed the model, so they return an event, which Update calls.
 type event func() tea.Cmd
 
 // Init implements [tea.Model].
@@ -77,7 +78,9 @@ func (m *model) Init() tea.Cmd { return tea.Batch(m.tick(), m.updateLags(0)) }
 func (m *model) tick() tea.Cmd {
 	began := time.Now()
 	m.refresh(began)
-	if m.failed = m.Mirror.Err(); m.failed != nil {
+
+	m.err = m.config.Mirror.Err()
+	if m.err != nil {
 		return tea.Quit
 	}
 
@@ -87,13 +90,14 @@ func (m *model) tick() tea.Cmd {
 
 // updateLags requests the lags after a pause, and then periodically.
 func (m *model) updateLags(pause time.Duration) tea.Cmd {
-	if m.Lags == nil {
+	if m.config.Lags == nil {
 		return nil
 	}
 
 	return func() tea.Msg {
 		background.Pause(m.ctx, pause)
-		lags, err := m.Lags(m.ctx, m.Mirror.Snapshot())
+		lags, err := m.config.Lags(m.ctx, m.config.Mirror.Snapshot())
+
 		return event(func() tea.Cmd {
 			m.lags = lags
 			m.frame.lagErr = err
@@ -104,14 +108,18 @@ func (m *model) updateLags(pause time.Duration) tea.Cmd {
 
 // refresh updates the frame from the mirror.
 func (m *model) refresh(now time.Time) {
-	if s := m.Mirror.Snapshot(); s != m.last {
+	if s := m.config.Mirror.Snapshot(); s != m.last {
 		m.last = s
 		m.history.Add(s, now)
 	}
 
-	m.frame.at, m.frame.name, m.frame.etcd = now, m.Title(), m.Pulse()
-	if m.frame.etcd.Silent != nil {
-		// Nothing is known about the time since.
+	m.frame.name = m.config.Title()
+	m.frame.etcd = m.config.Pulse()
+
+	// While etcd is unreachable, the mirror may be stale. If the frame's clock kept running, healthy partitions would
+	// appear to have stopped checkpointing.
+	m.frame.at = now
+	if m.frame.etcd.Unavailable != nil {
 		m.frame.at = m.frame.etcd.Last
 	}
 
@@ -157,7 +165,7 @@ func (f *frame) editFilter(key tea.KeyPressMsg) {
 		f.filter += key.Text
 	}
 
-	f.chosen = 0
+	f.selected = 0
 }
 
 // press handles any other key.
@@ -167,17 +175,11 @@ func (m *model) press(key string) tea.Cmd {
 	case "q", "ctrl+c":
 		return tea.Quit
 	case "tab":
-		f.tab = (f.tab + 1) % tabs
-		f.chosen = 0
-		f.detail = nil
-		f.scroll = 0
+		f.switchTo((f.tab + 1) % tabs)
 	case "1", "2", "3", "4":
-		f.tab = tab(key[0] - '1')
-		f.chosen = 0
-		f.detail = nil
-		f.scroll = 0
+		f.switchTo(tab(key[0] - '1'))
 	case "s":
-		f.sort[f.tab] = f.table(m.width).next
+		f.sort[f.tab] = f.table(m.width).nextSort
 	case "r":
 		f.reversed[f.tab] = !f.reversed[f.tab]
 	case "/":
@@ -189,13 +191,22 @@ func (m *model) press(key string) tea.Cmd {
 		return m.open()
 	default:
 		if text := f.text(m.width); text != nil {
-			f.scroll = screen.Move(key, f.scroll, len(text), m.height/2) // render limits it.
+			// This may scroll past the last page. render clamps it, since it knows how many lines fit.
+			f.scroll = screen.Move(key, f.scroll, len(text), m.height/2)
 		} else {
-			f.chosen = screen.Move(key, f.chosen, len(f.table(m.width).rows), m.height/2)
+			f.selected = screen.Move(key, f.selected, len(f.table(m.width).rows), m.height/2)
 		}
 	}
 
 	return nil
+}
+
+// switchTo shows a tab from its first row.
+func (f *frame) switchTo(t tab) {
+	f.tab = t
+	f.selected = 0
+	f.detail = nil
+	f.scroll = 0
 }
 
 // back closes the detail, removes the filter, or returns to the members.
@@ -208,7 +219,7 @@ func (f *frame) back() {
 	case f.owner != "":
 		f.owner = ""
 		f.tab = members
-		f.chosen = 0
+		f.selected = 0
 	}
 }
 
@@ -216,27 +227,32 @@ func (f *frame) back() {
 func (m *model) open() tea.Cmd {
 	f := &m.frame
 	rows := f.table(m.width).rows
-	if f.detail != nil || f.tab >= changes || len(rows) == 0 {
+	canOpen := f.detail == nil && (f.tab == partitions || f.tab == members)
+	if !canOpen || len(rows) == 0 {
 		return nil
 	}
 
-	name := rows[min(f.chosen, len(rows)-1)][0]
+	name := rows[min(f.selected, len(rows)-1)][0]
 	if f.tab == members {
 		f.owner = f.ownerIDs()[name]
 		f.filter = ""
 		f.tab = partitions
-		f.chosen = 0
+		f.selected = 0
+
 		return nil
 	}
 
 	d := &detail{partition: name}
 	f.detail = d
 	f.scroll = 0
+
 	return func() tea.Msg {
 		bounded, cancel := context.WithTimeout(m.ctx, 10*time.Second)
 		defer cancel()
 
-		moves, since, err := m.Store.ListMoves(bounded, m.Mirror.Snapshot().Group, name)
+		moves, since, err := m.config.Store.ListMoves(bounded, m.config.Mirror.Snapshot().Group, name)
+
+		// The user may have opened another partition during the read, so the result goes to d and not to f.detail.
 		return event(func() tea.Cmd {
 			d.moves = inspect.Moves(moves)
 			d.since = since
@@ -255,7 +271,7 @@ func (m *model) View() tea.View {
 // ink returns the colors of the members.
 func (m *model) ink() screen.Ink {
 	var ink screen.Ink
-	if m.Colours {
+	if m.config.Colors {
 		ink.Names = lists.Map(m.frame.Members, func(of inspect.MemberView) string { return m.frame.Names.Of(of.OwnerID) })
 	}
 

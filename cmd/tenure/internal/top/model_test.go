@@ -35,7 +35,7 @@ func newModel(tb testing.TB, partitions int) *model {
 	require.NoError(tb, store.RewriteCheckpoints(tb.Context(), mirror.Snapshot(), checkpoints, nil))
 	require.Eventually(tb, func() bool { return len(mirror.Snapshot().Checkpoints) == partitions }, time.Minute,
 		time.Millisecond)
-	m := &model{Config: Config{
+	m := &model{config: Config{
 		Title: func() string { return "tenure top" },
 		Store: store.Store, Mirror: mirror, Pulse: func() inspect.Etcd { return inspect.Etcd{} },
 	}, ctx: tb.Context()}
@@ -86,7 +86,7 @@ func TestSilenceIsShown(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
 	last := time.Now()
-	m.Pulse = func() inspect.Etcd { return inspect.Etcd{Silent: tenure.ErrUnreachable, Last: last} }
+	m.config.Pulse = func() inspect.Etcd { return inspect.Etcd{Unavailable: tenure.ErrUnreachable, Last: last} }
 	m.refresh(last.Add(70 * time.Second))
 	shown := m.frame.render(80, 24, m.ink())
 	require.Contains(t, shown, "etcd has not answered for 1m10s. This is how it was at "+last.Format(time.TimeOnly))
@@ -110,8 +110,8 @@ func TestTopEndsWithTheMirror(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
 	m.tick()
-	require.NoError(t, m.failed)
-	m.Mirror.Close()
+	require.NoError(t, m.err)
+	m.config.Mirror.Close()
 	require.Equal(t, tea.Quit(), m.tick()())
-	require.ErrorIs(t, m.failed, tenure.ErrClosed)
+	require.ErrorIs(t, m.err, tenure.ErrClosed)
 }

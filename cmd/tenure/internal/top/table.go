@@ -27,22 +27,60 @@ func (t tab) String() string { return [...]string{"partitions", "members", "chan
 
 // table is the content of a tab. The first column holds the name of the partition or member.
 type table struct {
-	columns []screen.Column
-	rows    [][]string
-	pinned  int    // the number of leading rows, for failing partitions, that do not scroll
-	next    string // the column that the sort key selects next
+	columns  []screen.Column
+	rows     [][]string
+	pinned   int    // the number of leading rows, for failing partitions, that do not scroll
+	nextSort string // the column that the sort key selects next
 }
 
 // table returns the content of the current tab: the rows of the corresponding command's table, filtered and sorted. A *
 // marks the sort column. Failing partitions come first.
-func (f *frame) table(width int) (t table) {
+func (f *frame) table(width int) table {
+	all := f.fullTable()
+	sortHead := f.sort[f.tab]
+
+	// Pick the next sort column before Fit drops any, so that the user can reach those that do not fit.
+	current := max(0, slices.Index(all.Head, sortHead))
+	t := table{nextSort: all.Head[(current+1)%len(all.Head)]}
+
+	if f.tab == members {
+		const sharesWidth = 14
+		all.Fit(width-sharesWidth, sortHead)
+		f.addShares(&all, width-all.Width()-2)
+	} else {
+		all.Fit(width, sortHead)
+	}
+
+	sortColumn := max(0, slices.Index(all.Head, sortHead))
+	t.columns = columnsOf(&all, sortColumn)
+	t.rows = f.filterRows(all.Rows, t.columns)
+
+	// The rows are already sorted by the first column.
+	if sortColumn > 0 {
+		t.sortBy(sortColumn)
+	}
+
+	if f.reversed[f.tab] {
+		slices.Reverse(t.rows)
+	}
+
+	if f.tab == partitions {
+		t.pin(f.Partitions)
+	}
+
+	return t
+}
+
+// fullTable returns the table of the current tab before it is fitted to the terminal, filtered by text and sorted.
+func (f *frame) fullTable() inspect.Table {
 	var all inspect.Table
 	switch f.tab {
 	case partitions:
-		all = f.PartitionTable(lists.Filter(f.Partitions, func(p inspect.Partition) bool {
+		shown := lists.Filter(f.Partitions, func(p inspect.Partition) bool {
 			return f.owner == "" || p.OwnerID == f.owner
-		}), true, f.at)
+		})
 
+		all = f.PartitionTable(shown, true, f.at)
 		all = all.Named(f.Names)
 	case members:
 		all = inspect.MemberTable(f.Members, f.at)
@@ -57,16 +95,12 @@ func (f *frame) table(width int) (t table) {
 		}
 	}
 
-	t.next = all.Head[(max(0, slices.Index(all.Head, f.sort[f.tab]))+1)%len(all.Head)]
-	if f.tab == members {
-		const forShares = 14
-		all.Fit(width-forShares, f.sort[f.tab])
-		f.addShares(&all, width-all.Width()-2)
-	} else {
-		all.Fit(width, f.sort[f.tab])
-	}
+	return all
+}
 
-	by := max(0, slices.Index(all.Head, f.sort[f.tab]))
+// columnsOf returns a table's columns. Those with only numbers are aligned to the right.
+func columnsOf(all *inspect.Table, sortColumn int) []screen.Column {
+	columns := make([]screen.Column, len(all.Head))
 	for i, head := range all.Head {
 		// The first column has names, which may be numbers.
 		isNumber := i > 0
@@ -75,61 +109,71 @@ func (f *frame) table(width int) (t table) {
 			isNumber = isNumber && ok
 		}
 
-		if i == by {
+		if i == sortColumn {
 			head += "*"
 		}
 
-		t.columns = append(t.columns, screen.Column{Head: head, Right: isNumber})
+		columns[i] = screen.Column{Head: head, Right: isNumber}
 	}
 
+	return columns
+}
+
+// filterRows returns the rows that contain the filter in a text column. A member matches by its name or its full ID.
+func (f *frame) filterRows(rows [][]string, columns []screen.Column) [][]string {
 	filter := strings.ToLower(f.filter)
 	ids := f.ownerIDs()
-	t.rows = lists.Filter(all.Rows, func(row []string) bool {
+
+	return lists.Filter(rows, func(row []string) bool {
 		for i, cell := range row {
-			if !t.columns[i].Right && strings.Contains(strings.ToLower(cmp.Or(ids[cell], cell)+" "+cell), filter) {
+			if columns[i].Right {
+				continue
+			}
+
+			text := cmp.Or(ids[cell], cell) + " " + cell
+			if strings.Contains(strings.ToLower(text), filter) {
 				return true
 			}
 		}
 
 		return false
 	})
+}
 
-	// Otherwise they are already sorted.
-	if by > 0 {
-		slices.SortStableFunc(t.rows, func(a, b []string) int {
-			if t.columns[by].Right {
-				x, _ := number(a[by])
-				y, _ := number(b[by])
-				return cmp.Compare(y, x)
-			}
-
-			return cmp.Or(-cmp.Compare(min(len(a[by]), 1), min(len(b[by]), 1)), inspect.Natural(a[by], b[by])) // "" is last
-		})
-	}
-
-	if f.reversed[f.tab] {
-		slices.Reverse(t.rows)
-	}
-
-	if f.tab == partitions {
-		t.pin(f.Partitions)
-	}
-
-	return t
+// sortBy sorts the rows by a column: numbers in descending order, and text in natural order with empty cells last.
+func (t *table) sortBy(column int) {
+	slices.SortStableFunc(t.rows, func(a, b []string) int {
+		switch {
+		case t.columns[column].Right:
+			x, _ := number(a[column])
+			y, _ := number(b[column])
+			return cmp.Compare(y, x)
+		case a[column] == "" && b[column] != "":
+			return 1
+		case a[column] != "" && b[column] == "":
+			return -1
+		default:
+			return inspect.Natural(a[column], b[column])
+		}
+	})
 }
 
 // pin moves the rows of partitions that fail, have failed or are corrupt to the top.
 func (t *table) pin(all []inspect.Partition) {
 	fails := make(map[string]bool)
 	for _, p := range all {
-		if state := p.Condition.State; state == inspect.Failing || state == inspect.Failed || len(p.Corrupt) > 0 {
+		isFailing := p.Condition.State == inspect.Failing || p.Condition.State == inspect.Failed
+		if isFailing || len(p.Corrupt) > 0 {
 			fails[p.ID] = true
 		}
 	}
 
 	isPinned := func(row []string) bool { return fails[row[0]] }
-	first := lists.Filter(t.rows, isPinned)
-	t.pinned, t.rows = len(first), slices.Concat(first, slices.DeleteFunc(t.rows, isPinned))
+	pinned := lists.Filter(t.rows, isPinned)
+	others := slices.DeleteFunc(t.rows, isPinned)
+
+	t.pinned = len(pinned)
+	t.rows = slices.Concat(pinned, others)
 }
 
 // ownerIDs returns the IDs of the members, by their names.
@@ -148,6 +192,7 @@ func number(cell string) (float64, bool) {
 		return -1, true
 	}
 
+	// time.ParseDuration has no unit for days.
 	days, rest, found := strings.Cut(cell, "d")
 	if !found {
 		days = "0"
@@ -170,17 +215,18 @@ func (f *frame) addShares(to *inspect.Table, room int) {
 		return
 	}
 
-	most := 1
+	maxOwned := 1
 	for _, m := range f.Members {
-		most = max(most, len(m.Partitions))
+		maxOwned = max(maxOwned, len(m.Partitions))
 	}
 
 	to.Head = append(to.Head, head)
-	longest := min(room, 30)
+
+	maxLength := min(room, 30)
 	for i, m := range f.Members {
-		length := len(m.Partitions) * longest / most
+		length := len(m.Partitions) * maxLength / maxOwned
 		if m.Load != nil {
-			length = min(longest, int(float64(longest)/3*m.Load.Share))
+			length = min(maxLength, int(float64(maxLength)/3*m.Load.Share))
 		}
 
 		to.Rows[i] = append(to.Rows[i], strings.Repeat("━", length))

@@ -40,7 +40,9 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 		path = strings.Trim(parsed.Path, "/")
 	}
 
-	if err != nil || parsed.Scheme != "https" && parsed.Scheme != "http" || parsed.Host == "" || path == "" {
+	isHTTP := err == nil && (parsed.Scheme == "https" || parsed.Scheme == "http")
+	isContainerURL := isHTTP && parsed.Host != "" && path != ""
+	if !isContainerURL {
 		// The error does not quote the address, which may contain a secret.
 		return nil, errors.New("want the URL of a container, such as https://ACCOUNT.blob.core.windows.net/CONTAINER")
 	}
@@ -50,17 +52,20 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 	case parsed.Query().Get("sig") != "":
 		c.client, err = container.NewClientWithNoCredential(address, nil)
 	case connectionString != "":
-		c.client, err = container.NewClientFromConnectionString(connectionString, path[strings.LastIndex(path, "/")+1:], nil)
+		containerName := path[strings.LastIndex(path, "/")+1:]
+		c.client, err = container.NewClientFromConnectionString(connectionString, containerName, nil)
 		if err == nil {
-			// A SAS token may follow.
-			its, _, _ := strings.Cut(c.client.URL(), "?")
-			if strings.TrimSuffix(its, "/") != c.name {
-				return nil, fmt.Errorf("AZURE_STORAGE_CONNECTION_STRING is for %s, not for %s", its, c.name)
+			// The connection string selects the account, which may not be the one in address. The query is cut off
+			// because it may hold a SAS token.
+			actual, _, _ := strings.Cut(c.client.URL(), "?")
+			if strings.TrimSuffix(actual, "/") != c.name {
+				return nil, fmt.Errorf("AZURE_STORAGE_CONNECTION_STRING is for %s, not for %s", actual, c.name)
 			}
 		}
 	default:
 		var identity *azidentity.DefaultAzureCredential
-		if identity, err = azidentity.NewDefaultAzureCredential(nil); err == nil {
+		identity, err = azidentity.NewDefaultAzureCredential(nil)
+		if err == nil {
 			c.client, err = container.NewClient(c.name, identity, nil)
 		}
 	}
@@ -74,9 +79,9 @@ func OpenContainer(address, connectionString string) (*Container, error) {
 
 // explain returns a [problem.Error] for a failed request.
 func (c *Container) explain(ctx context.Context, err error) error {
-	if failed, ok := errors.AsType[*url.Error](err); ok {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		// The text of a url.Error contains the SAS token.
-		err = failed.Err
+		err = urlErr.Err
 	}
 
 	switch {
@@ -87,9 +92,13 @@ func (c *Container) explain(ctx context.Context, err error) error {
 	case bloberror.HasCode(err, bloberror.AuthenticationFailed, bloberror.AuthorizationFailure,
 		bloberror.AuthorizationPermissionMismatch, bloberror.InsufficientAccountPermissions,
 		bloberror.NoAuthenticationInformation):
-		return &problem.Error{Kind: problem.Usage, What: "access to " + c.name + " is denied", Err: err,
+		return &problem.Error{
+			Kind: problem.Usage,
+			What: "access to " + c.name + " is denied",
+			Err:  err,
 			Do: "Set AZURE_STORAGE_CONNECTION_STRING, with the account's key or a SAS token that may list, read and write, " +
-				"or give this machine's identity the role Storage Blob Data Contributor."}
+				"or give this machine's identity the role Storage Blob Data Contributor.",
+		}
 	}
 
 	return &problem.Error{What: c.name + " cannot be used", Err: err}
@@ -141,21 +150,23 @@ func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.
 		return err
 	}
 
-	found.spellings[names], found.spellings[record.FoldGroup(names)] = true, true
+	found.spellings[names] = true
+	found.spellings[record.FoldGroup(names)] = true
+
 	writing, ctx := errgroup.WithContext(ctx)
 	writing.SetLimit(parallelWrites)
+
 	for _, checkpoint := range all {
 		writing.Go(func() error {
-			for names := range found.spellings {
+			for spelling := range found.spellings {
 				err := store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
-					FullyQualifiedNamespace: names.Namespace,
-					EventHubName:            names.Stream,
-					ConsumerGroup:           names.Name,
+					FullyQualifiedNamespace: spelling.Namespace,
+					EventHubName:            spelling.Stream,
+					ConsumerGroup:           spelling.Name,
 					PartitionID:             checkpoint.PartitionID,
 					SequenceNumber:          record.NullableNumber(checkpoint.Position),
 					Offset:                  offsetOf(checkpoint.Position),
 				}, nil)
-
 				if err != nil {
 					return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))
 				}
@@ -180,8 +191,8 @@ type Contents struct {
 	// LatestClaim is when an owner last claimed or renewed a partition, by the service's clock.
 	LatestClaim time.Time
 
-	// Older lists the partitions that have a blob only in the legacy layout, which is not read.
-	Older []string
+	// Legacy lists the partitions that have a blob only in the legacy layout, which is not read.
+	Legacy []string
 
 	// Others are other groups with checkpoints in the container.
 	Others map[string]bool
@@ -203,20 +214,24 @@ func (c *Container) Read(ctx context.Context, group tenure.Group) (*Contents, er
 		return nil, errors.Join(found.problems...)
 	}
 
-	found.Older = slices.DeleteFunc(found.Older, func(partition string) bool {
+	found.Legacy = slices.DeleteFunc(found.Legacy, func(partition string) bool {
 		_, updated := found.Checkpoints[partition]
 		return updated
 	})
 
-	slices.SortFunc(found.Older, inspect.Natural)
+	slices.SortFunc(found.Legacy, inspect.Natural)
 	return found, nil
 }
 
 // list lists all blobs of the container.
 func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, error) {
 	found := &Contents{
-		group: group, spellings: make(map[tenure.Group]bool), names: make(map[string]string),
-		Checkpoints: make(map[string]tenure.Checkpoint), Owners: make(map[string]bool), Others: make(map[string]bool),
+		Checkpoints: make(map[string]tenure.Checkpoint),
+		Owners:      make(map[string]bool),
+		Others:      make(map[string]bool),
+		group:       group,
+		spellings:   make(map[tenure.Group]bool),
+		names:       make(map[string]string),
 	}
 
 	// A prefix would miss names in another case. Such containers rarely contain other blobs.
@@ -241,8 +256,8 @@ func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, er
 
 // addBlob adds the record of a blob.
 func (l *Contents) addBlob(name string, metadata map[string]*string, modified time.Time) {
-	if partition, ok := l.olderPartition(name); ok {
-		l.Older = append(l.Older, partition)
+	if partition, ok := l.legacyPartition(name); ok {
+		l.Legacy = append(l.Legacy, partition)
 		return
 	}
 
@@ -256,21 +271,27 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 	kind := strings.ToLower(parts[3])
 	partition := parts[4]
 	spelling := tenure.Group{Namespace: parts[0], Stream: parts[1], Name: parts[2]}
-	switch isOurs := record.FoldGroup(spelling) == record.FoldGroup(l.group); {
-	case !isOurs && kind == "checkpoint":
-		l.Others[record.FoldGroup(spelling).String()] = true
-	case !isOurs:
-	case kind == "ownership":
+
+	if record.FoldGroup(spelling) != record.FoldGroup(l.group) {
+		if kind == "checkpoint" {
+			l.Others[record.FoldGroup(spelling).String()] = true
+		}
+
+		return
+	}
+
+	switch kind {
+	case "ownership":
 		l.spellings[spelling] = true
 
-		// Otherwise the partition was relinquished.
+		// The blob of a relinquished partition has no owner.
 		if owner := valueOf(metadata, "ownerid"); owner != nil {
 			l.Owners[*owner] = true
 			if modified.After(l.LatestClaim) {
 				l.LatestClaim = modified
 			}
 		}
-	case kind == "checkpoint":
+	case "checkpoint":
 		l.spellings[spelling] = true
 		if err := l.addCheckpoint(name, partition, metadata); err != nil {
 			l.problems = append(l.problems, fmt.Errorf("blob %q: %w", name, err))
@@ -293,7 +314,9 @@ func (l *Contents) addCheckpoint(name, partition string, metadata map[string]*st
 
 	c.Group = l.group
 	c.PartitionID = partition
-	l.Checkpoints[partition], l.names[partition] = c, name
+	l.Checkpoints[partition] = c
+	l.names[partition] = name
+
 	return nil
 }
 
@@ -324,7 +347,8 @@ func parseMetadata(metadata map[string]*string) (tenure.Checkpoint, error) {
 // valueOf returns a metadata value, or nil if there is none. The Python client writes None for a missing value.
 func valueOf(metadata map[string]*string, key string) *string {
 	for name, value := range metadata {
-		if strings.EqualFold(name, key) && value != nil && *value != "" && *value != "None" {
+		isPresent := value != nil && *value != "" && *value != "None"
+		if strings.EqualFold(name, key) && isPresent {
 			return value
 		}
 	}
@@ -332,12 +356,15 @@ func valueOf(metadata map[string]*string, key string) *string {
 	return nil
 }
 
-// olderPartition returns the partition of a blob in the legacy layout, given its name. ok is false for other blobs.
+// legacyPartition returns the partition of a blob in the legacy layout, given its name. ok is false for other blobs.
 // Azure Functions includes the namespace, hub and group in the name. EventProcessorHost includes only the group,
 // because it uses one container per hub.
-func (l *Contents) olderPartition(name string) (partition string, ok bool) {
-	folder, partition := path.Split(name)
-	group := l.group.Name + "/"
-	full := l.group.Namespace + "/" + l.group.Stream + "/" + group
-	return partition, partition != "" && (strings.EqualFold(folder, full) || strings.EqualFold(folder, group))
+func (l *Contents) legacyPartition(name string) (partition string, ok bool) {
+	dir, partition := path.Split(name)
+
+	hostDir := l.group.Name + "/"
+	functionsDir := l.group.Namespace + "/" + l.group.Stream + "/" + hostDir
+	isLegacy := strings.EqualFold(dir, functionsDir) || strings.EqualFold(dir, hostDir)
+
+	return partition, isLegacy && partition != ""
 }

@@ -36,12 +36,23 @@ type line struct {
 func WriteLines(w io.Writer, s *groups.Snapshot) error {
 	out := bufio.NewWriter(w)
 	encoder := jsontext.NewEncoder(screen.Escaping(out))
+
 	for _, id := range inspect.Sorted(s.Checkpoints) {
 		c := s.Checkpoints[id]
-		if err := json.MarshalEncode(encoder, line{
-			s.Group.String(), id, record.NullableNumber(c.Position), record.NullableOffset(c), c.OwnerID, c.LastModifiedTime,
-			c.Position.Generation(), c.Finished, c.Ahead, c.Ledger,
-		}, json.WithMarshalers(screen.Integers())); err != nil {
+		l := line{
+			Group:            s.Group.String(),
+			Partition:        id,
+			SequenceNumber:   record.NullableNumber(c.Position),
+			Offset:           record.NullableOffset(c),
+			OwnerID:          c.OwnerID,
+			LastModifiedTime: c.LastModifiedTime,
+			Stream:           c.Position.Generation(),
+			Finished:         c.Finished,
+			Ahead:            c.Ahead,
+			Ledger:           c.Ledger,
+		}
+
+		if err := json.MarshalEncode(encoder, l, json.WithMarshalers(screen.Integers())); err != nil {
 			return fmt.Errorf("write a checkpoint: %w", err)
 		}
 	}
@@ -60,12 +71,15 @@ const maxLine = 2 << 20
 // ReadLines reads the checkpoints in a file, which must all belong to the same group. If any lines are invalid, it
 // returns no checkpoints and an error that lists up to twenty of them.
 func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
+	const maxErrors = 20
+
 	var all []tenure.Checkpoint
 	var invalid []error
-	const maxErrors = 20
-	seen := make(map[string]int)
+	lineOf := make(map[string]int) // by partition
+
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxLine)
+
 	number := 1
 	for ; lines.Scan() && len(invalid) < maxErrors; number++ {
 		if len(bytes.TrimSpace(lines.Bytes())) == 0 {
@@ -73,18 +87,21 @@ func ReadLines(r io.Reader) ([]tenure.Checkpoint, error) {
 		}
 
 		c, err := parse(lines.Bytes())
-		switch first := seen[c.PartitionID]; {
+		switch {
 		case err != nil:
 		case len(all) > 0 && c.Group != all[0].Group:
 			err = fmt.Errorf("it belongs to %s, not to %s", c.Group, all[0].Group)
-		case first > 0:
-			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, first)
-		default:
-			seen[c.PartitionID], all = number, append(all, c)
+		case lineOf[c.PartitionID] > 0:
+			err = fmt.Errorf("partition %q is already in line %d", c.PartitionID, lineOf[c.PartitionID])
+		}
+
+		if err != nil {
+			invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
 			continue
 		}
 
-		invalid = append(invalid, fmt.Errorf("line %d: %w", number, err))
+		lineOf[c.PartitionID] = number
+		all = append(all, c)
 	}
 
 	if err := lines.Err(); err != nil {
@@ -103,7 +120,8 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 	// Tools in languages with 64-bit integers may write large numbers without quotes.
 	eitherForm := json.UnmarshalFunc(func(value []byte, n *int64) error {
 		var ok bool
-		if *n, ok = record.ParseInteger(string(bytes.Trim(value, `"`))); !ok {
+		*n, ok = record.ParseInteger(string(bytes.Trim(value, `"`)))
+		if !ok {
 			return errors.New("not a decimal 64-bit integer")
 		}
 
@@ -123,10 +141,17 @@ func parse(text []byte) (tenure.Checkpoint, error) {
 		return tenure.Checkpoint{}, errors.New("partition is missing")
 	}
 
-	c := record.CleanCheckpoint(record.WithNullable(tenure.Checkpoint{
-		Group: group, PartitionID: l.Partition, OwnerID: l.OwnerID,
-		Position: tenure.Position{}.WithGeneration(l.Stream), Finished: l.Finished, Ahead: l.Ahead, Ledger: l.Ledger,
-	}, l.SequenceNumber, l.Offset))
+	c := tenure.Checkpoint{
+		Group:       group,
+		PartitionID: l.Partition,
+		OwnerID:     l.OwnerID,
+		Position:    tenure.Position{}.WithGeneration(l.Stream),
+		Finished:    l.Finished,
+		Ahead:       l.Ahead,
+		Ledger:      l.Ledger,
+	}
+	c = record.WithNullable(c, l.SequenceNumber, l.Offset)
+	c = record.CleanCheckpoint(c)
 
 	if !record.HasPosition(c) {
 		return tenure.Checkpoint{}, errors.New("it has neither sequence_number nor offset")
