@@ -95,7 +95,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 	return stop
 }
 
-// The diff in docs/from-the-processor.md turns a program that compiles into the example program.
+// The first diff in docs/migration.md turns a program that compiles into the example program.
 func TestPageShowsThePrograms(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -105,7 +105,7 @@ func TestPageShowsThePrograms(t *testing.T) {
 		require.NoError(t, err)
 		return string(text)
 	}
-	page := read("docs/from-the-processor.md")
+	page := read("docs/migration.md")
 	_, block, found := strings.Cut(page, "\n```diff\n")
 	require.True(t, found)
 	block, _, found = strings.Cut(block, "\n```\n")

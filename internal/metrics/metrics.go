@@ -1,4 +1,8 @@
 // Package metrics provides Prometheus helpers that several packages share.
+//
+// The libraries use Prometheus directly. Callbacks or an interface of our own would add a second set of names for the
+// same things, and the counters cost only 0.2% of the checkpoint rate. Label cardinality must stay bounded: a partition
+// appears as a label only while the process owns it.
 package metrics
 
 import "github.com/prometheus/client_golang/prometheus"

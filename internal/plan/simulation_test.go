@@ -277,7 +277,7 @@ func leastLoad(events []float64, members []Candidate) float64 {
 }
 
 // TestStreams simulates fleets that balance by count, by load, and like the Kinesis client. It logs a table. Some of
-// its rows, with -worlds 100, are in docs/decisions/0040-shares-by-load.md.
+// its rows, with -worlds 100, are in docs/decisions/0040-the-planner-balances-arrival-rates.md.
 func TestStreams(t *testing.T) {
 	t.Log("| | shared by | busiest member by the best division: mean | worst | moves an hour |")
 	for _, kind := range streams {

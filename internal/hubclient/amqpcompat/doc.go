@@ -7,4 +7,7 @@
 // scan finds only types that the SDK supports. In a rejected message, each unsupported value is replaced by its text.
 // If the SDK still rejects the message, it is replaced by a placeholder that carries the reason and has the original
 // bytes as its body, see [Undecodable].
+//
+// Code above the SDK cannot do this. It sees only a gap in the sequence numbers, which is normal for a compacted hub,
+// or what looks like a network failure. Remove this package once the SDK can decode these types.
 package amqpcompat
