@@ -43,7 +43,7 @@ func (a *auditor) soon() {
 
 // step starts an audit if one is due.
 func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
-	often := a.env.mixed.Load()
+	often := a.env.hasNonMembers.Load()
 	for s := range all.busy {
 		often = often || s.phase == draining
 	}
@@ -85,7 +85,7 @@ func (a *auditor) audited(result auditResult, err error) {
 
 		a.env.status.authFailures.Accepted(readRequests)
 	case errors.Is(err, tenure.ErrPermissionDenied):
-		a.env.status.authFailures.Refused(readRequests, err)
+		a.env.status.authFailures.Rejected(readRequests, err)
 	case errors.Is(err, groups.ErrOwnerInUse):
 		// Our record was gone, and another process has joined with the same owner ID.
 		a.loop.fail(err)

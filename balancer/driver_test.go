@@ -41,7 +41,7 @@ func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
 		f.ttl = longTTL
 		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
 		a, runs := f.startClient("a")
-		(<-runs).Mark(func() driver.Progress { return progress })
+		(<-runs).MarkFunc(func() driver.Progress { return progress })
 		a.leave()
 		_, runs = f.startClient("b")
 		start, err := (<-runs).Start()
@@ -101,7 +101,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 		r.Report(driver.FailureReport{Failures: 2, Err: errBroken, Event: tenure.At(11)})
 		awaitEvent(11)
 		r.Abort(tenure.ErrCheckpointConflict)
-		(<-runs).Mark(progressAt(11))
+		(<-runs).MarkFunc(progressAt(11))
 		succeeded := time.Now()
 		awaitNone()
 		require.Less(t, time.Since(succeeded), 2*m.timing.worksAfter)
@@ -113,7 +113,7 @@ func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
 		r.Report(driver.FailureReport{Failures: 1, Err: errBroken})
-		require.NoError(t, r.Checkpoint(progressAt(1)), "as for a skipped event")
+		require.NoError(t, r.CheckpointFunc(progressAt(1)), "as for a skipped event")
 		f.start("b", idleHandler)
 		<-time.After(time.Minute)
 		require.ErrorIs(t, a.Ready(), errBroken)
@@ -129,7 +129,7 @@ func TestARunIsBehindWithoutSpace(t *testing.T) {
 		_, runs := f.startClient("a")
 		r := <-runs
 		f.simulated.SetNoSpace(true)
-		r.Mark(progressAt(1))
+		r.MarkFunc(progressAt(1))
 		require.False(t, r.CheckpointOverdue())
 		<-time.After(11 * time.Second)
 		require.True(t, r.CheckpointOverdue())
@@ -144,9 +144,9 @@ func TestNoMarkFollowsAFailedCheckpointOfAClient(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		_, runs := f.startClient("a", func(o *Options) { o.CheckpointInterval = 1000 * time.Hour })
 		r := <-runs
-		r.Mark(progressAt(7))
+		r.MarkFunc(progressAt(7))
 		never := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version("/missing"), ">", 0)}, nil, nil)
-		require.ErrorIs(t, r.Checkpoint(progressAt(7), never), tenure.ErrCompareFailed)
+		require.ErrorIs(t, r.CheckpointFunc(progressAt(7), never), tenure.ErrCompareFailed)
 		require.Error(t, r.Owned().Err())
 		start, err := (<-runs).Start()
 		require.NoError(t, err)
@@ -163,7 +163,7 @@ func TestFinishDuringAnOutage(t *testing.T) {
 		m := f.makeWith(client, "a", Fixed(f.ids...), nil, handleWith(func(_ context.Context, run driver.Run) error {
 			runs++
 			link.Cut(etcdsim.ToServer)
-			run.Mark(progressAt(7))
+			run.MarkFunc(progressAt(7))
 			run.Finish()
 			return nil
 		}))

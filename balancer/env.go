@@ -33,7 +33,7 @@ type env struct {
 	inOnEvent atomic.Bool // a call of Options.OnEvent has not returned
 
 	// What the loop copies from the latest assignment, for handlers.
-	mixed         atomic.Bool  // the group has owners that are not members
+	hasNonMembers atomic.Bool  // the group has owners that are not members
 	assignedCount atomic.Int64 // the number of partitions
 
 	// The member's three contexts, in the order in which a shutdown cancels them. The contexts of requests and of

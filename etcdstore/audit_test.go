@@ -57,7 +57,7 @@ func TestUnansweredRestartIsReleased(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.dropAnswers(t, len(won), func() {
+	returned := d.dropResponses(t, len(won), func() {
 		_, err = d.Claim(ctx, d.group, "owner", ids, &ClaimOptions{Restart: true})
 	})
 	cancel()
@@ -87,7 +87,7 @@ func TestAuditsLeaveUsedClaimsAlone(t *testing.T) {
 	d := startDistant(t)
 	ids := harness.Partitions(150)
 	var err error
-	returned := d.dropAnswers(t, len(ids), func() { _, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
+	returned := d.dropResponses(t, len(ids), func() { _, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
 	d.road.LoseConnection()
 	returned.Wait()
 	require.NoError(t, err)

@@ -90,14 +90,14 @@ func TestConcurrentWritersShareFewRequests(t *testing.T) {
 	t.Parallel()
 	const tries = 5
 	peak := 0
-	for try, givenUp := 0, true; givenUp && try < tries; try++ {
-		peak, givenUp = writeTogether(t)
+	for try, abandoned := 0, true; abandoned && try < tries; try++ {
+		peak, abandoned = writeTogether(t)
 	}
 	require.LessOrEqual(t, peak, writesInFlight)
 }
 
 // writeTogether returns how many requests are in flight at a time, and whether one timed out.
-func writeTogether(t *testing.T) (peak int, givenUp bool) {
+func writeTogether(t *testing.T) (peak int, abandoned bool) {
 	t.Helper()
 	sent := network.NewTxnCounter()
 	client := etcdtest.Start(t).Client(t, sent.OnClient)

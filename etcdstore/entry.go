@@ -163,7 +163,7 @@ func (c *Claim) whyLost(found, checkpoint *mvccpb.KeyValue) string {
 		before = after
 	}
 
-	why := record.WhyTaken(c.record.OwnerID, before, after)
+	why := record.DescribeReset(c.record.OwnerID, before, after)
 
 	switch {
 	case why != "" && c.term.Err() == nil:

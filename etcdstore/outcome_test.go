@@ -52,8 +52,8 @@ func startDistantFor(t *testing.T, ttl time.Duration) *distant {
 // cut has the network hold what the store sends.
 func (d *distant) cut() { d.road.Hold(d.session.Txn) }
 
-// dropAnswers runs call and drops the responses, while etcd applies n records.
-func (d *distant) dropAnswers(t *testing.T, n int, call func()) (returned *sync.WaitGroup) {
+// dropResponses runs call and drops the responses, while etcd applies n records.
+func (d *distant) dropResponses(t *testing.T, n int, call func()) (returned *sync.WaitGroup) {
 	t.Helper()
 	before := d.server.Sum(d.server.IDs()).Applied
 	var cut sync.Once
@@ -76,7 +76,7 @@ func TestUnansweredClaimsAreSettledByTheSameTransaction(t *testing.T) {
 	ids := harness.Partitions(100)
 	var won []*Claim
 	var err error
-	returned := d.dropAnswers(t, len(ids), func() { won, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
+	returned := d.dropResponses(t, len(ids), func() { won, err = d.Claim(harness.Context(t), d.group, "owner", ids, nil) })
 	d.road.LoseConnection()
 	returned.Wait()
 	require.NoError(t, err)
@@ -96,7 +96,7 @@ func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
 	ids := harness.Partitions(10)
 	var won []*Claim
 	var err error
-	returned := d.dropAnswers(t, len(ids), func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
+	returned := d.dropResponses(t, len(ids), func() { won, err = d.Claim(ctx, d.group, "owner", ids, nil) })
 	cancel()
 	returned.Wait()
 	require.Empty(t, won)
@@ -185,7 +185,7 @@ func TestUnansweredCheckpointsAreSettledByTheSameTransaction(t *testing.T) {
 	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(writesInFlight))
 	var errs []error
 	var mu sync.Mutex
-	returned := d.dropAnswers(t, len(won), func() {
+	returned := d.dropResponses(t, len(won), func() {
 		var writing sync.WaitGroup
 		for _, o := range won {
 			writing.Go(func() {
@@ -216,7 +216,7 @@ func TestUnansweredCheckpointIsSettledBeforeTheNext(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(ctx, tenure.At(1)) })
+	returned := d.dropResponses(t, 1, func() { err = o.Checkpoint(ctx, tenure.At(1)) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
@@ -244,7 +244,7 @@ func TestLostOrUnknown(t *testing.T) {
 		d := startDistant(t)
 		o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
 		var err error
-		returned := d.dropAnswers(t, 1, func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
+		returned := d.dropResponses(t, 1, func() { err = o.Checkpoint(harness.Context(t), tenure.At(1)) })
 		require.NoError(t, take(t, d.near, "other", o)[0].Checkpoint(harness.Context(t), tenure.At(2)))
 		d.road.LoseConnection()
 		returned.Wait()

@@ -151,7 +151,7 @@ func TestReclaimCutOff(t *testing.T) {
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
 	var err error
-	returned := d.dropAnswers(t, len(won), func() { err = d.reclaim(ctx, term, tenure.ErrUnreachable) })
+	returned := d.dropResponses(t, len(won), func() { err = d.reclaim(ctx, term, tenure.ErrUnreachable) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
@@ -279,7 +279,7 @@ func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 	var claimed []*Claim
 	var claiming, takingOver error
 	var begun sync.WaitGroup
-	returned := d.dropAnswers(t, 1, func() {
+	returned := d.dropResponses(t, 1, func() {
 		claimed, claiming = d.Claim(harness.Context(t), d.group, "owner", []string{"more"}, nil)
 	})
 	begun.Go(func() { takingOver = d.reclaim(harness.Context(t), term, tenure.ErrUnreachable) })
@@ -301,7 +301,7 @@ func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 func TestAReclaimWaitsNoLongerThanItMay(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
-	returned := d.dropAnswers(t, 1, func() {
+	returned := d.dropResponses(t, 1, func() {
 		_, err := d.Claim(harness.Context(t), d.group, "owner", []string{"more"}, nil)
 		require.NoError(t, err)
 	})
@@ -421,7 +421,7 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(harness.Context(t))
 	defer cancel()
-	returned := d.dropAnswers(t, 1, func() { err = d.reclaim(ctx, term, tenure.ErrUnreachable) })
+	returned := d.dropResponses(t, 1, func() { err = d.reclaim(ctx, term, tenure.ErrUnreachable) })
 	cancel()
 	returned.Wait()
 	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)

@@ -186,7 +186,7 @@ func (d *delivery[T]) succeeded(call *schedule.Call[Event[T]]) *schedule.Call[Ev
 
 	signal(d.roomFreed)
 	if d.sink == nil {
-		d.run.Mark(d.progressFunc)
+		d.run.MarkFunc(d.progressFunc)
 	}
 
 	return next

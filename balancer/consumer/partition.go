@@ -42,7 +42,7 @@ func (p *Partition) Logger() *zap.Logger {
 // Event Hubs SDK during a migration. Those do not pass a fencing token to the broker, so a stream that does must leave
 // them a way to take the partition over.
 func (p *Partition) HasOutsideOwners() bool {
-	return p.run != nil && p.run.Mixed()
+	return p.run != nil && p.run.HasNonMembers()
 }
 
 // CountDuplicates adds to the metric tenure_events_duplicate_total. A [Ledger] calls it with the number of events that

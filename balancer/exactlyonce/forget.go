@@ -37,13 +37,13 @@ func (l *eventLedger[Tx, T]) Forget(ctx context.Context, request string, after i
 	// transactions, and they can then write none of their rows either.
 	unusedEpoch := rand.Int64()
 	endEpochs := statement{
-		sql: l.db.sql(`with ended as (update :stream set run = $4 where ` + isPartition + ` returning 1)
+		sql: l.db.sql(`with ended as (update :stream set epoch = $4 where ` + isPartition + ` returning 1)
 		select count(*) from ended`),
 		args: []any{key.handler, key.group, key.partition, unusedEpoch},
 	}
 	cut := statement{
 		sql: l.db.sql(`with cut as (
-			update :events set run = $4, events = events * int8multirange(int8range(null, $5, '(]'))
+			update :events set epoch = $4, events = events * int8multirange(int8range(null, $5, '(]'))
 			where stream_id in (select id from :stream where ` + isPartition + `) returning 1)
 		select count(*) from cut`),
 		args: []any{key.handler, key.group, key.partition, unusedEpoch, after},

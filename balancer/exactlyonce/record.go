@@ -26,7 +26,7 @@ func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
 
 // epoch is the right to write a record. It ends when another epoch begins, in any process.
 //
-// Its number is random, and is stored in the column "run". Epochs need no order: each one reads the record before it
+// Its number is random, and is stored in the column "epoch". Epochs need no order: each one reads the record before it
 // writes, so even a former owner that begins one late cannot apply an event twice.
 type epoch struct {
 	// The record.
@@ -145,9 +145,9 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 
 		// From here on, the previous epoch can add no rows, see [Database.takeRow].
 		register := statement{
-			sql: db.sql(`insert into :stream (handler, consumer_group, partition, generation, run)
+			sql: db.sql(`insert into :stream (handler, consumer_group, partition, generation, epoch)
 				values ($1, $2, $3, $4, $5)
-			on conflict (handler, consumer_group, partition, generation) do update set run = excluded.run
+			on conflict (handler, consumer_group, partition, generation) do update set epoch = excluded.epoch
 			returning id`),
 			args: append(key.args(), begun.number),
 		}
@@ -161,7 +161,7 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 		// returns what it has committed. The previous epoch's later transactions find no row, and fail.
 		replaceRows := statement{
 			sql: db.sql(`with old as (delete from :events where stream_id = $1 returning events)
-			insert into :events (stream_id, run, events)
+			insert into :events (stream_id, epoch, events)
 				select $1, $2, coalesce(range_agg(e), '{}') from old, unnest(old.events) e
 			returning id, cast(events as text), `) + storage,
 			args: []any{begun.id, begun.number},
@@ -181,7 +181,7 @@ func (db *Database[Tx]) beginEpoch(ctx context.Context, log *zap.Logger, key rec
 	// The update replaces all events of the row with those that this process remembers. If a restore has reset the row,
 	// that would record events whose effects are gone. So it compares the version as well as the epoch.
 	begun.update = db.sql(`update :events set events = cast($4 as text)::int8multirange, version = version + 1
-		where run = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
+		where epoch = $1 and id = $2 and version = $3 and `) + holdsLock("$5") + ` and ` + sameStorage
 
 	// With synchronous_commit off, a crash of Postgres can lose a COMMIT that a checkpoint in etcd already covers.
 	if !isDurable {
@@ -202,7 +202,7 @@ const durable = ` and set_config('synchronous_commit', 'on', true) <> ''`
 func (db *Database[Tx]) hasVersions(ids, versions string) string {
 	return db.sql(`not exists (
 		select from unnest(cast(` + ids + ` as text)::bigint[], cast(` + versions + ` as text)::bigint[]) known (id, version)
-		where not exists (select from :events e where e.run = $1 and e.id = known.id and e.version >= known.version))`)
+		where not exists (select from :events e where e.epoch = $1 and e.id = known.id and e.version >= known.version))`)
 }
 
 // versions returns the IDs and versions, as SQL arrays, of the rows that contain sequence numbers at or after from.
@@ -278,8 +278,8 @@ func (db *Database[Tx]) takeRow(ctx context.Context, of *epoch, applied []seqset
 	// could keep writing it. "for share" waits for the takeover, and then finds the new epoch's number.
 	taken := &row{}
 	insert := statement{
-		sql: db.sql(`insert into :events (stream_id, run, events)
-		select id, run, '{}' from :stream where id = $1 and run = $2 for share returning id`),
+		sql: db.sql(`insert into :events (stream_id, epoch, events)
+		select id, epoch, '{}' from :stream where id = $1 and epoch = $2 for share returning id`),
 		args: []any{of.id, of.number},
 	}
 

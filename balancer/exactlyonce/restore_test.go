@@ -146,7 +146,7 @@ func TestARestoreEndsTheRun(t *testing.T) {
 		restore()
 		a.takeLastRow()
 
-		// A lost connection would end the run too. But the pool may replace it before any call of this partition uses it.
+		// A lost connection would end the epoch too. But the pool may replace it before any call of this partition uses it.
 		a.pgxLedger().db.driver.reset()
 		require.ErrorIs(t, a.handle(3, 3), consumer.ErrLedgerChanged)
 	}
@@ -160,9 +160,9 @@ func TestVerify(t *testing.T) {
 		require.NoError(t, a.ledger.Resume(t.Context(), ""))
 		require.NoError(t, a.ledger.Verify(t.Context()))
 		require.NoError(t, a.handle(0, 4))
-		run := w.number(`select run from tenure_stream`)
+		epoch := w.number(`select epoch from tenure_stream`)
 		require.NoError(t, a.ledger.Verify(t.Context()))
-		require.Equal(t, run, w.number(`select run from tenure_stream`), "it only reads")
+		require.Equal(t, epoch, w.number(`select epoch from tenure_stream`), "it only reads")
 
 		require.NoError(t, w.start("b").handle(5, 5))
 		require.NoError(t, a.ledger.Verify(t.Context()))
@@ -338,7 +338,7 @@ func (w *world) loggedJob(etcd *clientv3.Client, step applyStep, parts ...string
 	return logs
 }
 
-// A dump is restored between two steps. The run is still the one in the dump.
+// A dump is restored between two steps. The epoch is still the one in the dump.
 func TestAPartContinuesFromItsRestoredCursor(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)

@@ -26,7 +26,7 @@ do $tenure$ begin
 		consumer_group text not null, -- such as ns.servicebus.windows.net/orders/billing
 		partition text not null,
 		generation text not null,     -- distinguishes a recreated stream from an earlier one of the same name
-		run bigint not null,          -- the run that may record events: a random number, replaced by each new owner
+		epoch bigint not null,        -- the epoch that may record events: a random number, replaced by each new owner
 		unique (handler, consumer_group, partition, generation));
 
 	-- The sequence numbers of a stream's applied events are the union of all its rows. Concurrent calls
@@ -34,8 +34,8 @@ do $tenure$ begin
 	create table if not exists tenure_events (
 		id bigint generated always as identity primary key,
 		stream_id bigint not null references tenure_stream on delete cascade,
-		run bigint not null,          -- the run that may write this row
-		version bigint not null default 0, -- how often the run has written it
+		epoch bigint not null,        -- the epoch that may write this row
+		version bigint not null default 0, -- how often the epoch has written it
 		events int8multirange not null) with (fillfactor = 10);
 	create index if not exists tenure_events_stream on tenure_events (stream_id);
 
@@ -49,7 +49,7 @@ do $tenure$ begin
 		handler text not null,
 		consumer_group text not null, -- the job's group
 		part text not null,
-		run bigint not null,
+		epoch bigint not null,
 		steps bigint not null default 0, -- number of committed steps
 		position json,                -- the cursor, null before the first step
 		done boolean not null default false,

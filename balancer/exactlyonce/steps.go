@@ -186,8 +186,8 @@ func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) 
 	begun := &partEpoch{number: rand.Int64(), lock: lockOf(l.db.part, l.name, l.part.Group.String(), l.part.ID)}
 
 	register := statement{
-		sql: l.db.sql(`insert into :part (handler, consumer_group, part, run) values ($1, $2, $3, $4)
-		on conflict (handler, consumer_group, part) do update set run = excluded.run
+		sql: l.db.sql(`insert into :part (handler, consumer_group, part, epoch) values ($1, $2, $3, $4)
+		on conflict (handler, consumer_group, part) do update set epoch = excluded.epoch
 		returning id, steps, coalesce(cast(position as text), ''), done`),
 		args: append(l.key(), begun.number),
 	}
@@ -202,7 +202,7 @@ func (l *partLedger[Tx, C]) beginEpoch(ctx context.Context) (*partEpoch, error) 
 
 	// If a restore has reset the row, it may still have this epoch's number. The step count then differs, which keeps the
 	// part from continuing at the cursor that this process remembers. The guard also makes the COMMIT durable.
-	begun.guard = l.db.sql(`select 1 from :part where id = $1 and run = $2 and steps = $3 and ` + holdsLock("$4") + ` and
+	begun.guard = l.db.sql(`select 1 from :part where id = $1 and epoch = $2 and steps = $3 and ` + holdsLock("$4") + ` and
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true) <> '' and
 		` + idleLimit + ` for update`)
 

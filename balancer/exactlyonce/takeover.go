@@ -166,7 +166,7 @@ func (db *Database[Tx]) terminate(ctx context.Context, log *zap.Logger, lock int
 
 		if terminated > 0 {
 			backend, _, _ := strings.Cut(holder, ":")
-			log.Warn("terminated a transaction of the previous run", zap.String("backend", backend))
+			log.Warn("terminated a transaction of the previous epoch", zap.String("backend", backend))
 		}
 	}
 

@@ -259,7 +259,7 @@ func TestTakeOver_TerminatesNothingElse(t *testing.T) {
 
 		var background sync.WaitGroup
 		background.Go(func() {
-			_, err := w.db.ExecContext(t.Context(), `create index on tenure_events (run)`)
+			_, err := w.db.ExecContext(t.Context(), `create index on tenure_events (epoch)`)
 			assert.NoError(t, err)
 		})
 		w.awaitLock()
@@ -382,15 +382,15 @@ func TestTakeOver_WaitsForOtherPrograms(t *testing.T) {
 	w.requireEffects(2)
 }
 
-// lapsing is the context of a process that was paused: Err finds that the lease has expired, but no timer has fired.
-type lapsing struct {
+// expiring is the context of a process that was paused: Err finds that the lease has expired, but no timer has fired.
+type expiring struct {
 	context.Context
 
-	hasLapsed atomic.Bool
+	hasExpired atomic.Bool
 }
 
-func (c *lapsing) Err() error {
-	if c.hasLapsed.Load() {
+func (c *expiring) Err() error {
+	if c.hasExpired.Load() {
 		return context.Canceled
 	}
 	return c.Context.Err()
@@ -403,11 +403,11 @@ func TestTakeOver_FormerOwnerTerminatesNothing(t *testing.T) {
 		owner, former := w.start("owner"), w.start("former")
 		finish := owner.hold()
 
-		ctx := &lapsing{Context: t.Context()}
+		ctx := &expiring{Context: t.Context()}
 		var call sync.WaitGroup
 		call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
 		w.awaitTakeover()
-		ctx.hasLapsed.Store(true)
+		ctx.hasExpired.Store(true)
 		call.Wait()
 
 		require.NoError(t, finish())
@@ -425,11 +425,11 @@ func TestTakeOver_LateTerminationSparesNextOwner(t *testing.T) {
 	p.before.Store(regexp.MustCompile("pg_terminate_backend"))
 	finish := next.hold()
 
-	ctx := &lapsing{Context: t.Context()}
+	ctx := &expiring{Context: t.Context()}
 	var call sync.WaitGroup
 	call.Go(func() { assert.ErrorIs(t, former.applyAll(ctx, 0, 0), context.Canceled) })
 	<-p.paused
-	ctx.hasLapsed.Store(true)
+	ctx.hasExpired.Store(true)
 	require.NoError(t, finish())
 
 	next.before = func(context.Context, execute, []event) error {

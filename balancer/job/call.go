@@ -143,7 +143,7 @@ func (r *partRun) succeeded(at tenure.Position) {
 
 	// The lock is still held. Otherwise two concurrent calls could leave one position in r.at, and the other with the
 	// member.
-	r.run.Mark(func() driver.Progress { return driver.Progress{Position: at} })
+	r.run.MarkFunc(func() driver.Progress { return driver.Progress{Position: at} })
 	r.mu.Unlock()
 
 	r.report(driver.FailureReport{})

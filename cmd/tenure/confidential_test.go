@@ -60,7 +60,7 @@ func TestFailuresAreConfidential(t *testing.T) {
 	s.join("panic", nil, nil, func(context.Context, *balancer.Partition) error { panic(planted) })
 	asConsumer := func(ctx context.Context, run driver.Run) error {
 		if start, _ := run.Start(); start.IsZero() {
-			if err := run.Checkpoint(func() driver.Progress { return driver.Progress{Position: tenure.At(6)} }); err != nil {
+			if err := run.CheckpointFunc(func() driver.Progress { return driver.Progress{Position: tenure.At(6)} }); err != nil {
 				return err
 			}
 		}

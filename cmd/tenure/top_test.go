@@ -244,12 +244,12 @@ func TestAllScreensSayWhatIsWrong(t *testing.T) {
 	brokengroups.Put(t, etcd.Client(t))
 	endpoints := strings.Join(etcd.Endpoints(), ",")
 	doctor := strings.Join(strings.Fields(command(t, nil, "doctor", "--endpoints", endpoints).stdout), " ")
-	for _, trouble := range brokengroups.All() {
-		require.Contains(t, doctor, trouble.Cause)
-		require.Contains(t, doctor, trouble.Next)
+	for _, broken := range brokengroups.All() {
+		require.Contains(t, doctor, broken.Cause)
+		require.Contains(t, doctor, broken.Next)
 		for _, args := range []string{"partition list", "group show", "top"} {
-			x := onTerminal(t, append(strings.Fields(args), trouble.Group, "--endpoints", endpoints)...)
-			x.says(trouble.Cause, trouble.Next)
+			x := onTerminal(t, append(strings.Fields(args), broken.Group, "--endpoints", endpoints)...)
+			x.says(broken.Cause, broken.Next)
 		}
 	}
 	etcd.FillUp(t)

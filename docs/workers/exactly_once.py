@@ -23,16 +23,16 @@ db = psycopg.connect(os.environ["DATABASE_URL"], autocommit=True)
 db.prepare_threshold = None  # PgBouncer loses prepared statements.
 
 # Fence off the previous worker, wait for its transaction, and read how many lines it has handled.
-run = random.getrandbits(63)
-id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, run, position)
-    values ('lines', %s, %s, %s, '0') on conflict (handler, consumer_group, part) do update set run = excluded.run
-    returning id, position""", (group, partition, run)).fetchone()
+epoch = random.getrandbits(63)
+id, handled = db.execute("""insert into tenure_part (handler, consumer_group, part, epoch, position)
+    values ('lines', %s, %s, %s, '0') on conflict (handler, consumer_group, part) do update set epoch = excluded.epoch
+    returning id, position""", (group, partition, epoch)).fetchone()
 reported = int(os.environ.get("TENURE_WORKER_SEQUENCE_NUMBER", -1)) + 1
 if reported > handled:
     print(f"the checkpoint covers {reported} lines, but the database only {handled}: continuing there", file=sys.stderr)
 
 # The record must be unchanged since this worker last read or wrote it. Otherwise it exits, and the next one rereads it.
-UNCHANGED = "id = %s and run = %s and position::text::bigint = %s"
+UNCHANGED = "id = %s and epoch = %s and position::text::bigint = %s"
 CHANGED = "the record has changed: the database was restored, or another worker has replaced this one"
 
 
@@ -43,7 +43,7 @@ def insert(lines):
         # If this worker is cut off, Postgres aborts the transaction after 10 s, which unblocks the next one.
         if db.execute(f"""update tenure_part set position = %s::text::json where {UNCHANGED}
                 and set_config('idle_in_transaction_session_timeout', '10s', true) <> ''""",
-                (handled + len(lines), id, run, handled)).rowcount == 0:
+                (handled + len(lines), id, epoch, handled)).rowcount == 0:
             sys.exit(CHANGED)
         db.execute("""insert into lines select %s, %s + n - 1, line
             from unnest(%s::text[]) with ordinality batch (line, n)""", (partition, handled, lines))
@@ -60,7 +60,7 @@ with open(os.path.join(os.environ["EVENTS"], partition)) as events:
             if batch:
                 insert(batch)
             elif time.monotonic() - verified > 5:  # Detect a restore even while idle.
-                if not db.execute(f"select 1 from tenure_part where {UNCHANGED}", (id, run, handled)).fetchone():
+                if not db.execute(f"select 1 from tenure_part where {UNCHANGED}", (id, epoch, handled)).fetchone():
                     sys.exit(CHANGED)
                 verified = time.monotonic()
             time.sleep(0.1)

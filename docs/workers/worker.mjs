@@ -13,12 +13,12 @@ let draining = false;
 process.on("SIGTERM", () => { draining = true; });
 
 const pipe = new net.Socket({ fd: 4, readable: true, writable: false });
-const answers = readline.createInterface({ input: pipe })[Symbol.asyncIterator]();
+const responses = readline.createInterface({ input: pipe })[Symbol.asyncIterator]();
 
-// Reports the position in the file and waits for the answer.
+// Reports the position in the file and waits for the response.
 async function checkpoint(offset) {
   fs.writeSync(3, JSON.stringify({ offset: String(offset) }) + "\n");
-  const { value = "not answered" } = await answers.next();
+  const { value = "not answered" } = await responses.next();
   if (!value.startsWith("durable ")) throw new Error(`the checkpoint is ${value}`);
 }
 

@@ -20,13 +20,13 @@ def drain(*_):
 
 signal.signal(signal.SIGTERM, drain)
 reports = os.fdopen(3, "w", buffering=1)  # line-buffered
-answers = os.fdopen(4)
+responses = os.fdopen(4)
 
 
 def checkpoint(offset):
-    """Reports the position in the file and waits for the answer."""
+    """Reports the position in the file and waits for the response."""
     print(json.dumps({"offset": str(offset)}), file=reports)
-    outcome, _, reason = answers.readline().strip().partition(" ")
+    outcome, _, reason = responses.readline().strip().partition(" ")
     if outcome != "durable":
         sys.exit(f"the checkpoint is {outcome or 'not answered'}: {reason}")
 

@@ -7,7 +7,7 @@ set -eu
 draining=
 trap 'draining=yes' TERM
 
-# checkpoint NUMBER reports the number of printed lines and waits for the answer.
+# checkpoint NUMBER reports the number of printed lines and waits for the response.
 checkpoint() {
 	printf '{"sequence_number":%d}\n' "$1" >&3
 	# SIGTERM can interrupt the first read.

@@ -272,9 +272,9 @@ func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 	reporter, ok := etcd.Auth.(authfail.Reporter)
 	require.True(t, ok)
 	synctest.Test(t, func(*testing.T) {
-		reporter.AuthFailures().Refused("TLS", expired)
+		reporter.AuthFailures().Rejected("TLS", expired)
 		<-time.After(authfail.Limit)
-		reporter.AuthFailures().Refused("TLS", expired)
+		reporter.AuthFailures().Rejected("TLS", expired)
 	})
 	require.ErrorIs(t, member.Alive(t.Context()), expired)
 }

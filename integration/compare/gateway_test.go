@@ -157,7 +157,7 @@ func (b *gatewayBench) newFleet(t *testing.T, setup blobSetup, hub *hubsim.Serve
 	}
 }
 
-const restingTime = 3 * sdkRound
+const idleTime = 3 * sdkRound
 
 // coldStart measures a cold start, and then counts the ownership writes of the balanced fleet.
 func (b *gatewayBench) coldStart(t *testing.T, setup blobSetup) measures {
@@ -168,7 +168,7 @@ func (b *gatewayBench) coldStart(t *testing.T, setup blobSetup) measures {
 	}
 	const interval = sdkRound / 2 // shorter than any round, so that no write is missed
 	before := f.etags()
-	for range restingTime / interval {
+	for range idleTime / interval {
 		<-time.After(interval)
 		now := f.etags()
 		for partition, etag := range now {

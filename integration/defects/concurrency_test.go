@@ -71,7 +71,7 @@ func concurrency() []Defect {
 			`delay > 0 || bringsSkipCloser`, `delay < 0 || bringsSkipCloser`,
 		), Finder{consumer, "TestRetries_OutlastProcesses"}},
 		{"A stored attempt counts as progress", delivery("failure.go",
-			`d.run.Amend(d.progressFunc)`, `d.run.Mark(d.progressFunc)`,
+			`d.run.Amend(d.progressFunc)`, `d.run.MarkFunc(d.progressFunc)`,
 		), Finder{consumer, "TestRetries_AreNoProgress"}},
 		{"A rewind forgets the requested delays", delivery("rewind.go",
 			`, Retries: d.start.Retries`, ``,

@@ -55,7 +55,7 @@ func exactlyOnce() []Defect {
 		{"A lost database connection is blamed on the event", in("transaction.go",
 			`return connectionFailed(fmt.Errorf("%w (roll back: %w)", err, failure))`, `return err`,
 		), Finder{recorder, "TestLostConnections"}},
-		{"A run continues after a lost connection, and waits for its own transaction", in("transaction.go",
+		{"An epoch continues after a lost connection, and waits for its own transaction", in("transaction.go",
 			`return unknown, rollbackFailed(err, failure)`, `return rolledBack, rollbackFailed(err, failure)`,
 		), Finder{recorder, "TestTakeOver_TerminatesOwnLostTransaction"}},
 		{"The transaction of a paused process is never terminated", in("takeover.go",
@@ -81,7 +81,7 @@ func exactlyOnce() []Defect {
 `, `and partition = $3 and generation = $4
 `,
 		), Finder{recorder, "TestResume_RestoreAfterResetIsNoticed"}},
-		{"A row of the record is added to a run that is being replaced", in("record.go",
+		{"A row of the record is added to an epoch that is being replaced", in("record.go",
 			` for share returning id`, ` returning id`,
 		), Finder{recorder, "TestReplacedRunsGetNoRows"}},
 		{"After a restore, a process writes what it remembers into the record", in("record.go",
@@ -96,7 +96,7 @@ func exactlyOnce() []Defect {
 		{"After pg_restore, an event overtakes a lost one of its key", in("record.go",
 			`concat(pg_relation_filepath(tableoid)) = %L'`, `%L is not null'`,
 		), Finder{recorder, "TestARestoreEndsTheRun"}},
-		{"A new run forgets the events that the record has lost", in("events.go",
+		{"A new epoch forgets the events that the record has lost", in("events.go",
 			`case key == l.key && len(lost) > 0:`, `case false && len(lost) > 0:`,
 		), Finder{recorder, "TestAConsumerFillsTheGapAfterARestore"}},
 		{"After a restore, a part continues from the cursor that it remembers", in("steps.go",
@@ -132,7 +132,7 @@ func exactlyOnce() []Defect {
 		{"A step that was rolled back advances the cursor", in("steps.go",
 			`if result == committed {`, `if encoded != "" {`,
 		), Finder{recorder, "TestOnlyCommittedPositionsCount"}},
-		// Either protection is enough: a new run rereads the cursor, and each step compares the row's count.
+		// Either protection is enough: a new epoch rereads the cursor, and each step compares the row's count.
 		{"A step is repeated if the response to its COMMIT is lost", []build.Edit{
 			edit(recorder, "steps.go", `if result == unknown {`, `if result == unknown && errors.Is(err, errReplaced) {`),
 			edit(recorder, "steps.go", ` and steps = $3 and`, ` and steps >= $3 and`),

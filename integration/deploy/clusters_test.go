@@ -142,12 +142,12 @@ func (c *controlPlane) accepts(namespace string, objects []object) {
 			return want != got
 		})
 	}, time.Minute, 200*time.Millisecond, "all pods are created") {
-		c.Fatal(c.refusals(namespace))
+		c.Fatal(c.rejections(namespace))
 	}
 }
 
-// refusals returns why pods were not created.
-func (c *controlPlane) refusals(namespace string) string {
+// rejections returns why pods were not created.
+func (c *controlPlane) rejections(namespace string) string {
 	c.Helper()
 	return c.do("", "-n", namespace, "get", "events", "--field-selector=reason=FailedCreate",
 		`-o=jsonpath={range .items[*]}{.message}{"\n"}{end}`)
@@ -232,7 +232,7 @@ func TestClustersAcceptTheManifests(t *testing.T) {
 		c.namespace("openshift-without-values", "openshift=true")
 		c.do(helm(t, "template", "shop", "../../deploy/chart"), "-n", "openshift-without-values", "apply", "-f", "-")
 		require.Eventually(t, func() bool {
-			return strings.Contains(c.refusals("openshift-without-values"), "assigns the ids")
+			return strings.Contains(c.rejections("openshift-without-values"), "assigns the ids")
 		}, time.Minute, 200*time.Millisecond, "otherwise the values would not be needed")
 	})
 }

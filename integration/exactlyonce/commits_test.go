@@ -27,8 +27,8 @@ type commitBreaker struct {
 	// Postgres has ended that connection.
 	abandonAt [moments]atomic.Pointer[chan struct{}]
 
-	commits, lostAnswers, lostCommits, lateCommits atomic.Int64
-	halfOpen                                       [moments]atomic.Int64
+	commits, lostResponses, lostCommits, lateCommits atomic.Int64
+	halfOpen                                         [moments]atomic.Int64
 }
 
 // moment is a point in a transaction at which its backend holds locks and waits for the client.
@@ -45,7 +45,8 @@ func (m moment) String() string {
 	return [moments]string{"before a COMMIT", "in a COPY", "in a takeover"}[m]
 }
 
-// maxDelay is longer than the 5 s after which the next run terminates a transaction, so only some late COMMITs succeed.
+// maxDelay is longer than the 5 s after which the next epoch terminates a transaction, so only some late COMMITs
+// succeed.
 const maxDelay = 9 * time.Second
 
 // leaveHalfOpen breaks a connection at each moment, for the client only, and waits until their backends are terminated.
@@ -192,7 +193,7 @@ func (b *commitBreaker) forward(ctx context.Context, client net.Conn) {
 			b.commits.Add(1)
 			switch dice := rand.IntN(1000); {
 			case dice < 20: // The answer is lost.
-				b.lostAnswers.Add(1)
+				b.lostResponses.Add(1)
 				_ = client.Close()
 				_, _ = server.Write(request[:n])
 				return

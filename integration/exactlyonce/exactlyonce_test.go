@@ -310,7 +310,7 @@ func TestEffectsHappenOnce(t *testing.T) {
 	}
 
 	t.Logf("%d events, %d rows, %d COMMITs: %d answers were lost, %d were lost, %d came late; %d rows in tenure_events",
-		sent, parts*rows, d.address.commits.Load(), d.address.lostAnswers.Load(), d.address.lostCommits.Load(),
+		sent, parts*rows, d.address.commits.Load(), d.address.lostResponses.Load(), d.address.lostCommits.Load(),
 		d.address.lateCommits.Load(), count(t, db, `select count(*) from tenure_events`))
 	for m := range moments {
 		t.Logf("%d connections were left half-open %v", d.address.halfOpen[m].Load(), m)

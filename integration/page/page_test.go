@@ -191,8 +191,8 @@ func TestTheListOfGroups(t *testing.T) {
 	failing.fill(8, 2)
 	failing.put("condition/3", map[string]any{"owner_id": owner(1), "count": 3})
 	failing.member("billing-0", "ip-10-0-0-7.eu-central-1.compute.internal", "2026.12.23-3f9ab21c4d5e6f708192")
-	b.Shows("#groups tbody tr:first-child.trouble", "warehouse-replenishment")
-	b.Shows("#groups tbody tr:last-child:not(.trouble)", "not running")
+	b.Shows("#groups tbody tr:first-child.problem", "warehouse-replenishment")
+	b.Shows("#groups tbody tr:last-child:not(.problem)", "not running")
 	b.Look(390, 844, false)
 	b.Await(`innerWidth === 390 &&
 		(({ scrollWidth, clientWidth }) => scrollWidth <= clientWidth)(document.querySelector("#groups .scroll"))`)
@@ -262,7 +262,7 @@ func TestThePageIsUsedByKeys(t *testing.T) {
 func TestALargeGroupFitsAPhone(t *testing.T) {
 	f, b, _, _ := start(t, 1000)
 	f.put("condition/999", map[string]any{"owner_id": owner(3), "count": 3})
-	b.Shows("#groups .trouble", "1 failing")
+	b.Shows("#groups .problem", "1 failing")
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#sums", "1,000 of 1,000")
 	b.Shows("#partitions tbody tr:first-child", "FAILING")

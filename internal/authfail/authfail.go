@@ -32,9 +32,9 @@ type streak struct {
 	latestErr     error
 }
 
-// Refused records that a server rejected an operation, such as "reading Event Hubs". Call it for each rejection: Log
+// Rejected records that a server rejected an operation, such as "reading Event Hubs". Call it for each rejection: Log
 // measures the time up to the latest one.
-func (l *Log) Refused(operation string, err error) {
+func (l *Log) Rejected(operation string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

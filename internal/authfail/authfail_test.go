@@ -18,14 +18,14 @@ func TestOnlyRefusalsCount(t *testing.T) {
 		wrong := errors.New("the password is wrong")
 		sleep := func(d time.Duration) { <-time.After(d) }
 
-		log.Refused("the lease", errors.New("an older one"))
+		log.Rejected("the lease", errors.New("an older one"))
 		sleep(authfail.Limit - time.Second)
-		log.Refused("the lease", wrong)
+		log.Rejected("the lease", wrong)
 		require.NoError(t, log.Err(), "the limit is not reached")
 		sleep(time.Hour)
 		require.NoError(t, log.Err(), "time without a response does not count")
-		log.Refused("reading Event Hubs", wrong)
-		log.Refused("the lease", wrong)
+		log.Rejected("reading Event Hubs", wrong)
+		log.Rejected("the lease", wrong)
 		require.ErrorIs(t, log.Err(), wrong)
 		require.ErrorContains(t, log.Err(), "the lease has been refused since 2000-01-01T00:00:00Z")
 		require.NotContains(t, log.Err().Error(), "reading Event Hubs")
@@ -34,7 +34,7 @@ func TestOnlyRefusalsCount(t *testing.T) {
 		require.Error(t, log.Err())
 		log.Accepted("the lease")
 		require.NoError(t, log.Err())
-		log.Refused("the lease", wrong)
+		log.Rejected("the lease", wrong)
 		require.NoError(t, log.Err(), "the time starts again after an accepted request")
 	})
 }

@@ -22,25 +22,25 @@ type Run interface {
 	Remaining() time.Duration // how long the lease can still be trusted
 	Records() *groups.Store
 	Log() *zap.Logger
-	Mixed() bool     // the group has owners that are not members
-	Assigned() int64 // the number of partitions in the member's assignment
+	HasNonMembers() bool // the group has owners that are not members
+	Assigned() int64     // the number of partitions in the member's assignment
 
 	// Start returns the checkpoint that the claim read, or the error if it cannot be decoded. In that case, only
 	// handlers of finite partitions are started.
 	Start() (Progress, error)
 
-	// Mark reports that work has succeeded. The member calls at when it writes the next checkpoint, or when the handler
-	// returns if that is earlier. So at must not wait for the member.
-	Mark(at func() Progress)
+	// MarkFunc reports that work has succeeded. The member calls at when it writes the next checkpoint, or when the
+	// handler returns if that is earlier. So at must not wait for the member.
+	MarkFunc(at func() Progress)
 
-	// Amend is Mark for a change that is not a success, such as a failed attempt.
+	// Amend is MarkFunc for a change that is not a success, such as a failed attempt.
 	Amend(at func() Progress)
 
-	// Checkpoint calls at while no other checkpoint is being written, and stores the result together with ops. If that
+	// CheckpointFunc calls at while no other checkpoint is being written, and stores the result together with ops. If that
 	// fails, the run ends and writes nothing more. It does not count as work that has succeeded.
-	Checkpoint(at func() Progress, ops ...clientv3.Op) error
+	CheckpointFunc(at func() Progress, ops ...clientv3.Op) error
 
-	// Save is Checkpoint, but sends nothing if there are no ops and the run has already stored the result.
+	// Save is CheckpointFunc, but sends nothing if there are no ops and the run has already stored the result.
 	Save(at func() Progress, ops ...clientv3.Op) error
 
 	// CheckpointOverdue reports whether a checkpoint has been waiting for etcd for a whole checkpoint interval.

@@ -73,7 +73,7 @@ func (c *Client) Renew(ctx context.Context, used *azeventhubs.ConsumerClient, op
 		remedy := fmt.Errorf("%w: %s: %w", ErrUnauthorized, c.credentials, fileErr)
 
 		// Health checks are public, so they get the remedy without the text from Event Hubs.
-		c.AuthFailures.Refused(operation, remedy)
+		c.AuthFailures.Rejected(operation, remedy)
 		return fmt.Errorf("%w: %w", remedy, err)
 	}
 

@@ -51,11 +51,11 @@ func (p *planner) changedAssignments(in *input, members roster, owners []int32) 
 // assignmentOf returns a member's assignment, without its gains and losses.
 func (p *planner) assignmentOf(in *input, ownerID string, partitions []int32) groups.Assignment {
 	a := groups.Assignment{
-		Partitions: make([]string, len(partitions)),
-		Digest:     p.digest,
-		Mixed:      len(in.consumers) > 0,
-		Finished:   in.job && len(in.Partitions) == 0,
-		Standby:    ownerID == in.standby,
+		Partitions:    make([]string, len(partitions)),
+		Digest:        p.digest,
+		HasNonMembers: len(in.consumers) > 0,
+		Finished:      in.job && len(in.Partitions) == 0,
+		Standby:       ownerID == in.standby,
 	}
 
 	for i, partition := range partitions {

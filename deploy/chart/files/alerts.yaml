@@ -107,7 +107,7 @@ groups:
   - name: tenure-monitor
     rules:
       - alert: TenureMonitorBlind
-        expr: tenure_monitor_etcd_answers == 0
+        expr: tenure_monitor_etcd_up == 0
         for: 2m
         labels:
           severity: critical

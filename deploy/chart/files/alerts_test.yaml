@@ -52,8 +52,8 @@ tests:
       - { series: 'tenure_member_ready{group="sick",namespace="other",instance="f"}', values: "1x60" }
       - { series: 'tenure_plans_total{group="well",instance="a",reason="member_joined"}', values: "0x40 6x20" } # a rollout
       - { series: 'tenure_member_ready{group="well",instance="b"}', values: "1x60" }
-      - { series: 'tenure_monitor_etcd_answers{group="sick"}', values: "0x60" }
-      - { series: 'tenure_monitor_etcd_answers{group="well"}', values: "1x44 0 1x15" }
+      - { series: 'tenure_monitor_etcd_up{group="sick"}', values: "0x60" }
+      - { series: 'tenure_monitor_etcd_up{group="well"}', values: "1x44 0 1x15" }
       - { series: 'tenure_monitor_etcd_compacts{group="sick",instance="m-0",pod="m-0"}', values: "0x60" }
       - { series: 'tenure_monitor_etcd_quota_remaining_seconds{group="sick",instance="m-0",pod="m-0"}', values: "7000-60x60" }
       - { series: 'tenure_monitor_etcd_compacts{group="well",instance="m-0",pod="m-0"}', values: "1x60" }

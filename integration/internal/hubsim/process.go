@@ -29,10 +29,10 @@ type Server struct {
 	port    int
 	tlsHost string
 
-	mu      sync.Mutex // one command at a time
-	stdin   io.WriteCloser
-	answers <-chan []byte
-	exited  <-chan struct{}
+	mu        sync.Mutex // one command at a time
+	stdin     io.WriteCloser
+	responses <-chan []byte
+	exited    <-chan struct{}
 
 	stop   func() error
 	stderr *strings.Builder // complete once it has stopped
@@ -85,10 +85,10 @@ func Launch(tb Caller, options Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	answers, stopping := make(chan []byte), make(chan struct{})
+	responses, stopping := make(chan []byte), make(chan struct{})
 	running, err := child.Start("the simulated hub", cmd, child.Stream{From: stdout, Line: func(line []byte) {
 		select {
-		case answers <- line:
+		case responses <- line:
 		case <-stopping: // The server must not wait for a full pipe.
 		}
 	}})
@@ -96,7 +96,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		return nil, err
 	}
 	process := &Server{
-		tb: tb, hub: options.Hub, host: cmp.Or(options.Host, "localhost"), stdin: stdin, answers: answers,
+		tb: tb, hub: options.Hub, host: cmp.Or(options.Host, "localhost"), stdin: stdin, responses: responses,
 		exited: running.Exited(), stderr: stderr,
 	}
 	process.stop = sync.OnceValue(func() error {
@@ -250,8 +250,8 @@ func (s *Server) Stop() {
 	}
 }
 
-// call sends a command and decodes the response into answer, which may be nil.
-func (s *Server) call(command map[string]any, answer any) {
+// call sends a command and decodes the response into response, which may be nil.
+func (s *Server) call(command map[string]any, response any) {
 	s.tb.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -260,18 +260,18 @@ func (s *Server) call(command map[string]any, answer any) {
 		_, err = s.stdin.Write(append(line, '\n'))
 	}
 	if err == nil {
-		err = s.read(answer)
+		err = s.read(response)
 	}
 	if err != nil {
 		s.tb.Fatalf("simulated hub: %s: %v", command["command"], err)
 	}
 }
 
-// read waits for the next response and decodes it into answer, which may be nil.
-func (s *Server) read(answer any) error {
+// read waits for the next response and decodes it into response, which may be nil.
+func (s *Server) read(response any) error {
 	var line []byte
 	select {
-	case line = <-s.answers:
+	case line = <-s.responses:
 	case <-s.exited:
 		return errors.New("the server has exited")
 	case <-time.After(responseTimeout):
@@ -284,10 +284,10 @@ func (s *Server) read(answer any) error {
 	if failure.Error != "" {
 		return errors.New(failure.Error)
 	}
-	if answer == nil {
+	if response == nil {
 		return nil
 	}
-	if err := json.Unmarshal(line, answer); err != nil {
+	if err := json.Unmarshal(line, response); err != nil {
 		return fmt.Errorf("unexpected response: %q: %w", line, err)
 	}
 	return nil

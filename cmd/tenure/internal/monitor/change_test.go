@@ -148,7 +148,7 @@ func TestACancelledChangeIsTakenBack(t *testing.T) {
 	require.Eventually(t, func() bool { return w.page.Groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
 	committed := make(chan struct{})
 	var once sync.Once
-	loseAnswer := func(
+	loseResponse := func(
 		ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
 		options ...grpc.CallOption,
 	) error {
@@ -163,7 +163,7 @@ func TestACancelledChangeIsTakenBack(t *testing.T) {
 		return err
 	}
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: w.client.Endpoints(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(loseAnswer)},
+		Endpoints: w.client.Endpoints(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(loseResponse)},
 	})
 	require.NoError(t, err)
 	defer client.Close() //nolint:errcheck // It is not used any more.

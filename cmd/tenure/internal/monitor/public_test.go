@@ -25,7 +25,7 @@ func TestEachFieldIsPublicOrPrivate(t *testing.T) {
 		"Failure.Replaces", "MemberRecord.Lock", "MemberRecord.Replaced", "MemberRecord.Process",
 		"PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
-		"Assignment.Mixed", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
+		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
 		"Snapshot.GraceCommands", "Assignment.Failed", "Control.Seconds", "Control.Transient", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)

@@ -81,7 +81,7 @@ func (p *Pulse) note(sentAt time.Time, now inspect.Etcd) {
 			p.Log.Warn("etcd works again")
 		} else {
 			p.Log.Warn("etcd cannot be used (will retry)", zap.String("reason", reason),
-				zap.Time("last_answer", now.Last), zap.Error(now.Unavailable))
+				zap.Time("last_response", now.Last), zap.Error(now.Unavailable))
 		}
 	}
 

@@ -25,8 +25,8 @@ import (
 // /healthz fails, with the reason, once etcd has rejected the process's requests for five minutes.
 func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 	t.Parallel()
-	var refusals authfail.Log
-	server, err := Listen(t.Context(), "localhost:0", Access{}, &refusals, zap.NewNop())
+	var rejections authfail.Log
+	server, err := Listen(t.Context(), "localhost:0", Access{}, &rejections, zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry(), Ready: func() error { return nil }})
@@ -36,16 +36,16 @@ func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
 		return response
 	}
 	synctest.Test(t, func(*testing.T) {
-		refusals.Refused("the lease", errors.New("the password is wrong"))
+		rejections.Rejected("the lease", errors.New("the password is wrong"))
 		require.Equal(t, http.StatusOK, probe().Code)
 		<-time.After(authfail.Limit)
-		refusals.Refused("the lease", errors.New("the password is wrong"))
+		rejections.Rejected("the lease", errors.New("the password is wrong"))
 	})
 	response := probe()
 	require.Equal(t, http.StatusServiceUnavailable, response.Code)
 	require.Contains(t, response.Body.String(), "the lease has been refused since")
 	require.Contains(t, response.Body.String(), "the password is wrong")
-	refusals.Accepted("the lease")
+	rejections.Accepted("the lease")
 	require.Equal(t, http.StatusOK, probe().Code)
 }
 

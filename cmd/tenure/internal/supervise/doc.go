@@ -11,7 +11,7 @@ as lines to descriptor 3, and reads their outcomes from descriptor 4. docs/worke
 	balancer ── Handle ──► worker ──── descriptor 3: checkpoints ───► relay ◄──► Partition.Checkpoint
 	                         ▲  │                                       │
 	                         │  └ descriptors 1, 2 ──► output           │
-	                         └─────────── descriptor 4: answers ◄───────┘
+	                         └─────────── descriptor 4: responses ◄─────┘
 
 All workers run under a second process, the guard (see package guard), which kills them when the lease can no longer be
 trusted.
@@ -42,11 +42,11 @@ group may still hold the descriptor open.
 # Checkpoints
 
 One checkpoint is written at a time. Lines that arrive during the write are queued, and the next write stores only the
-newest of them. Each line gets its own answer. Unread answers are kept in batches of equal outcomes. When there are
+newest of them. Each line gets its own response. Unread responses are kept in batches of equal outcomes. When there are
 more than 1,024 batches, the oldest are dropped.
 
-The supervisor closes descriptor 4 when the worker can expect no more answers: the worker has closed descriptor 3, or it
-should exit but all its threads are blocked on descriptor 4 (see onlyReads). Otherwise a program that reads its answers
+The supervisor closes descriptor 4 when the worker can expect no more responses: the worker has closed descriptor 3, or it
+should exit but all its threads are blocked on descriptor 4 (see onlyReads). Otherwise a program that reads its responses
 until EOF would never exit.
 
 # Guarantees

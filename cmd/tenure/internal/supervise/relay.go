@@ -25,12 +25,12 @@ const (
 	// checkpoints.
 	maxLine = 32 << 10
 
-	// maxBatches bounds the memory for unread answers. Consecutive equal outcomes share a batch, so a million
+	// maxBatches bounds the memory for unread responses. Consecutive equal outcomes share a batch, so a million
 	// durable checkpoints need only one.
 	maxBatches = 1024
 
-	// answersPerWrite is the maximum number of answers in one write to descriptor 4.
-	answersPerWrite = 256
+	// responsesPerWrite is the maximum number of responses in one write to descriptor 4.
+	responsesPerWrite = 256
 )
 
 var (
@@ -86,16 +86,17 @@ type relayState int
 const (
 	relayOpen relayState = iota
 
-	// relayAnswered means that the worker waits for EOF on descriptor 4, which is closed as soon as no answer is ready.
+	// relayResponded means that the worker waits for EOF on descriptor 4, which is closed as soon as no response is ready.
 	// Descriptor 3 is still read.
-	relayAnswered
+	relayResponded
 
 	// relayEnded means that descriptor 3 has reached EOF, because the worker's processes have exited.
 	relayEnded
 )
 
-// relay stores the checkpoints that a worker writes to descriptor 3, and answers them on descriptor 4. readLines,
-// saveCheckpoints and writeAnswers each run in a goroutine, so a worker that does not read its answers delays nothing.
+// relay stores the checkpoints that a worker writes to descriptor 3, and responds to them on descriptor 4. readLines,
+// saveCheckpoints and writeResponses each run in a goroutine, so a worker that does not read its responses delays
+// nothing.
 type relay struct {
 	log     *zap.Logger
 	secrets *redact.Environment
@@ -107,12 +108,12 @@ type relay struct {
 	changed *sync.Cond
 	state   relayState
 
-	// The lines whose answers are yet to be written.
+	// The lines whose responses are yet to be written.
 	batches   []lineBatch // in order
 	firstLine int         // the number of the first of these lines, counted from 1
 
 	// What the worker has reported. Once saveCheckpoints has returned, these no longer change and need no lock.
-	newest  *tenure.Position // the last queued checkpoint; storing it also answers the earlier ones
+	newest  *tenure.Position // the last queued checkpoint; storing it also responds to the earlier ones
 	done    bool             // the worker has reported completion
 	failure *failure         // the latest failure that the worker has announced
 }
@@ -204,7 +205,7 @@ func (r *relay) addLine(line report, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// If a worker never reads its answers and their outcomes keep changing, for example because it mixes checkpoints
+	// If a worker never reads its responses and their outcomes keep changing, for example because it mixes checkpoints
 	// with other lines, the batches would pile up. So drop the oldest, first waiting for its outcome if necessary.
 	for len(r.batches) >= maxBatches {
 		if !r.batches[0].isFinal() {
@@ -322,17 +323,17 @@ func (r *relay) nextLine() int {
 	return r.firstLine
 }
 
-// writeAnswers writes answers, and closes to once there will be no more: when the relay is no longer open, or all of
-// the worker's processes have exited.
-func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
-	defer to.Close() //nolint:errcheck // The worker need not read its answers.
+// writeResponses writes responses, and closes to once there will be no more: when the relay is no longer open, or all
+// of the worker's processes have exited.
+func (r *relay) writeResponses(to io.WriteCloser, exited <-chan struct{}) {
+	defer to.Close() //nolint:errcheck // The worker need not read its responses.
 
-	text := r.nextAnswers()
+	text := r.nextResponses()
 	for len(text) > 0 {
 		n, err := to.Write(text)
 		text = text[n:]
 		if len(text) == 0 {
-			text = r.nextAnswers()
+			text = r.nextResponses()
 			continue
 		}
 
@@ -341,7 +342,7 @@ func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 		}
 
 		// No process has descriptor 4 open. If a launcher has closed it, its program may still open it through /proc,
-		// and would then wait for these answers. So keep them, and try again.
+		// and would then wait for these responses. So keep them, and try again.
 		select {
 		case <-time.After(reopenInterval):
 		case <-exited:
@@ -350,13 +351,13 @@ func (r *relay) writeAnswers(to io.WriteCloser, exited <-chan struct{}) {
 	}
 }
 
-// nextAnswers waits for final outcomes and returns up to answersPerWrite answers. It returns nil when there will be no
-// more.
-func (r *relay) nextAnswers() (text []byte) {
+// nextResponses waits for final outcomes and returns up to responsesPerWrite responses. It returns nil when there will
+// be no more.
+func (r *relay) nextResponses() (text []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	for r.state == relayOpen && !r.hasAnswer() {
+	for r.state == relayOpen && !r.hasResponse() {
 		r.changed.Wait()
 	}
 
@@ -364,8 +365,8 @@ func (r *relay) nextAnswers() (text []byte) {
 		return nil
 	}
 
-	for range answersPerWrite {
-		if !r.hasAnswer() {
+	for range responsesPerWrite {
+		if !r.hasResponse() {
 			break
 		}
 
@@ -387,5 +388,5 @@ func (r *relay) nextAnswers() (text []byte) {
 	return text
 }
 
-// hasAnswer reports whether the oldest unanswered line has its final outcome. r.mu must be held.
-func (r *relay) hasAnswer() bool { return len(r.batches) > 0 && r.batches[0].isFinal() }
+// hasResponse reports whether the oldest unanswered line has its final outcome. r.mu must be held.
+func (r *relay) hasResponse() bool { return len(r.batches) > 0 && r.batches[0].isFinal() }

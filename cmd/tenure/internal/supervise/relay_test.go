@@ -25,11 +25,11 @@ func relayOf(lines ...string) *relay {
 	return r
 }
 
-// answersUpTo waits for the answer to this line and returns all answers up to it that were not returned before.
-func (r *relay) answersUpTo(line int) string {
+// responsesUpTo waits for the response to this line and returns all responses up to it that were not returned before.
+func (r *relay) responsesUpTo(line int) string {
 	var all []byte
 	for r.firstLine <= line {
-		all = append(all, r.nextAnswers()...)
+		all = append(all, r.nextResponses()...)
 	}
 	return string(all)
 }
@@ -51,7 +51,7 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 		defer close(saved)
 		r.saveCheckpoints(p)
 	}()
-	// write writes lines and waits until this number of lines has no answer.
+	// write writes lines and waits until this number of lines has no response.
 	write := func(text string, unanswered int) {
 		t.Helper()
 		_, err := io.WriteString(lines, text)
@@ -68,14 +68,14 @@ func TestQueuedCheckpointsShareAWrite(t *testing.T) {
 	write(`{"offset":"2"}`+"\nnonsense\n"+`{"offset":"3"}`+"\n"+`{"sequence_number":4}`+"\n", 5)
 	result <- nil
 	<-writing
-	require.Equal(t, "durable 1\n", r.answersUpTo(1))
+	require.Equal(t, "durable 1\n", r.responsesUpTo(1))
 	write("nonsense\n", 5)
-	result <- fmt.Errorf("no answer\nwithin a second: %w", tenure.ErrOutcomeUnknown)
-	require.Equal(t, "unknown 2 no answer; within a second: outcome unknown\n"+
+	result <- fmt.Errorf("no response\nwithin a second: %w", tenure.ErrOutcomeUnknown)
+	require.Equal(t, "unknown 2 no response; within a second: outcome unknown\n"+
 		"invalid 3 "+nonsense+"\n"+
-		"unknown 4 no answer; within a second: outcome unknown\n"+
-		"unknown 5 no answer; within a second: outcome unknown\n"+
-		"invalid 6 "+nonsense+"\n", r.answersUpTo(6))
+		"unknown 4 no response; within a second: outcome unknown\n"+
+		"unknown 5 no response; within a second: outcome unknown\n"+
+		"invalid 6 "+nonsense+"\n", r.responsesUpTo(6))
 	require.Equal(t, []string{"@1"}, p.checkpoints())
 
 	write(`{"offset":"5"}`+"\n", 1)
@@ -142,7 +142,7 @@ func TestUnreadAnswers(t *testing.T) {
 	}
 	require.Len(t, r.batches, maxBatches)
 	first := 100_000 + maxBatches + 1
-	require.True(t, strings.HasPrefix(string(r.nextAnswers()), fmt.Sprintf("invalid %d odd 0\n", first)))
+	require.True(t, strings.HasPrefix(string(r.nextResponses()), fmt.Sprintf("invalid %d odd 0\n", first)))
 }
 
 func TestWriteAnswersEnds(t *testing.T) {
@@ -159,7 +159,7 @@ func TestWriteAnswersEnds(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			r.writeAnswers(writer, exited)
+			r.writeResponses(writer, exited)
 		}()
 		first := make([]byte, len("durable 1\n"))
 		_, err = io.ReadFull(reader, first)
@@ -169,7 +169,7 @@ func TestWriteAnswersEnds(t *testing.T) {
 		_ = writer.SetWriteDeadline(time.Now())
 		<-ended
 		_ = reader.Close()
-		_ = writer.Close() // writeAnswers has closed it.
+		_ = writer.Close() // writeResponses has closed it.
 	}
 }
 
@@ -186,7 +186,7 @@ func TestLinesOfDescriptor3(t *testing.T) {
 	require.Nil(t, relayOf().newest)
 }
 
-// The relay reads no more lines while it has maxBatches batches without an answer.
+// The relay reads no more lines while it has maxBatches batches without a response.
 func TestRelayWaitsWhenItIsFull(t *testing.T) {
 	var lines bytes.Buffer
 	for i := range 2 * maxBatches {

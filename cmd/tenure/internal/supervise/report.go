@@ -45,7 +45,7 @@ func parseReport(line []byte) (report, error) {
 		example = `{"failed":"permanent","error":"why"} or {"failed":"transient","retry_after":60}`
 	}
 
-	// The text ends up in logs and answers.
+	// The text ends up in logs and responses.
 	return report{}, fmt.Errorf("%.250s; write an object such as %s", screen.Printable(err.Error()), example)
 }
 

@@ -99,7 +99,7 @@ func FuzzPosition(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line []byte) {
 		p, err := parseReport(line)
 		if err != nil {
-			require.NotContains(t, err.Error(), "\n", "it must fit into an answer")
+			require.NotContains(t, err.Error(), "\n", "it must fit into a response")
 			return
 		}
 		require.True(t, !p.at.IsZero() || p.done)
@@ -122,7 +122,7 @@ func FuzzPosition(f *testing.F) {
 	})
 }
 
-// Errors with field names must be short, because logs and answers contain them.
+// Errors with field names must be short, because logs and responses contain them.
 func TestLongNamesAreShortened(t *testing.T) {
 	_, err := parseReport([]byte(`{"` + strings.Repeat("\u200b", 10_000) + `":1}`))
 	require.ErrorContains(t, err, "unknown field")

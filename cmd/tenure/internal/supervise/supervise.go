@@ -119,7 +119,7 @@ func (s *Supervisor) Handle(ctx context.Context, p Partition) error {
 	w.running.Go(func() {
 		w.awaitStart()
 		<-s.queued
-		w.endUnusedAnswers()
+		w.endUnusedResponses()
 	})
 
 	drained := w.awaitExit(ctx)

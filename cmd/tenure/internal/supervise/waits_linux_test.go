@@ -23,8 +23,8 @@ func TestProgramsThatReadAllAnswers(t *testing.T) {
 		"python": {"python3", "-uc", `
 import signal, threading
 def watch():
-    for answer in open(4):
-        print(answer, end="")
+    for response in open(4):
+        print(response, end="")
 signal.signal(signal.SIGTERM, lambda *_: None)
 threading.Thread(target=watch).start()
 reports = open(3, "w", buffering=1)
@@ -58,7 +58,7 @@ print('{"sequence_number":1}', file=reports)`},
 	}
 }
 
-// A worker that does more than read its answers gets all of them.
+// A worker that does more than read its responses gets all of them.
 func TestAnswersDoNotEndEarly(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; read line <&4

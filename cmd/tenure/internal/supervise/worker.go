@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// unusedInterval is how often to check whether the worker is only waiting for answers.
+	// unusedInterval is how often to check whether the worker is only waiting for responses.
 	unusedInterval = 500 * time.Millisecond
 
 	// A worker that exits up to drainDelay before its partition starts to drain still counts as drained.
@@ -50,7 +50,7 @@ type worker struct {
 	// Set by Supervisor.start.
 	process     *guard.Process
 	checkpoints workerPipe // descriptor 3
-	answers     workerPipe // descriptor 4
+	responses   workerPipe // descriptor 4
 
 	relay      *relay
 	stderrTail *lastLines
@@ -91,7 +91,7 @@ func (s *Supervisor) start(w *worker) (err error) {
 		return err
 	}
 
-	if w.answers, err = newWorkerPipe(true); err != nil {
+	if w.responses, err = newWorkerPipe(true); err != nil {
 		return err
 	}
 
@@ -100,14 +100,14 @@ func (s *Supervisor) start(w *worker) (err error) {
 		return err
 	}
 
-	environment := s.environment(w.partition, w.from, w.checkpoints, w.answers)
-	files := [...]*os.File{stdout, stderr, w.checkpoints.theirs, w.answers.theirs}
+	environment := s.environment(w.partition, w.from, w.checkpoints, w.responses)
+	files := [...]*os.File{stdout, stderr, w.checkpoints.theirs, w.responses.theirs}
 	w.process, err = s.guard.Start(environment, files, w.partition.LeaseRemaining)
 
 	// The guard has copies now. If we kept ours, we would never see the worker close its ends of the pipes.
 	closeOutput()
 	_ = w.checkpoints.theirs.Close()
-	_ = w.answers.theirs.Close()
+	_ = w.responses.theirs.Close()
 
 	return err
 }
@@ -120,7 +120,7 @@ const variablePrefix = "TENURE_WORKER_"
 const beforeFirst = -1
 
 // environment returns the variables that describe a worker's partition. docs/worker-protocol.md lists them.
-func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints, answers workerPipe) []string {
+func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints, responses workerPipe) []string {
 	var variables []string
 	add := func(name, value string) { variables = append(variables, variablePrefix+name+"="+value) }
 
@@ -139,7 +139,7 @@ func (s *Supervisor) environment(p Partition, start tenure.Position, checkpoints
 
 	if checkpoints.path != "" {
 		add("CHECKPOINTS", checkpoints.path)
-		add("ANSWERS", answers.path)
+		add("RESPONSES", responses.path)
 	}
 
 	return variables
@@ -155,7 +155,7 @@ func (w *worker) startRelay() {
 		w.relay.saveCheckpoints(w.partition)
 	})
 
-	w.running.Go(func() { w.relay.writeAnswers(w.answers.ours, w.process.Done()) })
+	w.running.Go(func() { w.relay.writeResponses(w.responses.ours, w.process.Done()) })
 }
 
 // awaitStart waits until the worker has started or can no longer start.
@@ -167,9 +167,9 @@ func (w *worker) awaitStart() {
 	}
 }
 
-// endUnusedAnswers closes descriptor 4 when the worker can expect no more answers. Otherwise a worker that reads them
-// until EOF would never exit.
-func (w *worker) endUnusedAnswers() {
+// endUnusedResponses closes descriptor 4 when the worker can expect no more responses. Otherwise a worker that reads
+// them until EOF would never exit.
+func (w *worker) endUnusedResponses() {
 	// The relay's next line if the previous check found the worker waiting for EOF, and otherwise 0.
 	previous := 0
 
@@ -183,15 +183,15 @@ func (w *worker) endUnusedAnswers() {
 		}
 
 		next := w.relay.nextLine()
-		if next > 0 && !w.onlyAwaitsAnswers() {
+		if next > 0 && !w.onlyAwaitsResponses() {
 			next = 0
 		}
 
 		// One check is not enough, because the worker keeps running during it. It could write a checkpoint after we have
-		// asked the relay, and then block to read the answer, which we would take for waiting for EOF. So two checks
+		// asked the relay, and then block to read the response, which we would take for waiting for EOF. So two checks
 		// must agree, with no line in between.
 		if next > 0 && next == previous {
-			w.relay.advance(relayAnswered)
+			w.relay.advance(relayResponded)
 			return
 		}
 
@@ -199,11 +199,12 @@ func (w *worker) endUnusedAnswers() {
 	}
 }
 
-// onlyAwaitsAnswers reports whether the worker has closed descriptor 3 but not 4, or should exit but is blocked reading
-// descriptor 4. For example, Node does not exit while a Readable is attached to it, nor Python while a thread reads it.
-func (w *worker) onlyAwaitsAnswers() bool {
+// onlyAwaitsResponses reports whether the worker has closed descriptor 3 but not 4, or should exit but is blocked
+// reading descriptor 4. For example, Node does not exit while a Readable is attached to it, nor Python while a thread
+// reads it.
+func (w *worker) onlyAwaitsResponses() bool {
 	if pipes.IsClosed(w.checkpoints.ours) {
-		return !pipes.IsClosed(w.answers.ours)
+		return !pipes.IsClosed(w.responses.ours)
 	}
 
 	shouldExit := w.finishes || isDraining(w.partition)
@@ -211,7 +212,7 @@ func (w *worker) onlyAwaitsAnswers() bool {
 		return false
 	}
 
-	pipe, err := w.answers.ours.Stat()
+	pipe, err := w.responses.ours.Stat()
 	return err == nil && onlyReads(w.process.Pid(), pipe)
 }
 
@@ -372,8 +373,8 @@ func (w *worker) failure(exitErr error) error {
 
 // close closes the pipes and waits for the relay. The worker has exited or was not started.
 func (w *worker) close() {
-	// If the worker has left its answers unread, writeAnswers may be blocked on the full pipe. Closing it ends that.
-	w.answers.close()
+	// If the worker has left its responses unread, writeResponses may be blocked on the full pipe. Closing it ends that.
+	w.responses.close()
 	w.running.Wait()
 	w.checkpoints.close()
 }

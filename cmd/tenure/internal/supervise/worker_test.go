@@ -22,7 +22,7 @@ func TestEnvironment(t *testing.T) {
 	t.Setenv("TENURE_WORKER_OFFSET", "of the supervisor")
 	t.Setenv("TENURE_WORKER_NOVELTY", "from a later version")
 	t.Setenv("INHERITED", "yes")
-	const show = `env | grep -e ^TENURE_WORKER_ -e ^INHERITED | grep -v -e _CHECKPOINTS= -e _ANSWERS=; pwd; echo done`
+	const show = `env | grep -e ^TENURE_WORKER_ -e ^INHERITED | grep -v -e _CHECKPOINTS= -e _RESPONSES=; pwd; echo done`
 	p := newFakePartition("a b")
 	w := runScript(t, p, show)
 	require.NoError(t, w.result())
@@ -178,7 +178,7 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 		sh -c 'trap "draining=yes" TERM; echo ready; while [ -z "$draining" ]; do sleep 0.1; done
 			sleep 2 # longer than leftoverTimeout
 			echo "{\"offset\":\"1\"}" >"$TENURE_WORKER_CHECKPOINTS"
-			read line <"$TENURE_WORKER_ANSWERS"; echo "$line"' 3>&- 4>&- &
+			read line <"$TENURE_WORKER_RESPONSES"; echo "$line"' 3>&- 4>&- &
 		wait`, endless, func(*Options) {
 		if runtime.GOOS != "linux" {
 			t.Skip("only Linux has paths for descriptors 3 and 4")
@@ -253,7 +253,7 @@ func TestRejectedCheckpoint(t *testing.T) {
 	require.Empty(t, w.checkpoints())
 }
 
-// All checkpoints count even if the worker never reads its answers and the pipe is full.
+// All checkpoints count even if the worker never reads its responses and the pipe is full.
 func TestWorkersNeedNotReadTheirAnswers(t *testing.T) {
 	t.Parallel()
 	const lines = 20_000
@@ -301,7 +301,7 @@ func TestWorkersMayCloseDescriptor3(t *testing.T) {
 	require.Equal(t, "#2", p.checkpoints()[len(p.checkpoints())-1])
 }
 
-// A worker that has closed descriptor 3 gets all its answers, and then EOF on descriptor 4.
+// A worker that has closed descriptor 3 gets all its responses, and then EOF on descriptor 4.
 func TestAnswersEnd(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; done; exec 3>&-
@@ -318,7 +318,7 @@ func TestDescriptorsAreOpenedAgain(t *testing.T) {
 		t.Skip("only Linux has paths for descriptors 3 and 4")
 	}
 	w := runScript(t, newFakePartition("0"), `exec 3>&- 4>&-; for i in 1 2 3; do sleep 0.2
-		echo "{\"sequence_number\":$i}" >"$TENURE_WORKER_CHECKPOINTS"; read line <"$TENURE_WORKER_ANSWERS"; echo "$line"
+		echo "{\"sequence_number\":$i}" >"$TENURE_WORKER_CHECKPOINTS"; read line <"$TENURE_WORKER_RESPONSES"; echo "$line"
 		done; echo end`)
 	w.awaitLine("durable 3")
 	require.NoError(t, w.result())

@@ -132,7 +132,7 @@ class Table {
     let before = null;
     for (const entry of this.all ? all : all.slice(0, folded)) {
       entry.row ||= make("tr", {}, ...this.columns.map((c) => make("td", { class: this.classes(c) })));
-      entry.row.className = this.rank(entry.record) < 1 ? "trouble" : "";
+      entry.row.className = this.rank(entry.record) < 1 ? "problem" : "";
       this.columns.forEach((c, i) => {
         const cell = entry.row.children[i];
         cell.hidden = empty[i];

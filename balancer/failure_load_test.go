@@ -116,17 +116,17 @@ func TestFailuresDoNotMultiply(t *testing.T) {
 		members    int
 		partitions int
 		handlers   bool // the handlers fail, independently of etcd
-		goWrong    func(g *calmGroup) (over func())
+		goWrong    func(g *failingGroup) (over func())
 	}{
-		{"all handlers fail", 4, 1500, true, func(g *calmGroup) func() {
+		{"all handlers fail", 4, 1500, true, func(g *failingGroup) func() {
 			g.down.Store(true)
 			return func() { g.down.Store(false) }
 		}},
-		{"half of the handlers fail after some progress", 40, 1500, true, func(g *calmGroup) func() {
+		{"half of the handlers fail after some progress", 40, 1500, true, func(g *failingGroup) func() {
 			g.flap.Store(true)
 			return func() { g.flap.Store(false) }
 		}},
-		{"all members restart", 40, 1500, false, func(g *calmGroup) func() {
+		{"all members restart", 40, 1500, false, func(g *failingGroup) func() {
 			for _, m := range g.members {
 				m.end()
 			}
@@ -136,7 +136,7 @@ func TestFailuresDoNotMultiply(t *testing.T) {
 			}
 			return g.startAll
 		}},
-		{"etcd is 50 times slower", 10, 1500, false, func(g *calmGroup) func() {
+		{"etcd is 50 times slower", 10, 1500, false, func(g *failingGroup) func() {
 			g.proxy.Delay(25 * time.Millisecond) // each way
 			return func() { g.proxy.Delay(0) }
 		}},
@@ -152,7 +152,7 @@ func TestFailuresDoNotMultiply(t *testing.T) {
 				test.members = min(test.members, 8)
 				few = int64(40 * test.members) // Handlers restart four times as often, for a third of the time.
 			}
-			g := newCalmGroup(t, test.members, test.partitions, restartFirst)
+			g := newFailingGroup(t, test.members, test.partitions, restartFirst)
 			g.awaitBalanced(g.number)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -165,13 +165,13 @@ func TestFailuresDoNotMultiply(t *testing.T) {
 			<-time.After(lasts)
 			during, sent := others.p99(), g.sent.read().since(before)
 			over()
-			const calmAfter = 10 * time.Second
-			<-time.After(calmAfter)
+			const settleTime = 10 * time.Second
+			<-time.After(settleTime)
 			before = g.sent.read()
-			<-time.After(calmAfter)
+			<-time.After(settleTime)
 			after := g.sent.read().since(before)
 			t.Logf("%d partitions, %d members; %v of failures: %v; from %v to %v after them: %v", test.partitions, test.members,
-				lasts, sent, calmAfter, 2*calmAfter, after)
+				lasts, sent, settleTime, 2*settleTime, after)
 			t.Logf("99th percentile of other clients' writes: %v before the failures, %v during them (%.1f times, limit 2.0)",
 				atRest, during, float64(during)/float64(atRest))
 			require.Less(t, sent.others, few, "each member sends only a few transactions of each kind")
@@ -184,8 +184,8 @@ func TestFailuresDoNotMultiply(t *testing.T) {
 	}
 }
 
-// calmGroup is a group whose handlers can be made to fail.
-type calmGroup struct {
+// failingGroup is a group whose handlers can be made to fail.
+type failingGroup struct {
 	*fleet
 
 	number       int
@@ -195,10 +195,10 @@ type calmGroup struct {
 	down, flap   atomic.Bool       // all handlers fail together; every other one after a checkpoint
 }
 
-func newCalmGroup(t *testing.T, members, partitions int, restartFirst time.Duration) *calmGroup {
+func newFailingGroup(t *testing.T, members, partitions int, restartFirst time.Duration) *failingGroup {
 	t.Helper()
 	etcd := etcdtest.StartProcesses(t, 1, etcdtest.Defaults)
-	g := &calmGroup{fleet: newFleet(t, etcd.Endpoints(), partitions), number: members, restartFirst: restartFirst}
+	g := &failingGroup{fleet: newFleet(t, etcd.Endpoints(), partitions), number: members, restartFirst: restartFirst}
 	g.proxy = faultproxy.New(t, strings.TrimPrefix(etcd.Endpoints()[0], "http://"))
 	g.ttl = longTTL
 	g.startAll()
@@ -206,7 +206,7 @@ func newCalmGroup(t *testing.T, members, partitions int, restartFirst time.Durat
 }
 
 // startAll starts all members of the group.
-func (g *calmGroup) startAll() {
+func (g *failingGroup) startAll() {
 	g.t.Helper()
 	g.members = nil
 	for i := range g.number {
@@ -220,7 +220,7 @@ func (g *calmGroup) startAll() {
 var errDown = errors.New("the database is down")
 
 // handle handles an event at intervals.
-func (g *calmGroup) handle(ctx context.Context, p *Partition) error {
+func (g *failingGroup) handle(ctx context.Context, p *Partition) error {
 	next := p.Position().SequenceNumber() + 1
 	flaps := p.ID()[len(p.ID())-1]%2 == 0
 	for !g.down.Load() {

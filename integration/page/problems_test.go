@@ -32,16 +32,16 @@ func TestThePageSaysWhatIsWrong(t *testing.T) {
 			}
 		}
 	}
-	for _, trouble := range brokengroups.All() {
-		b.Shows("#groups", trouble.Group)
+	for _, broken := range brokengroups.All() {
+		b.Shows("#groups", broken.Group)
 	}
 	b.Shows("#groups", "the planner a does not act")
-	for _, trouble := range brokengroups.All() {
-		b.Run(`location.hash = "#/local/`+trouble.Group+`"`, nil)
+	for _, broken := range brokengroups.All() {
+		b.Run(`location.hash = "#/local/`+broken.Group+`"`, nil)
 		b.Look(390, 844, true)
-		b.Shows("#findings", trouble.Cause)
-		b.Shows("#findings", trouble.Next)
-		look(trouble.Group)
+		b.Shows("#findings", broken.Cause)
+		b.Shows("#findings", broken.Next)
+		look(broken.Group)
 	}
 	b.Run(`location.hash = "#/local/partition/fails/0"`, nil)
 	b.Shows("#partition dl", "certificate has expired")

@@ -15,18 +15,18 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// lapsing is a fleet whose first member can be made to see its trust lapse briefly, as when a renewal arrives late but
-// before trustEnded was called.
-type lapsing struct {
+// expiring is a fleet whose first member can be made to see its trust expire briefly, as when a renewal arrives late
+// but before trustEnded was called.
+type expiring struct {
 	*fleet
 
 	member *testMember
 	ahead  atomic.Int64 // how far the member's clock is ahead, in nanoseconds
 }
 
-func newLapsing(f *fleet) *lapsing {
+func newExpiring(f *fleet) *expiring {
 	f.t.Helper()
-	l := &lapsing{fleet: f}
+	l := &expiring{fleet: f}
 	l.ttl = 10 * time.Second
 	others := l.clock
 	right := testkit.Clock()
@@ -40,7 +40,7 @@ func newLapsing(f *fleet) *lapsing {
 }
 
 // awaitRenewal waits until the next renewal, at a third of the TTL, is three quarters of a second away.
-func (l *lapsing) awaitRenewal() *lease.Term {
+func (l *expiring) awaitRenewal() *lease.Term {
 	l.t.Helper()
 	term, err := l.member.keeper.Term(soon(l.t))
 	require.NoError(l.t, err)
@@ -52,13 +52,13 @@ func (l *lapsing) awaitRenewal() *lease.Term {
 	return term
 }
 
-// lapse makes trust lapse with enough time left in the term for the renewal to arrive before the term ends.
-func (l *lapsing) lapse(term *lease.Term) {
+// expire makes trust expire with enough time left in the term for the renewal to arrive before the term ends.
+func (l *expiring) expire(term *lease.Term) {
 	l.ahead.Add(int64(term.Remaining() - stopTimeout(term.TTL())*95/100))
 }
 
 // logIfReplaced logs that the test has shown nothing if the lease was replaced, because the machine was too slow.
-func (l *lapsing) logIfReplaced(term *lease.Term) {
+func (l *expiring) logIfReplaced(term *lease.Term) {
 	if term.Err() != nil {
 		l.t.Log("the machine was too slow, and this test has shown nothing: the lease expired before its renewal")
 	}
@@ -68,7 +68,7 @@ func (l *lapsing) logIfReplaced(term *lease.Term) {
 // report it immediately, and checking that context cancels the contexts derived from it.
 func TestHandlerContextChecksClock(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
-		l := newLapsing(f)
+		l := newExpiring(f)
 		var p *handlerRun
 		require.Eventually(t, func() bool {
 			l.member.inLoop(func(rc *reconciler) { p = rc.slots.byID["0"].run })
@@ -86,27 +86,27 @@ func TestHandlerContextChecksClock(t *testing.T) {
 	})
 }
 
-// A member whose trust has lapsed when it must release a partition does so once trust is back, without a notification.
+// A member whose trust has expired when it must release a partition does so once trust is back, without a notification.
 func TestPartitionMovesAfterTrustLapse(t *testing.T) {
 	run(t, 4, func(_ *testing.T, f *fleet) {
-		l := newLapsing(f)
+		l := newExpiring(f)
 		other := l.make("b", Fixed(l.ids...), idleHandler)
 		term := l.awaitRenewal()
 		other.run()
 		l.await("b has joined", func(s *groups.Snapshot) bool { return len(s.Members) == 2 })
-		l.lapse(term)
+		l.expire(term)
 		l.awaitBalanced(2)
 		l.logIfReplaced(term)
 	})
 }
 
-// The same applies to a partition whose loss was not reported during the lapse.
+// The same applies to a partition whose loss was not reported during the expiry.
 func TestLossDuringTrustLapseIsDetected(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
-		l := newLapsing(f)
+		l := newExpiring(f)
 		lost := l.mirror.Snapshot().Ownerships["0"]
 		term := l.awaitRenewal()
-		l.lapse(term)
+		l.expire(term)
 		_, err := f.client.Delete(soon(t), f.key("ownership", "0"))
 		require.NoError(t, err)
 		l.await("the partition is claimed again", func(s *groups.Snapshot) bool {

@@ -6,9 +6,9 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// WhyTaken describes how an operator reset a partition and took it from its owner, or returns "" if there was no reset.
-// before and after are the checkpoints around the loss, and are zero if there was none.
-func WhyTaken(owner string, before, after tenure.Checkpoint) string {
+// DescribeReset describes how an operator reset a partition and took it from its owner, or returns "" if there was no
+// reset. before and after are the checkpoints around the loss, and are zero if there was none.
+func DescribeReset(owner string, before, after tenure.Checkpoint) string {
 	wasDeleted := before.PartitionID != "" && after.PartitionID == ""
 
 	// The owner's release may change the checkpoint too, but under the owner's ID. And a checkpoint under another ID that
