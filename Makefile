@@ -80,7 +80,7 @@ test-servers: build
 test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE_TEST_EVENTHUB (see docs/testing.md)
 	@test -n "$$TENURE_TEST_EVENTHUB" || { echo "set TENURE_TEST_EVENTHUB to the connection string of a new event hub" \
 		"with 4 partitions: see docs/testing.md#against-azure" >&2; exit 2; }
-	$(INTEGRATION_TEST) -v -run '^TestAReservedHub$$' ./integration
+	$(INTEGRATION_TEST) -v -run '^TestReservedHub_Scenarios$$' ./integration
 
 .PHONY: test-sdks
 test-sdks: ## Test the Blob gateway and our stores with the SDKs for Java, Go, Python, JavaScript and Spring, and compare with Azurite (20 min); needs a JDK 17, Maven, Python 3.11 and Node 20
@@ -152,7 +152,7 @@ snapshot: bin/cyclonedx-gomod ## Build a release in dist/ without publishing it,
 	PATH=$(CURDIR)/bin:$$PATH $(GORELEASER) release --snapshot --clean --skip=docker,sign
 	cp bin/release/packages/* dist/
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
-	cd integration/deploy && TENURE_SNAPSHOT=$(CURDIR)/dist $(INTEGRATION_TEST) -v -run '^TestTheReleasedChartInstalls$$' .
+	cd integration/deploy && TENURE_SNAPSHOT=$(CURDIR)/dist $(INTEGRATION_TEST) -v -run '^TestChart_InstallsFromRelease$$' .
 
 .PHONY: release
 release: bin/cyclonedx-gomod # Publishes the release of the current tag. The release workflow runs it.
@@ -193,7 +193,7 @@ MEMBERS ?= 2000
 .PHONY: at-rest
 at-rest: ## Keep MEMBERS (2000) idle members for DURATION (10m), and check that none loses its lease
 	cd integration/compare && TENURE_AT_REST='{"Members":$(MEMBERS),"For":"$(DURATION)"}' \
-		go test -v -count 1 -timeout 12h -run '^TestClientsAtRest$$' .
+		go test -v -count 1 -timeout 12h -run '^TestGroup_IdleCost$$' .
 
 .PHONY: bench-parts
 bench-parts: ## Run the benchmarks of single parts
@@ -211,11 +211,11 @@ woken-leaders: ## Pause and resume leaders of etcd TRIALS (200) times, and count
 calm simulate: SHELL = bash
 calm simulate: .SHELLFLAGS = -o pipefail -c
 calm: ## Fail all handlers, all members or etcd, and measure the load on etcd during and after the failure (6 min)
-	TENURE_CALM=full go test -tags integration -v -count 1 -timeout 1h -run '^TestFailuresDoNotMultiply$$' ./balancer | grep -v 'logger.go\|^=== '
+	TENURE_CALM=full go test -tags integration -v -count 1 -timeout 1h -run '^TestFailure_DoesNotOverloadEtcd$$' ./balancer | grep -v 'logger.go\|^=== '
 
 .PHONY: late-copies
 late-copies: ## Deliver TRIALS (200) delayed copies each of claims and checkpoints, and check as many random histories
-	TENURE_LATE_COPIES=$(TRIALS) TENURE_HISTORIES=$(TRIALS) go test -v -count 1 -timeout 4h -run '^(TestLate|TestRandomHistories$$)' ./etcdstore
+	TENURE_LATE_COPIES=$(TRIALS) TENURE_HISTORIES=$(TRIALS) go test -v -count 1 -timeout 4h -run '^(TestLate|TestStore_RandomHistories$$)' ./etcdstore
 
 .PHONY: skew
 skew: ## Compare balancing by count and by load, with eight consumers of a hub with skewed keys (20 min)
@@ -228,11 +228,11 @@ REPORTS ?= $(CURDIR)/bin/reports
 chaos: ## Inject random faults for DURATION (10m), optionally from SEED, and check the guarantees
 	@mkdir -p $(REPORTS)
 	TENURE_CHAOS=$(DURATION) TENURE_CHAOS_SEED=$(SEED) TENURE_CHAOS_REPORTS=$(REPORTS) \
-		go test -tags integration -v -count 1 -timeout 12h -run '^(TestChaos|TestKeysStayInOrderInChaos)$$' ./integration
+		go test -tags integration -v -count 1 -timeout 12h -run '^(TestChaos|TestKeyOrder_HoldsUnderChaos)$$' ./integration
 
 .PHONY: exactly-once
 exactly-once: ## Inject crashes, failovers, lost commits and restores for DURATION (10m), and check that effects are applied once; needs Postgres
-	TENURE_EXACTLY_ONCE=$(DURATION) go test -tags integration -v -count 1 -timeout 12h -run '^TestEffectsHappenOnce$$' ./integration/exactlyonce
+	TENURE_EXACTLY_ONCE=$(DURATION) go test -tags integration -v -count 1 -timeout 12h -run '^TestExactlyOnce_HoldsUnderChaos$$' ./integration/exactlyonce
 
 .PHONY: simulate
 simulate: ## Run simulated groups for DURATION (10m), or the one with SEED

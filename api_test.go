@@ -16,7 +16,7 @@ import (
 )
 
 // Programs can neither name internal types nor see their documentation. Decision 87 explains the exceptions.
-func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
+func TestAPI_ExposesNoInternalTypes(t *testing.T) {
 	t.Parallel()
 
 	var found []string
@@ -36,7 +36,7 @@ func TestNoPublicSignatureHasAnInternalType(t *testing.T) {
 }
 
 // Dependencies are parameters. Decision 87 explains the exceptions.
-func TestContextsCarryNoDependencies(t *testing.T) {
+func TestAPI_ContextsCarryNoDependencies(t *testing.T) {
 	t.Parallel()
 
 	var found []string
@@ -56,7 +56,7 @@ func TestContextsCarryNoDependencies(t *testing.T) {
 }
 
 // Whatever our own stream needs from a consumer, other people's streams need too.
-func TestEventHubsUsesOnlyThePublicConsumer(t *testing.T) {
+func TestAPI_EventHubsUsesOnlyPublicConsumer(t *testing.T) {
 	t.Parallel()
 
 	for name, file := range parseProduct(t) {

@@ -58,7 +58,7 @@ func FuzzParseGroup(f *testing.F) {
 }
 
 // The types embed a group, whose own String would hide everything else.
-func TestValuesPrintWhatTheyAre(t *testing.T) {
+func TestString_IsNotHiddenByEmbeddedGroup(t *testing.T) {
 	t.Parallel()
 	group := tenure.NewGroup("orders", "billing")
 	at := tenure.Checkpoint{Group: group, PartitionID: "a/b", Position: tenure.At(41).WithOffset("4100")}

@@ -13,7 +13,7 @@ updates:
         patterns: ["*"]
         update-types: [minor, patch]
     ignore:
-      # Releases after 1.8.0 link Apache Arrow into the command. TestTheCommandStaysLean checks that it stays out.
+      # Releases after 1.8.0 link Apache Arrow into the command. TestLinkage_CommandExcludesArrow checks that it stays out.
       - dependency-name: github.com/Azure/azure-sdk-for-go/sdk/storage/azblob
         versions: [">1.8.0"]
 

@@ -24,9 +24,10 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// TestAFleetWithAPassword starts members concurrently, on an etcd where authentication is as expensive as in
-// production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its partition.
-func TestAFleetWithAPassword(t *testing.T) {
+// TestAuth_MembersSurviveTokenInvalidation starts members concurrently, on an etcd where authentication is as expensive
+// as in production. Then it restarts that etcd, which invalidates all tokens. No member may lose its lease or its
+// partition.
+func TestAuth_MembersSurviveTokenInvalidation(t *testing.T) {
 	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 1, func(cfg *embed.Config) { cfg.BcryptCost = embed.NewConfig().BcryptCost })

@@ -13,7 +13,7 @@ import (
 )
 
 // Even if it could prove the death, a member with another owner id waits until the leases of the dead member expire.
-func TestOtherMembersWaitForTheLeaseOfADeadOne(t *testing.T) {
+func TestMember_WaitsForLeaseOfDeadMember(t *testing.T) {
 	run(t, 8, func(t *testing.T, f *fleet) {
 		const ttl = 3 * time.Second
 		lock, err := identity.AcquireLock()

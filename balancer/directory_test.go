@@ -72,7 +72,7 @@ func onlyTo(id string) func(context.Context, Owner) error {
 }
 
 // A member with a grace deletes its own record before it drains, and must still be found.
-func TestADirectoryFollowsOwnersFromBeforeTheFirstToAfterTheLast(t *testing.T) {
+func TestDirectory_FollowsOwnersFromJoinThroughDrain(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		client := f.connect()
 		d := f.directory(client)
@@ -108,7 +108,7 @@ func TestADirectoryFollowsOwnersFromBeforeTheFirstToAfterTheLast(t *testing.T) {
 	})
 }
 
-func TestADirectoryIgnoresRecordsThatOwnNothing(t *testing.T) {
+func TestDirectory_IgnoresInvalidOwnerships(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		d := f.directory(f.connect())
 		for _, id := range []string{"copied", "corrupt", "%zz"} {
@@ -128,7 +128,7 @@ func TestADirectoryIgnoresRecordsThatOwnNothing(t *testing.T) {
 	})
 }
 
-func TestDoRepeatsOnlyRequestsWithoutEffect(t *testing.T) {
+func TestDirectory_DoRetriesOnlyUndeliveredRequests(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		f.own("0", "a")
 		d := f.directory(f.connect())
@@ -161,7 +161,7 @@ func TestDoRepeatsOnlyRequestsWithoutEffect(t *testing.T) {
 }
 
 // The directory follows the group's list, which members extend when they refresh their source, and never shorten.
-func TestDirectory_KnowsPartitionsFromARefreshUntilTheirRemoval(t *testing.T) {
+func TestDirectory_KnowsPartitionsUntilRemoval(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		var listed atomic.Pointer[[]string]
 		listed.Store(&[]string{"0"})
@@ -189,7 +189,7 @@ func TestDirectory_KnowsPartitionsFromARefreshUntilTheirRemoval(t *testing.T) {
 	})
 }
 
-func TestDoReportsWhyItCannotSend(t *testing.T) {
+func TestDirectory_DoReportsWhyItCannotSend(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		d := f.directory(f.connect())
 		do := func(partition string) error {
@@ -226,7 +226,7 @@ func TestDoReportsWhyItCannotSend(t *testing.T) {
 	})
 }
 
-func TestRequestsOfADirectoryDoNotGrowWithItsUse(t *testing.T) {
+func TestDirectory_EtcdRequestsDoNotGrowWithUse(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		f.own("0", "a")
 		var requests atomic.Int64
@@ -268,7 +268,7 @@ func TestRequestsOfADirectoryDoNotGrowWithItsUse(t *testing.T) {
 	})
 }
 
-func TestADirectoryCatchesUpAfterACompaction(t *testing.T) {
+func TestDirectory_CatchesUpAfterCompaction(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		f.own("0", "a")
 		f.own("1", "a")
@@ -291,7 +291,7 @@ func TestADirectoryCatchesUpAfterACompaction(t *testing.T) {
 	})
 }
 
-func TestADirectoryNoticesASilentWatch(t *testing.T) {
+func TestDirectory_DetectsSilentWatch(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		within time.Duration
@@ -334,7 +334,7 @@ func TestADirectoryNoticesASilentWatch(t *testing.T) {
 
 // An etcd that is restored without --bump-revision accepts the resumed watch, and sends nothing until it has reached
 // the old revision.
-func TestADirectoryFollowsAnEtcdThatWasRestoredToALowerRevision(t *testing.T) {
+func TestDirectory_FollowsRestoreToLowerRevision(t *testing.T) {
 	t.Parallel()
 	before, after := etcdtest.Start(t), etcdtest.Start(t)
 	f, restored := newFleet(t, before.Endpoints(), 0), newFleet(t, after.Endpoints(), 0)
@@ -356,7 +356,7 @@ func TestADirectoryFollowsAnEtcdThatWasRestoredToALowerRevision(t *testing.T) {
 	awaitOwner(t, d, "0", "c")
 }
 
-func TestOpenDirectoryFails(t *testing.T) {
+func TestDirectory_OpenErrors(t *testing.T) {
 	simulate(t, 0, func(t *testing.T, f *fleet) {
 		_, err := OpenDirectory(soon(t), nil, tenure.NewGroup("chat", "rooms\n"), &DirectoryOptions{Prefix: "/"})
 		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
@@ -370,7 +370,7 @@ func TestOpenDirectoryFails(t *testing.T) {
 	})
 }
 
-func TestAnAddressMustLeadToItsProcess(t *testing.T) {
+func TestOptions_RejectsUnusableAddress(t *testing.T) {
 	t.Parallel()
 	for address, valid := range map[string]bool{
 		"": true, "10.0.3.7:8080": true, "[fd00::7]:80": true, "https://chat-0.chat:8443\n": true, "unix:/run/a": true,

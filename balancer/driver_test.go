@@ -36,7 +36,7 @@ func progressAt(n int64) func() driver.Progress {
 	return func() driver.Progress { return driver.Progress{Position: tenure.At(n)} }
 }
 
-func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
+func TestDriver_StoresLedgerUntilReset(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		progress := driver.Progress{Position: tenure.At(7).WithOffset("700").WithGeneration("monday"), Ledger: "v41"}
@@ -60,7 +60,7 @@ func TestTheLedgerIsStoredUntilAReset(t *testing.T) {
 }
 
 // The record of failures always names the event that blocks the partition now.
-func TestTheBlockingEventIsPublished(t *testing.T) {
+func TestDriver_PublishesBlockingEvent(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		var events eventLog
 		m, runs := f.startClient("a", recordIn(&events))
@@ -108,7 +108,7 @@ func TestTheBlockingEventIsPublished(t *testing.T) {
 	})
 }
 
-func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
+func TestDriver_RetryingClientIsNotReadyAndMoves(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
@@ -124,7 +124,7 @@ func TestAClientThatRetriesIsNotReadyAndMoves(t *testing.T) {
 	})
 }
 
-func TestARunIsBehindWithoutSpace(t *testing.T) {
+func TestDriver_CheckpointIsOverdueWithoutSpace(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		_, runs := f.startClient("a")
 		r := <-runs
@@ -140,7 +140,7 @@ func TestARunIsBehindWithoutSpace(t *testing.T) {
 }
 
 // A mark must not cover an event whose operations were not applied.
-func TestNoMarkFollowsAFailedCheckpointOfAClient(t *testing.T) {
+func TestDriver_NoMarkFollowsFailedCheckpoint(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		_, runs := f.startClient("a", func(o *Options) { o.CheckpointInterval = 1000 * time.Hour })
 		r := <-runs
@@ -156,7 +156,7 @@ func TestNoMarkFollowsAFailedCheckpointOfAClient(t *testing.T) {
 
 // A partition is finished while etcd is unreachable. The member records that later, with the last mark, and does not
 // run the handler again.
-func TestFinishDuringAnOutage(t *testing.T) {
+func TestDriver_FinishDuringOutage(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		client, link := f.simulated.Client()
 		runs := 0

@@ -39,7 +39,7 @@ func TestPublishLags_WritesNothingAtRest(t *testing.T) {
 	})
 }
 
-func TestPublishLags_FollowsAHandlerThatKeepsFailing(t *testing.T) {
+func TestPublishLags_FollowsFailingHandler(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		var lag atomic.Int64
 		f.start("a", func(context.Context, *Partition) error { return errors.New("no database") }, withLag(&lag))

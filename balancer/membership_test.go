@@ -15,7 +15,7 @@ import (
 
 // Two members of one process would each get half of the partitions. That is an error, unless the program has chosen
 // both owner IDs.
-func TestTwoMembersOfOneProcess(t *testing.T) {
+func TestJoin_TwoMembersOfOneProcess(t *testing.T) {
 	t.Parallel()
 	for name, ids := range map[string][2]string{
 		"no IDs": {}, "first has an ID": {"a", ""}, "second has an ID": {"", "b"},
@@ -37,7 +37,7 @@ func TestTwoMembersOfOneProcess(t *testing.T) {
 	}
 }
 
-func TestOneOfTwoConcurrentMembersRemains(t *testing.T) {
+func TestJoin_OneOfTwoConcurrentMembersRemains(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		failed, remains := f.make("", Fixed(f.ids...), idleHandler), f.make("", Fixed(f.ids...), idleHandler)
 		failed.run()
@@ -53,7 +53,7 @@ func TestOneOfTwoConcurrentMembersRemains(t *testing.T) {
 }
 
 // Containers can have the same host name and process ID.
-func TestAnotherProcessThatLooksTheSame(t *testing.T) {
+func TestJoin_AllowsOtherProcessWithSameHostAndPID(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		m := f.make("", Fixed(f.ids...), idleHandler)
 		other := processInfo(&m.options)
@@ -67,7 +67,7 @@ func TestAnotherProcessThatLooksTheSame(t *testing.T) {
 }
 
 // A member that could not reach etcd when it left still has a record. It does not keep the process from joining again.
-func TestAPredecessorInTheSameProcess(t *testing.T) {
+func TestJoin_AllowsStalePredecessorInSameProcess(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
 		f.ttl = 10 * time.Second
 		left := processInfo(&f.make("", Fixed(f.ids...), idleHandler).options)
@@ -80,7 +80,7 @@ func TestAPredecessorInTheSameProcess(t *testing.T) {
 }
 
 // A program that reloads its configuration may start the next member while the last one drains.
-func TestAPredecessorThatDrains(t *testing.T) {
+func TestJoin_AllowsDrainingPredecessor(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var events eventLog
 		began, joined := make(chan struct{}), make(chan struct{})

@@ -16,7 +16,7 @@ import (
 // Package balancertest tests the rules for marks that need no member.
 
 // A member exposes nothing that Run closes, such as its store, and a partition has only one way to do each thing.
-func TestMethods(t *testing.T) {
+func TestAPI_MethodSets(t *testing.T) {
 	t.Parallel()
 	methods := func(of reflect.Type) (names []string) {
 		for method := range of.Methods() {
@@ -30,7 +30,7 @@ func TestMethods(t *testing.T) {
 }
 
 // Handlers mark at different times, and all marks of an interval share a few transactions.
-func TestMarksAreStoredTogether(t *testing.T) {
+func TestMark_SharesTransactions(t *testing.T) {
 	simulate(t, 50, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		var sent traffic
@@ -51,7 +51,7 @@ func TestMarksAreStoredTogether(t *testing.T) {
 	})
 }
 
-func TestAStoredPositionIsNotWrittenAgain(t *testing.T) {
+func TestMark_DoesNotRewriteStoredPosition(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		var sent traffic
@@ -69,7 +69,7 @@ func TestAStoredPositionIsNotWrittenAgain(t *testing.T) {
 }
 
 // A handler that only writes offsets needs no special case for an operator's reset.
-func TestOffsetsAfterAResetToEarliest(t *testing.T) {
+func TestCheckpoint_OffsetsAfterResetToEarliest(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		starts := make(chan tenure.Position, 10)
 		f.start("a", func(ctx context.Context, p *Partition) error {
@@ -91,7 +91,7 @@ func TestOffsetsAfterAResetToEarliest(t *testing.T) {
 	})
 }
 
-func TestAnInvalidMarkFailsTheHandler(t *testing.T) {
+func TestMark_InvalidPositionFailsHandler(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var events eventLog
 		f.start("a", func(ctx context.Context, p *Partition) error {
@@ -103,7 +103,7 @@ func TestAnInvalidMarkFailsTheHandler(t *testing.T) {
 }
 
 // A panic in a callback fails a partition, and the member continues.
-func TestPanicsDoNotEndTheProcess(t *testing.T) {
+func TestMember_SurvivesCallbackPanics(t *testing.T) {
 	t.Parallel()
 	for name, panics := range map[string]func(*Options){
 		"Lag": func(o *Options) {
@@ -131,7 +131,7 @@ func TestPanicsDoNotEndTheProcess(t *testing.T) {
 	}
 }
 
-func TestASourceThatPanics(t *testing.T) {
+func TestSource_Panics(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		first := f.make("a", func(context.Context) ([]string, error) { panic("boo") }, idleHandler)
 		first.run()

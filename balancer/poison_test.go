@@ -69,7 +69,7 @@ func (p *poisoning) handler(member string, reports bool) func(*Options) {
 // A partition that fails everywhere is tried on three members, and stays on the third. No other partition moves.
 //
 //nolint:tparallel // simulate makes the subtests parallel.
-func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
+func TestPoisonPartition_MovesNoOtherPartition(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		members, partitions int
@@ -129,7 +129,7 @@ func TestAPoisonPartitionMovesNoOtherOne(t *testing.T) {
 }
 
 // If three members fail everything, they are the cause. Their partitions move on to a member that works.
-func TestPartitionsLeaveThreeBrokenMembers(t *testing.T) {
+func TestBrokenMember_PartitionsMovePastThree(t *testing.T) {
 	simulate(t, 9, func(_ *testing.T, f *fleet) {
 		f.ttl = longTTL
 		for i := range 3 {
@@ -144,7 +144,7 @@ func TestPartitionsLeaveThreeBrokenMembers(t *testing.T) {
 
 // Two partitions fail everywhere. The members that have tried them are not broken, and get healthy partitions when the
 // others leave.
-func TestPoisonPartitions_IdleNoMember(t *testing.T) {
+func TestPoisonPartition_IdlesNoMember(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ members, partitions int }{{6, 6}, {8, 4}} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestPoisonPartitions_IdleNoMember(t *testing.T) {
 }
 
 // Only the new member lists "bad" and "good". Although all its calls fail, it is the one that can claim "good".
-func TestFailingMember_GetsWhatOnlyItLists(t *testing.T) {
+func TestBrokenMember_GetsWhatOnlyItLists(t *testing.T) {
 	simulate(t, 1, func(_ *testing.T, f *fleet) {
 		f.ttl = longTTL
 		f.start("old", idleHandler)
@@ -253,7 +253,7 @@ func TestCommonOutage_MovesNoPartition(t *testing.T) {
 }
 
 // A broken member gets partitions now and then to find out whether it works, but less and less often.
-func TestBrokenMember_IsProbedWithGrowingPauses(t *testing.T) {
+func TestBrokenMember_IsProbedWithBackoff(t *testing.T) {
 	simulate(t, 6, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		var events eventLog
@@ -301,7 +301,7 @@ func (p *poisoning) moves() map[string]int {
 }
 
 // The handler runs for longer than one that counts as working, and then fails.
-func TestSlowPoisonPartition_MovesOnlyTwice(t *testing.T) {
+func TestPoisonPartition_MovesOnlyTwiceIfSlow(t *testing.T) {
 	simulate(t, 9, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		p := &poisoning{owners: make(map[string][]string)}
@@ -320,7 +320,7 @@ func TestSlowPoisonPartition_MovesOnlyTwice(t *testing.T) {
 }
 
 // The pin brings the partition back only when the member's pause is over, and each pause is longer.
-func TestPin_ToABrokenMemberCausesFewMoves(t *testing.T) {
+func TestBrokenMember_PinCausesFewMoves(t *testing.T) {
 	simulate(t, 2, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		f.put("control", "pin/0", `{"owner_id":"bad"}`)
@@ -335,7 +335,7 @@ func TestPin_ToABrokenMemberCausesFewMoves(t *testing.T) {
 }
 
 // One handler of a broken member has nothing to do, so it does not fail. That is no reason to give it more partitions.
-func TestIdleHandler_DoesNotHideABrokenMember(t *testing.T) {
+func TestBrokenMember_IsNotHiddenByIdleHandler(t *testing.T) {
 	simulate(t, 9, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
 		broken := make(chan struct{})

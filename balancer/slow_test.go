@@ -13,7 +13,7 @@ import (
 )
 
 // Only the lag distinguishes a plain handler that hangs from an idle one.
-func TestAHandlerThatLeavesEventsWaitingIsSlow(t *testing.T) {
+func TestHandler_IsSlowIfEventsWait(t *testing.T) {
 	simulate(t, 4, func(t *testing.T, f *fleet) {
 		const hangs, isIdle, isBusy, hasMarkedAll = "0", "1", "2", "3"
 		proceed := make(chan struct{})
@@ -58,7 +58,7 @@ func TestAHandlerThatLeavesEventsWaitingIsSlow(t *testing.T) {
 }
 
 // The member keeps the partition, because there is no other member, and cannot start another handler.
-func TestAHandlerThatIgnoresItsContextIsSlow(t *testing.T) {
+func TestHandler_IsSlowIfItIgnoresContext(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		proceed := make(chan struct{})
 		var runs atomic.Int64
@@ -80,7 +80,7 @@ func TestAHandlerThatIgnoresItsContextIsSlow(t *testing.T) {
 }
 
 // Nothing that the program's callbacks do keeps Run from returning.
-func TestRunDoesNotWaitForCallbacksThatHang(t *testing.T) {
+func TestRun_DoesNotWaitForHungCallbacks(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"the first call of the source", "a later one", "Lag", "the handler"} {
 		t.Run(name, func(t *testing.T) {

@@ -36,7 +36,7 @@ func TestSource_FirstCallIsRetriedWhileTransient(t *testing.T) {
 	})
 }
 
-func TestSource_RetriesOfTheFirstCallEndWithRun(t *testing.T) {
+func TestSource_RetriesOfFirstCallEndWithRun(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		m := f.make("a", func(context.Context) ([]string, error) { return nil, tenure.Transient(errBroken) }, idleHandler)
 		m.run()

@@ -22,7 +22,7 @@ import (
 )
 
 // Fifty planners compete for their turns on a real etcd. integration/simulation has the other tests of several streams.
-func TestFiftyGroupsSettle(t *testing.T) {
+func TestPlanner_FiftyGroupsSettle(t *testing.T) {
 	testkit.SkipUnderRace(t) // The race detector makes etcd too slow for its time limits.
 	const streams, pods = 50, 5
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
@@ -72,7 +72,7 @@ func TestFiftyGroupsSettle(t *testing.T) {
 }
 
 // A planner whose role covers only its own group still balances that group.
-func TestAPlannerWithoutAccessToTalliesPlansAlone(t *testing.T) {
+func TestPlanner_PlansAloneWithoutAccessToTallies(t *testing.T) {
 	t.Parallel()
 	for name, readsTallies := range map[string]bool{"no access": false, "read access": true} {
 		t.Run(name, func(t *testing.T) {

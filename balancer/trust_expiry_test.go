@@ -66,7 +66,7 @@ func (l *expiring) logIfReplaced(term *lease.Term) {
 
 // A machine resumes long after its lease has expired, and no timer has fired yet. The handler's context and Remaining
 // report it immediately, and checking that context cancels the contexts derived from it.
-func TestHandlerContextChecksClock(t *testing.T) {
+func TestTrustExpiry_HandlerContextChecksClock(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		l := newExpiring(f)
 		var p *handlerRun
@@ -87,7 +87,7 @@ func TestHandlerContextChecksClock(t *testing.T) {
 }
 
 // A member whose trust has expired when it must release a partition does so once trust is back, without a notification.
-func TestPartitionMovesAfterTrustLapse(t *testing.T) {
+func TestTrustExpiry_PartitionMovesAfterRecovery(t *testing.T) {
 	run(t, 4, func(_ *testing.T, f *fleet) {
 		l := newExpiring(f)
 		other := l.make("b", Fixed(l.ids...), idleHandler)
@@ -101,7 +101,7 @@ func TestPartitionMovesAfterTrustLapse(t *testing.T) {
 }
 
 // The same applies to a partition whose loss was not reported during the expiry.
-func TestLossDuringTrustLapseIsDetected(t *testing.T) {
+func TestTrustExpiry_LossIsDetectedAfterRecovery(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		l := newExpiring(f)
 		lost := l.mirror.Snapshot().Ownerships["0"]
@@ -119,7 +119,7 @@ func TestLossDuringTrustLapseIsDetected(t *testing.T) {
 
 // The result of a claim arrives after its lease has expired and the store has reclaimed the partition. The member
 // handles the partition, although the result names a stale ownership.
-func TestClaimResultArrivesAfterReclaim(t *testing.T) {
+func TestClaim_ResultArrivesAfterReclaim(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		m := f.start("a", idleHandler)
 		first := f.awaitOwned("a", 4)
@@ -202,7 +202,7 @@ func (m *testMember) awaitReturned() {
 
 // An etcd restored from a snapshot has ownerships that a member no longer holds, on a lease that it keeps renewing. No
 // other member could claim these partitions.
-func TestRestoredOwnershipsAreHandled(t *testing.T) {
+func TestRecords_RestoredOwnershipsAreHandled(t *testing.T) {
 	run(t, 6, func(t *testing.T, f *fleet) {
 		handled := make(chan string, 100)
 		handler := func(ctx context.Context, p *Partition) error {

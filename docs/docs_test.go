@@ -36,7 +36,7 @@ var (
 )
 
 // Tests, identifiers, files, make targets, pages and headings that the documentation names exist.
-func TestDocumentationNamesWhatExists(t *testing.T) {
+func TestDocs_ReferencesExist(t *testing.T) {
 	t.Parallel()
 	r := read(t)
 	check := func(page, text, pattern string, exists func(name string) bool) {
@@ -71,7 +71,7 @@ func TestDocumentationNamesWhatExists(t *testing.T) {
 }
 
 // Examples in Go are parts of programs and tests in this repository, so they compile and do what the page says.
-func TestGoExamplesArePartsOfPrograms(t *testing.T) {
+func TestDocs_GoExamplesMatchSource(t *testing.T) {
 	t.Parallel()
 	r := read(t)
 	for name, text := range r.files {

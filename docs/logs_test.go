@@ -23,7 +23,7 @@ var fieldRow = regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (\\w+) \\|")
 
 // Log stores with a strict schema drop a line if a field has another type than before. The page has the type of each
 // field, and each line of the log has these types.
-func TestLogFieldsHaveOneType(t *testing.T) {
+func TestLogFields_HaveDocumentedTypes(t *testing.T) {
 	t.Parallel()
 	r := read(t)
 	described := make(map[string]string)

@@ -80,7 +80,7 @@ func TestPackages_ImportOnlyDownwards(t *testing.T) {
 	}
 }
 
-func TestPackages_MatchThePicture(t *testing.T) {
+func TestPackages_MatchPicture(t *testing.T) {
 	t.Parallel()
 
 	const file = "pictures/packages.svg"

@@ -22,9 +22,9 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// TestUnansweredReleaseIsDoneLater abandons a release that never reaches etcd. The lease is renewed for as long as the
+// TestRelease_RetriedInBackground abandons a release that never reaches etcd. The lease is renewed for as long as the
 // process lives, so the store must keep retrying.
-func TestUnansweredReleaseIsDoneLater(t *testing.T) {
+func TestRelease_RetriedInBackground(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
@@ -47,9 +47,9 @@ func TestUnansweredReleaseIsDoneLater(t *testing.T) {
 	requireKept(t, d.Store, d.group)
 }
 
-// TestUnansweredRestartIsReleased leaves behind the record of a restart whose response was lost. The owner's next claim
-// replaces it, or an audit deletes it.
-func TestUnansweredRestartIsReleased(t *testing.T) {
+// TestAudit_ReleasesUnacknowledgedRestart leaves behind the record of a restart whose response was lost. The owner's
+// next claim replaces it, or an audit deletes it.
+func TestAudit_ReleasesUnacknowledgedRestart(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	ids := harness.Partitions(20)
@@ -81,8 +81,8 @@ func requireLost(t *testing.T, owned ...*Claim) {
 	}
 }
 
-// TestAuditsLeaveUsedClaimsAlone audits a store whose claims are all valid, although some responses were lost.
-func TestAuditsLeaveUsedClaimsAlone(t *testing.T) {
+// TestAudit_KeepsValidClaims audits a store whose claims are all valid, although some responses were lost.
+func TestAudit_KeepsValidClaims(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	ids := harness.Partitions(150)
@@ -118,8 +118,8 @@ func putLate(t *testing.T, s *Store, client *clientv3.Client, group tenure.Group
 	}
 }
 
-// TestLateClaimsAreDeleted delivers delayed copies of abandoned claims.
-func TestLateClaimsAreDeleted(t *testing.T) {
+// TestAudit_LateClaimsAreDeleted delivers delayed copies of abandoned claims.
+func TestAudit_LateClaimsAreDeleted(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	putLate(t, d.Store, d.direct, d.group, harness.Partitions(3)...)
@@ -128,7 +128,7 @@ func TestLateClaimsAreDeleted(t *testing.T) {
 }
 
 // An audit deletes a late claim while the log is blocked. The store's other calls do not wait for the log.
-func TestAnAuditHoldsNothingUpForItsLog(t *testing.T) {
+func TestAudit_BlockedLogDoesNotBlockCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
@@ -155,8 +155,8 @@ func TestAnAuditHoldsNothingUpForItsLog(t *testing.T) {
 	})
 }
 
-// TestAnAuditFindsWhatWasDeleted deletes an ownership record. The audit ends the store's claim.
-func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
+// TestAudit_DetectsDeletedRecord deletes an ownership record. The audit ends the store's claim.
+func TestAudit_DetectsDeletedRecord(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(3))
@@ -170,7 +170,7 @@ func TestAnAuditFindsWhatWasDeleted(t *testing.T) {
 
 // An owner releases its partition while an earlier checkpoint is in flight, and its context is canceled before the
 // final checkpoint is sent. The store still releases the partition.
-func TestAReleaseOutlivesItsContext(t *testing.T) {
+func TestRelease_OutlivesContext(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -191,7 +191,7 @@ func TestAReleaseOutlivesItsContext(t *testing.T) {
 }
 
 // An owner releases a partition while its restart is in flight. The restart does not bring the partition back.
-func TestARestartDoesNotUndoARelease(t *testing.T) {
+func TestRelease_NotUndoneByRestart(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before", "after"} {
 		t.Run(when, func(t *testing.T) {
@@ -221,7 +221,7 @@ func TestARestartDoesNotUndoARelease(t *testing.T) {
 }
 
 // Files and other partitions come and go for as long as a process lives.
-func TestReleasedPartitionsAreForgotten(t *testing.T) {
+func TestRelease_FreesPartitionState(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.NewClient(t, etcdtest.Shared()), harness.Group(t)
 	s := startWithKeeper(t, client)
@@ -247,7 +247,7 @@ func TestReleasedPartitionsAreForgotten(t *testing.T) {
 
 // Another server steals an idle partition, and an operator deletes the record of another one. The store detects both
 // without any call from the owner.
-func TestAnOwnerLearnsThatItHasLost(t *testing.T) {
+func TestClaim_DetectsLossWhileIdle(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.NewClient(t, etcdtest.Shared()), harness.Group(t)
 	a, b := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second)), startWithKeeper(t, client)

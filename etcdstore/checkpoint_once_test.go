@@ -29,7 +29,7 @@ func (t *simulation) requirePuts(key string, want int64) {
 }
 
 // The second copy of a checkpoint fails a compare of the caller. Then the compare holds, and the first copy arrives.
-func TestALateCopyIsNoConflictForItsOwner(t *testing.T) {
+func TestCheckpoint_OwnLateCopyIsNoConflict(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -51,7 +51,7 @@ func TestALateCopyIsNoConflictForItsOwner(t *testing.T) {
 }
 
 // A checkpoint is applied, its response is lost, and etcd denies the next copy.
-func TestADeniedCopyIsNoConflictForItsOwner(t *testing.T) {
+func TestCheckpoint_DeniedRetryIsNoConflict(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		var copies atomic.Int64
@@ -79,7 +79,7 @@ func TestADeniedCopyIsNoConflictForItsOwner(t *testing.T) {
 	})
 }
 
-func TestSetCheckpointIsAppliedOnce(t *testing.T) {
+func TestSetCheckpoint_AppliedOnce(t *testing.T) {
 	t.Parallel()
 	set := func(t *simulation, s simulatedStore) error {
 		return s.SetCheckpoint(t.Context(), atOf(t.group, "0", 10), clientv3.OpPut("/effect", ""))
@@ -130,7 +130,7 @@ func TestSetCheckpointIsAppliedOnce(t *testing.T) {
 }
 
 // After a timeout, the caller reuses its slices while the store still repeats the checkpoint.
-func TestOperationsAreNotReadAfterTheirCall(t *testing.T) {
+func TestCheckpoint_CopiesCallerOperations(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -154,7 +154,7 @@ func TestOperationsAreNotReadAfterTheirCall(t *testing.T) {
 
 // A store's lease expires in an outage. Its records are gone, and the checkpoint may be another owner's, which is
 // indistinguishable from an operator's command.
-func TestAnExpiredLeaseIsNotBlamedOnAnOperator(t *testing.T) {
+func TestCheckpoint_LeaseExpiryNotBlamedOnOperator(t *testing.T) {
 	t.Parallel()
 	for name, meanwhile := range map[string]func(*simulation){
 		"nobody claims": func(*simulation) {},

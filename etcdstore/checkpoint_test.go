@@ -26,7 +26,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-func TestLoneCallerUsesOneRequestEach(t *testing.T) {
+func TestCheckpoint_SingleCallerUsesOneRequestEach(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	client := etcdtest.Start(t).Client(t, sent.OnClient)
@@ -54,8 +54,8 @@ func TestLoneCallerUsesOneRequestEach(t *testing.T) {
 	}
 }
 
-// TestWaitingWritesAreFolded queues many writes of one partition behind one that gets no response.
-func TestWaitingWritesAreFolded(t *testing.T) {
+// TestCheckpoint_CoalescesQueuedWrites queues many writes of one partition behind one that gets no response.
+func TestCheckpoint_CoalescesQueuedWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
@@ -84,9 +84,9 @@ func TestWaitingWritesAreFolded(t *testing.T) {
 	requireAtRest(t, d.Store)
 }
 
-// TestConcurrentWritersShareFewRequests counts the requests of many concurrent callers. On a busy machine, a request
+// TestCheckpoint_BatchesConcurrentWriters counts the requests of many concurrent callers. On a busy machine, a request
 // may time out and be resent in parts. The test then starts over.
-func TestConcurrentWritersShareFewRequests(t *testing.T) {
+func TestCheckpoint_BatchesConcurrentWriters(t *testing.T) {
 	t.Parallel()
 	const tries = 5
 	peak := 0
@@ -121,9 +121,9 @@ func writeTogether(t *testing.T) (peak int, abandoned bool) {
 	return peak, sent.HasRepeated()
 }
 
-// TestNoWriteWaitsWhileATransactionMayGo completes the only transaction in flight, with two partitions whose next
+// TestCheckpoint_UsesFreeRequestSlots completes the only transaction in flight, with two partitions whose next
 // writes each need their own request.
-func TestNoWriteWaitsWhileATransactionMayGo(t *testing.T) {
+func TestCheckpoint_UsesFreeRequestSlots(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	client := etcdtest.Start(t).Client(t, sent.OnClient)
@@ -168,8 +168,8 @@ func TestNoWriteWaitsWhileATransactionMayGo(t *testing.T) {
 	requireAtRest(t, s)
 }
 
-// TestNothingIsGivenUpWhereNothingIsLeft closes idle stores with a canceled context.
-func TestNothingIsGivenUpWhereNothingIsLeft(t *testing.T) {
+// TestClose_IdleStoreIgnoresCanceledContext closes idle stores with a canceled context.
+func TestClose_IdleStoreIgnoresCanceledContext(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	ended, end := context.WithCancel(t.Context())
@@ -181,9 +181,9 @@ func TestNothingIsGivenUpWhereNothingIsLeft(t *testing.T) {
 	}
 }
 
-// TestWritesUnderFaults writes from many callers that cancel at random, over a network that drops responses and
+// TestCheckpoint_RandomFaults writes from many callers that cancel at random, over a network that drops responses and
 // connections, while partitions are restarted and read elsewhere.
-func TestWritesUnderFaults(t *testing.T) { //nolint:gocognit // One sequential scenario.
+func TestCheckpoint_RandomFaults(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	const (
 		owned  = 12 // partitions; the owner of every second one restarts occasionally
@@ -316,7 +316,7 @@ func note(m map[int64]map[string]int64, revision int64, id string, n int64) {
 }
 
 // A program gives its etcd client the context that SIGTERM cancels. The client keeps working afterwards.
-func TestTheClientsContextEndsFirst(t *testing.T) {
+func TestStore_OutlivesClientContext(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	ctx, sigterm := context.WithCancel(context.Background())
@@ -329,7 +329,7 @@ func TestTheClientsContextEndsFirst(t *testing.T) {
 }
 
 // A program closes its etcd client before the store. Calls in flight return, and Close does not hang.
-func TestTheClientIsClosedFirst(t *testing.T) {
+func TestClose_AfterClientIsClosed(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints()})

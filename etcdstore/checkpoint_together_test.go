@@ -56,7 +56,7 @@ func together(t *testing.T, s *Store, owned []*Claim, sequence int64) (wait func
 }
 
 // A request with many checkpoints is held back until newer ones are acknowledged. It changes nothing when it arrives.
-func TestLateCheckpointsThatTravelTogether(t *testing.T) {
+func TestCheckpoint_LateBatchIsRejected(t *testing.T) {
 	t.Parallel()
 	const n = 16 // With more, an HTTP/2 frame boundary would split an ID, which would then be missed.
 	cluster, reached := network.StartEtcd(t)
@@ -90,7 +90,7 @@ func TestLateCheckpointsThatTravelTogether(t *testing.T) {
 }
 
 // Another client writes one of many checkpoints without a fence. Its owner gets a conflict, and the others continue.
-func TestAWriteWithoutAFenceIsFoundAmongMany(t *testing.T) {
+func TestCheckpoint_DetectsUnfencedWriteInBatch(t *testing.T) {
 	t.Parallel()
 	const n, touched = 60, "7"
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -111,7 +111,7 @@ func TestAWriteWithoutAFenceIsFoundAmongMany(t *testing.T) {
 
 // Another client wrote a checkpoint without a fence, or etcd was restored from an older snapshot. After the first
 // conflict, the owner's later checkpoints are rejected too, regardless of how they are batched.
-func TestARejectedCheckpointIsRejectedAmongManyToo(t *testing.T) {
+func TestCheckpoint_ConflictPersistsInBatch(t *testing.T) {
 	t.Parallel()
 	const n, touched = 10, 7
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -134,7 +134,7 @@ func TestARejectedCheckpointIsRejectedAmongManyToo(t *testing.T) {
 
 // The same happens while the owner restarts, and the response to its claim arrives before the checkpoint's. The new
 // claim is not affected.
-func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
+func TestCheckpoint_ConflictDuringRestart(t *testing.T) {
 	t.Parallel()
 	const n, touched = 10, 7
 	cluster, group := etcdtest.Start(t), harness.Group(t)
@@ -165,7 +165,7 @@ func TestACheckpointIsRejectedDuringARestart(t *testing.T) {
 }
 
 // A response is lost, and then the user loses write permission. All callers that wait for a checkpoint get the error.
-func TestCheckpointsThatAreDeniedAreAnswered(t *testing.T) {
+func TestCheckpoint_PermissionErrorReachesAllCallers(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	var denies, copies atomic.Int64

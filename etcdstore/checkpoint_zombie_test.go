@@ -12,8 +12,9 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// TestZombieAfterABA moves a partition from A to B and back to A, and then writes under A's first claim.
-func TestZombieAfterABA(t *testing.T) {
+// TestCheckpoint_RejectsZombieAfterABA moves a partition from A to B and back to A, and then writes under A's first
+// claim.
+func TestCheckpoint_RejectsZombieAfterABA(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	a, b := startWithKeeper(t, client), startWithKeeper(t, client)

@@ -17,7 +17,7 @@ import (
 )
 
 // An owner claims its partitions again through an isolated etcd node, which does not know that they were taken.
-func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
+func TestClaim_NotConfirmedByStaleEtcdNode(t *testing.T) {
 	t.Parallel()
 	etcd, group := etcdtest.StartProcesses(t, 3), harness.Group(t)
 	follower := (etcd.Leader() + 1) % 3
@@ -42,7 +42,7 @@ func TestAnOutdatedMemberConfirmsNoClaim(t *testing.T) {
 	<-owned[0].Context().Done()
 }
 
-func TestOneOfAnOwnersClaimsWins(t *testing.T) {
+func TestClaim_OneConcurrentCallOfOwnerWins(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -68,7 +68,7 @@ func TestOneOfAnOwnersClaimsWins(t *testing.T) {
 	})
 }
 
-func TestStartCheckpoint_ReturnsACopy(t *testing.T) {
+func TestStartCheckpoint_ReturnsCopy(t *testing.T) {
 	t.Parallel()
 	claim := &Claim{start: &tenure.Checkpoint{Position: tenure.At(1), Arrivals: new(int64(60))}}
 

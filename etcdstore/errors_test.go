@@ -35,7 +35,7 @@ func TestRecordError(t *testing.T) {
 		`offset is "1.5": not a 64-bit integer`)
 }
 
-func TestRecordErrorMessages(t *testing.T) {
+func TestRecordError_Messages(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{
 		`{}`:                   `owner_id: missing`,
@@ -64,7 +64,7 @@ func TestArgumentError(t *testing.T) {
 }
 
 // Messages stay short and on one line, whatever was stored.
-func TestMessagesAreClipped(t *testing.T) {
+func TestArgumentError_TruncatesLongValues(t *testing.T) {
 	t.Parallel()
 	for _, unit := range []string{"a", "\n", "ü", "😀", "\xff", "\x80"} {
 		for shift := range 4 {
@@ -80,8 +80,8 @@ func TestMessagesAreClipped(t *testing.T) {
 	}
 }
 
-// TestAContextThatHasEndedIsToldByItsCause makes each kind of call, except releases, with a canceled context.
-func TestAContextThatHasEndedIsToldByItsCause(t *testing.T) {
+// TestStore_ReturnsCancellationCause makes each kind of call, except releases, with a canceled context.
+func TestStore_ReturnsCancellationCause(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startWithKeeper(t, client)
@@ -103,7 +103,7 @@ func unreadable(key string, revision int64) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{Key: []byte(key), ModRevision: revision}
 }
 
-func TestAUserWhoMayOnlyReadIsRefused(t *testing.T) {
+func TestNew_RejectsReadOnlyUser(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret", etcdtest.Grant{

@@ -24,10 +24,10 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
-// TestRandomHistories claims, checkpoints and releases at random while requests and responses are late or lost. Then it
-// compares what the calls have returned with etcd's history. Each subtest is named after its seed. TENURE_HISTORIES
-// sets their number.
-func TestRandomHistories(t *testing.T) {
+// TestStore_RandomHistories claims, checkpoints and releases at random while requests and responses are late or lost.
+// Then it compares what the calls have returned with etcd's history. Each subtest is named after its seed.
+// TENURE_HISTORIES sets their number.
+func TestStore_RandomHistories(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(6)
 	if text := os.Getenv("TENURE_HISTORIES"); text != "" {

@@ -34,9 +34,9 @@ func lateCopies(t *testing.T) int {
 	return n
 }
 
-// TestLateClaims delays the first copy of each claim in the network until the call has returned, either canceled or won
-// by a second copy. Whatever the first copy then does, it must not leave an orphaned claim.
-func TestLateClaims(t *testing.T) {
+// TestClaim_LateCopiesLeaveNoOrphans delays the first copy of each claim in the network until the call has returned,
+// either canceled or won by a second copy. Whatever the first copy then does, it must not leave an orphaned claim.
+func TestClaim_LateCopiesLeaveNoOrphans(t *testing.T) {
 	t.Parallel()
 	cluster, reached := network.StartEtcd(t)
 	for _, kind := range []struct {
@@ -215,9 +215,9 @@ func (l *lateClaims) awaitReleased(t *testing.T, landed int) {
 	require.Empty(t, listed)
 }
 
-// TestLateCheckpoints delays the first copy of each checkpoint until a newer one is acknowledged. As a control, a key
-// that is written without any compare regresses every time.
-func TestLateCheckpoints(t *testing.T) { //nolint:gocognit // One sequential scenario.
+// TestCheckpoint_LateCopiesAreRejected delays the first copy of each checkpoint until a newer one is acknowledged. As a
+// control, a key that is written without any compare regresses every time.
+func TestCheckpoint_LateCopiesAreRejected(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	cluster, reached := network.StartEtcd(t)
 	for _, kind := range []struct {

@@ -35,9 +35,9 @@ func bytesLimit(s *Store) int {
 	return bytes
 }
 
-// TestLowerServerLimits runs every operation with 1,000 partitions on servers whose request limits are below etcd's
+// TestLimits_AdaptToServer runs every operation with 1,000 partitions on servers whose request limits are below etcd's
 // defaults. The first requests are rejected, and later ones fit.
-func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // One sequential scenario.
+func TestLimits_AdaptToServer(t *testing.T) { //nolint:gocognit // One sequential scenario.
 	t.Parallel()
 	for _, test := range []struct {
 		ops, bytes uint
@@ -110,8 +110,9 @@ func TestLowerServerLimits(t *testing.T) { //nolint:gocognit // One sequential s
 	}
 }
 
-// TestOversizeOperationsTeachNothing makes etcd reject a caller's own operations. That must not lower the batch limits.
-func TestOversizeOperationsTeachNothing(t *testing.T) {
+// TestLimits_NotLoweredByCallerOperations makes etcd reject a caller's own operations. That must not lower the batch
+// limits.
+func TestLimits_NotLoweredByCallerOperations(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
@@ -136,8 +137,8 @@ func TestOversizeOperationsTeachNothing(t *testing.T) {
 	require.Equal(t, txn.DefaultMaxBytes, bytesLimit(s))
 }
 
-// TestDeniedPartitionFailsAlone gives a user access to every partition but one.
-func TestDeniedPartitionFailsAlone(t *testing.T) {
+// TestStore_DeniedPartitionFailsAlone gives a user access to every partition but one.
+func TestStore_DeniedPartitionFailsAlone(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	root := cluster.Client(t)
@@ -194,8 +195,8 @@ func TestDeniedPartitionFailsAlone(t *testing.T) {
 	require.NoError(t, s.Release(harness.Context(t), won...))
 }
 
-// TestLeaseGoneMidClaim revokes the lease while claims are in flight.
-func TestLeaseGoneMidClaim(t *testing.T) {
+// TestClaim_LeaseRevokedInFlight revokes the lease while claims are in flight.
+func TestClaim_LeaseRevokedInFlight(t *testing.T) {
 	t.Parallel()
 	d := startDistantFor(t, 3*time.Second)
 	claimAll(t, d.Store, d.group, "owner", []string{"kept"})
@@ -221,8 +222,8 @@ func TestLeaseGoneMidClaim(t *testing.T) {
 	requireKept(t, d.Store, d.group, ids...)
 }
 
-// TestLimitsAreLearntDownwardsOnly reduces the limits from many goroutines concurrently.
-func TestLimitsAreLearntDownwardsOnly(t *testing.T) {
+// TestLimits_OnlyDecrease reduces the limits from many goroutines concurrently.
+func TestLimits_OnlyDecrease(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t, func(cfg *embed.Config) { cfg.MaxTxnOps = 5 }).Client(t)
 	group := harness.Group(t)
@@ -245,9 +246,9 @@ func TestLimitsAreLearntDownwardsOnly(t *testing.T) {
 	requireNobodyIdle(t, s, group)
 }
 
-// TestReasonsDoNotSplitTransactions checks that claims with different reasons are batched like claims with the same
+// TestClaim_BatchesDifferentReasons checks that claims with different reasons are batched like claims with the same
 // one.
-func TestReasonsDoNotSplitTransactions(t *testing.T) {
+func TestClaim_BatchesDifferentReasons(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	client := etcdtest.Start(t).Client(t, sent.OnClient)

@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
+func TestMetrics_ClaimAndCheckpointOutcomes(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	a := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
@@ -48,8 +48,8 @@ func TestMetricsTellWhatBecameOfClaimsAndCheckpoints(t *testing.T) {
 	require.Equal(t, 1, read["tenure_lease_grants_total"], "the keeper's are there, too")
 }
 
-// TestMetricsTellOfFolds queues many writes of one partition behind one that gets no response.
-func TestMetricsTellOfFolds(t *testing.T) {
+// TestMetrics_SupersededWrites queues many writes of one partition behind one that gets no response.
+func TestMetrics_SupersededWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]

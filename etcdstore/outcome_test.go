@@ -70,7 +70,7 @@ func (d *distant) dropResponses(t *testing.T, n int, call func()) (returned *syn
 	return returned
 }
 
-func TestUnansweredClaimsAreSettledByTheSameTransaction(t *testing.T) {
+func TestClaim_LostResponseResolvedByRetry(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	ids := harness.Partitions(100)
@@ -88,7 +88,7 @@ func TestUnansweredClaimsAreSettledByTheSameTransaction(t *testing.T) {
 	require.NoError(t, won[99].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
-func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
+func TestClaim_OutcomeUnknownWhenCanceled(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	ctx, cancel := context.WithCancel(harness.Context(t))
@@ -108,8 +108,8 @@ func TestUnansweredClaimsAreUnknownWhenTheContextEnds(t *testing.T) {
 	requireNobodyIdle(t, d.Store, d.group)
 }
 
-// TestPartialSuccessReturnsWinnersAndError cancels a call between its first transactions and its last.
-func TestPartialSuccessReturnsWinnersAndError(t *testing.T) {
+// TestClaim_PartialSuccessReturnsWinnersAndError cancels a call between its first transactions and its last.
+func TestClaim_PartialSuccessReturnsWinnersAndError(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	d.session.Txn.Limits.Reduce(rpctypes.ErrTooManyOps, make([]txn.Cond, 16)...) // claims travel in several transactions
@@ -179,7 +179,7 @@ func awaitClosing(t *testing.T, s *Store) {
 	}, harness.Timeout, time.Millisecond)
 }
 
-func TestUnansweredCheckpointsAreSettledByTheSameTransaction(t *testing.T) {
+func TestCheckpoint_LostResponseResolvedByRetry(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(writesInFlight))
@@ -209,7 +209,7 @@ func TestUnansweredCheckpointsAreSettledByTheSameTransaction(t *testing.T) {
 	}
 }
 
-func TestUnansweredCheckpointIsSettledBeforeTheNext(t *testing.T) {
+func TestCheckpoint_UnknownOutcomeResolvedBeforeNext(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	o := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
@@ -235,9 +235,9 @@ func TestUnansweredCheckpointIsSettledBeforeTheNext(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 3}, numbers)
 }
 
-// TestLostOrUnknown steals a partition while one of its checkpoints is in flight. The outcome of that checkpoint is
-// known only if nothing was written since.
-func TestLostOrUnknown(t *testing.T) {
+// TestCheckpoint_OutcomeWhenStolenInFlight steals a partition while one of its checkpoints is in flight. The outcome of
+// that checkpoint is known only if nothing was written since.
+func TestCheckpoint_OutcomeWhenStolenInFlight(t *testing.T) {
 	t.Parallel()
 	t.Run("written and replaced", func(t *testing.T) {
 		t.Parallel()
@@ -280,9 +280,9 @@ func TestLostOrUnknown(t *testing.T) {
 	})
 }
 
-// TestCloseWithWritesUnderWay closes a store with a canceled context while its writes get no responses. The store still
-// revokes its lease.
-func TestCloseWithWritesUnderWay(t *testing.T) {
+// TestClose_CanceledWithWritesInFlight closes a store with a canceled context while its writes get no responses. The
+// store still revokes its lease.
+func TestClose_CanceledWithWritesInFlight(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	o := claimAll(t, d.Store, d.group, "owner", harness.Partitions(2))
@@ -318,8 +318,8 @@ func TestCloseWithWritesUnderWay(t *testing.T) {
 	require.ErrorIs(t, d.SetCheckpoint(harness.Context(t), atOf(d.group, "1", 1)), tenure.ErrClosed)
 }
 
-// TestCloseLetsWritesFinish closes a store while its writes are on a slow link.
-func TestCloseLetsWritesFinish(t *testing.T) {
+// TestClose_WaitsForWrites closes a store while its writes are on a slow link.
+func TestClose_WaitsForWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", harness.Partitions(20))
@@ -343,8 +343,8 @@ func TestCloseLetsWritesFinish(t *testing.T) {
 	require.Len(t, numbers, len(won))
 }
 
-// TestCloseWaitsForWritesThatWereGivenUp closes a store while an abandoned checkpoint is in flight.
-func TestCloseWaitsForWritesThatWereGivenUp(t *testing.T) {
+// TestClose_WaitsForAbandonedWrites closes a store while an abandoned checkpoint is in flight.
+func TestClose_WaitsForAbandonedWrites(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
@@ -364,9 +364,9 @@ func TestCloseWaitsForWritesThatWereGivenUp(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 1}, numbers)
 }
 
-// In TestNothingIsWrittenOnceCloseHasWaited, a call that started before Close tries to write after Close has waited for
+// In TestClose_RejectsWritesAfterDrain, a call that started before Close tries to write after Close has waited for
 // all writes. The pipeline belongs to another store and keeps running.
-func TestNothingIsWrittenOnceCloseHasWaited(t *testing.T) {
+func TestClose_RejectsWritesAfterDrain(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s, err := startStore(t, client, nil).WithKeeper(harness.StartKeeper(t, client, 10*time.Second))
@@ -382,8 +382,8 @@ func TestNothingIsWrittenOnceCloseHasWaited(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
-// TestClaimWaitingForALeaseEndsWithItsStore closes a store whose keeper has no trusted term.
-func TestClaimWaitingForALeaseEndsWithItsStore(t *testing.T) {
+// TestClose_UnblocksClaimWaitingForLease closes a store whose keeper has no trusted term.
+func TestClose_UnblocksClaimWaitingForLease(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client, group := cluster.Client(t), harness.Group(t)

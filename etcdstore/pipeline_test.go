@@ -67,7 +67,7 @@ func (p *pipelineTest) write(t *testing.T, owner *queue, ops ...clientv3.Op) *wr
 	return w
 }
 
-func TestThePipelineSendsALoneWriteAtOnce(t *testing.T) {
+func TestPipeline_SendsSingleWriteImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPipeline(t)
@@ -83,7 +83,7 @@ func TestThePipelineSendsALoneWriteAtOnce(t *testing.T) {
 
 // While three requests are in flight, the writes of other owners wait and share the next one. Of each owner only the
 // latest is sent, and the others get its outcome.
-func TestThePipelineGathersWhatWaits(t *testing.T) {
+func TestPipeline_BatchesQueuedWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPipeline(t)
@@ -115,7 +115,7 @@ func TestThePipelineGathersWhatWaits(t *testing.T) {
 
 // etcd may reject the caller's operations, so such a write is sent alone, and neither supersedes others nor is
 // superseded.
-func TestThePipelineSendsOperationsAlone(t *testing.T) {
+func TestPipeline_SendsOperationsAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPipeline(t)
@@ -135,7 +135,7 @@ func TestThePipelineSendsOperationsAlone(t *testing.T) {
 	})
 }
 
-func TestAWriteIsWithdrawnOnlyBeforeItIsSent(t *testing.T) {
+func TestPipeline_WithdrawsOnlyUnsentWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p, owner := startPipeline(t), new(queue)
@@ -157,7 +157,7 @@ func TestAWriteIsWithdrawnOnlyBeforeItIsSent(t *testing.T) {
 }
 
 // Many owners write at random. None has two writes in flight, and they are sent in the order of the calls.
-func TestThePipelineKeepsTheOrder(t *testing.T) {
+func TestPipeline_PreservesOrder(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
 	synctest.Test(t, func(t *testing.T) {

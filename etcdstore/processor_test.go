@@ -75,9 +75,9 @@ func (p *processor) requirePosition(t *testing.T, sequence int64) {
 	require.Equal(t, sequence, listed[0].Position.SequenceNumber())
 }
 
-// In TestAListingDoesNotLetAnOldReaderIn, a partition is stolen between two listings of a Processor that has a reader
-// for it. The second listing does not show where that reader started.
-func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
+// In TestFence_ListingDoesNotAdmitOldReader, a partition is stolen between two listings of a Processor that has a
+// reader for it. The second listing does not show where that reader started.
+func TestFence_ListingDoesNotAdmitOldReader(t *testing.T) {
 	t.Parallel()
 	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
 	first := a.claim(t, "")
@@ -95,7 +95,7 @@ func TestAListingDoesNotLetAnOldReaderIn(t *testing.T) {
 }
 
 // A checkpoint is delayed. Meanwhile, another owner steals the partition, advances it, and gives it back.
-func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
+func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 	t.Parallel()
 	sent := network.NewTxnCounter()
 	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
@@ -129,7 +129,7 @@ func TestASlowCheckpointLeavesNewerOnesAlone(t *testing.T) {
 
 // A Processor loses its lease. Before it gets a new one, another owner claims, advances and releases the partition. The
 // Processor's reader predates all that.
-func TestAReaderFromBeforeALostLease(t *testing.T) {
+func TestFence_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
 	t.Parallel()
 	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
 	won := a.claim(t, "")
@@ -161,9 +161,9 @@ func (p *processor) list(t *testing.T) []tenure.Ownership {
 	return listed
 }
 
-// TestAProcessorStopsAfterAReclaim relinquishes with the ETags from before the reclaim, which are all that the SDK
-// knows until its next round.
-func TestAProcessorStopsAfterAReclaim(t *testing.T) {
+// TestClaimOwnership_RelinquishesAfterReclaim relinquishes with the ETags from before the reclaim, which are all that
+// the SDK knows until its next round.
+func TestClaimOwnership_RelinquishesAfterReclaim(t *testing.T) {
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a", nil)
 	won := a.claim(t, "")
@@ -175,9 +175,9 @@ func TestAProcessorStopsAfterAReclaim(t *testing.T) {
 	require.Empty(t, a.list(t)[0].OwnerID)
 }
 
-// TestAListingFromBeforeALapse delays the response to a listing until the lease under which it started is lost. The
-// Processor can still renew what it listed.
-func TestAListingFromBeforeALapse(t *testing.T) {
+// TestClaimOwnership_RenewsListingFromBeforeLeaseLoss delays the response to a listing until the lease under which it
+// started is lost. The Processor can still renew what it listed.
+func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)
@@ -205,7 +205,7 @@ func TestAListingFromBeforeALapse(t *testing.T) {
 // An owner has handled events ahead of the checkpoint's position, and a processor of an SDK claims the partition. The
 // store removes the list before the processor starts, and writes no other checkpoint when the processor renews its
 // claim.
-func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
+func TestClaimOwnership_ClearsAheadList(t *testing.T) {
 	t.Parallel()
 	b := startProcessor(t, etcdtest.Shared(), "b", nil)
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
@@ -227,8 +227,8 @@ func TestAProcessorDoesNotLeaveAListOfHandledEvents(t *testing.T) {
 	require.NoError(t, b.write(t, 42))
 }
 
-// TestWhatCouldNotBeRelinquishedIsFreedLater stops a Processor while etcd rejects puts.
-func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
+// TestClaimOwnership_FailedRelinquishIsReleasedLater stops a Processor while etcd rejects puts.
+func TestClaimOwnership_FailedRelinquishIsReleasedLater(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	a := startProcessor(t, etcd.Endpoints(), "a", nil)
@@ -247,7 +247,7 @@ func TestWhatCouldNotBeRelinquishedIsFreedLater(t *testing.T) {
 }
 
 // An event hub is recreated, and the checkpoint that another owner left is beyond all events of the new hub.
-func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
+func TestFence_AdmitsReaderOfRecreatedHub(t *testing.T) {
 	t.Parallel()
 	hub := "first"
 	a := startProcessor(t, etcdtest.Shared(), "a", &etcdstore.ProcessorOptions{
@@ -272,10 +272,10 @@ func TestAProcessorGoesOnInAHubThatWasMadeAgain(t *testing.T) {
 	require.Equal(t, "second", listed[0].Position.Generation())
 }
 
-// TestLateStartPositionsAreRejected writes the checkpoint of a partition that the store has never owned. A copy of each
-// request arrives before it, as if the answer had been lost, and another one at the end. In between, an operator
-// corrects the checkpoint.
-func TestLateStartPositionsAreRejected(t *testing.T) {
+// TestFence_LateStartPositionsAreRejected writes the checkpoint of a partition that the store has never owned. A copy
+// of each request arrives before it, as if the answer had been lost, and another one at the end. In between, an
+// operator corrects the checkpoint.
+func TestFence_LateStartPositionsAreRejected(t *testing.T) {
 	t.Parallel()
 	direct, sent := etcdtest.NewClient(t, etcdtest.Shared()), network.NewTxnCounter()
 	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)
@@ -322,7 +322,7 @@ func simulatedProcessors(t *testing.T) func(name string) *processor {
 }
 
 // Another owner has claimed, advanced and released the partition. The former owner's reader is still open.
-func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
+func TestFence_FormerOwnerCannotRewind(t *testing.T) {
 	t.Parallel()
 	writeOffset := func(t *testing.T, p *processor) error {
 		t.Helper()
@@ -377,7 +377,7 @@ func TestAFormerOwnerDoesNotMoveAPartitionBack(t *testing.T) {
 }
 
 // An operator resets a partition while it is unowned. Then the processor claims it again.
-func TestAResetOfAnUnownedPartitionIsReported(t *testing.T) {
+func TestFence_ReportsResetOfUnownedPartition(t *testing.T) {
 	t.Parallel()
 	for _, reader := range []string{"open", "new"} {
 		t.Run(reader, func(t *testing.T) {
@@ -404,7 +404,7 @@ func TestAResetOfAnUnownedPartitionIsReported(t *testing.T) {
 }
 
 // A processor relinquishes its partitions with the context that has stopped it, or with one that expires meanwhile.
-func TestRelinquishingKeepsTheRuleForReleases(t *testing.T) {
+func TestClaimOwnership_RelinquishOutlivesContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := simulatedProcessors(t)("a")
@@ -427,7 +427,7 @@ func TestRelinquishingKeepsTheRuleForReleases(t *testing.T) {
 }
 
 // A tool has reset the checkpoint, so the reader's next checkpoint gets a conflict. An invalid one must not use it up.
-func TestUpdateCheckpoint_ValidatesBeforeTheFence(t *testing.T) {
+func TestUpdateCheckpoint_ValidatesBeforeFence(t *testing.T) {
 	t.Parallel()
 	a := startProcessor(t, etcdtest.Shared(), "a", nil)
 	tool := processtest.Start(t, etcdtest.Shared(), nil).Store

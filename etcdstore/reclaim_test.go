@@ -26,9 +26,9 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// TestReclaimAfterEtcdWasDown stops etcd for longer than the TTL. The restart resets the lease to its full TTL, so the
+// TestReclaim_AfterEtcdOutage stops etcd for longer than the TTL. The restart resets the lease to its full TTL, so the
 // records still exist.
-func TestReclaimAfterEtcdWasDown(t *testing.T) {
+func TestReclaim_AfterEtcdOutage(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	client := cluster.Client(t)
@@ -82,9 +82,9 @@ func TestReclaimAfterEtcdWasDown(t *testing.T) {
 	}
 }
 
-// TestReclaimAfterTheRecordsHaveGone cuts a store off until its lease has expired and other owners have claimed some of
+// TestReclaim_AfterRecordsExpired cuts a store off until its lease has expired and other owners have claimed some of
 // its partitions.
-func TestReclaimAfterTheRecordsHaveGone(t *testing.T) {
+func TestReclaim_AfterRecordsExpired(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
@@ -144,8 +144,9 @@ func reclaimTest(t *testing.T) (d *distant, next *lease.Keeper, term *lease.Term
 	return d, next, term, won
 }
 
-// TestReclaimCutOff drops the response after etcd has moved the partitions, and then retries as the keeper would.
-func TestReclaimCutOff(t *testing.T) {
+// TestReclaim_RetryAfterLostResponse drops the response after etcd has moved the partitions, and then retries as the
+// keeper would.
+func TestReclaim_RetryAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	ctx, cancel := context.WithCancel(harness.Context(t))
@@ -187,9 +188,9 @@ func ownershipEvents(t *testing.T, d *distant, revision int64) (events []*client
 	return events
 }
 
-// TestReleaseDuringReclaim releases partitions while they are being reclaimed, before or after etcd has moved them.
+// TestRelease_DuringReclaim releases partitions while they are being reclaimed, before or after etcd has moved them.
 // Either way, they must end up unowned.
-func TestReleaseDuringReclaim(t *testing.T) {
+func TestRelease_DuringReclaim(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before", "after"} {
 		t.Run(when, func(t *testing.T) {
@@ -218,7 +219,7 @@ func TestReleaseDuringReclaim(t *testing.T) {
 // A process was paused for longer than its TTL. Its handlers write checkpoints while the store reclaims the partitions,
 // and stop because the checkpoints are rejected. The process can claim the partitions again without waiting for an
 // audit.
-func TestWorkersStopDuringAReclaim(t *testing.T) {
+func TestReclaim_StoppedHandlersCanClaimAgain(t *testing.T) {
 	t.Parallel()
 	d := startDistantFor(t, 3*time.Second)
 	ids := harness.Partitions(20)
@@ -239,7 +240,7 @@ func TestWorkersStopDuringAReclaim(t *testing.T) {
 
 // The store has reclaimed its partitions twice. Releasing the original claims still releases the partitions. Otherwise
 // they would stay owned by a consumer that has stopped.
-func TestReleaseAfterTwoReclaims(t *testing.T) {
+func TestRelease_AfterTwoReclaims(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	require.NoError(t, d.reclaim(harness.Context(t), term, tenure.ErrUnreachable))
@@ -257,8 +258,8 @@ func TestReleaseAfterTwoReclaims(t *testing.T) {
 	require.Empty(t, numbers)
 }
 
-// TestReclaimWithoutALease moves partitions to a lease that is gone, although its term has not noticed yet.
-func TestReclaimWithoutALease(t *testing.T) {
+// TestReclaim_FailsOnRevokedLease moves partitions to a lease that is gone, although its term has not noticed yet.
+func TestReclaim_FailsOnRevokedLease(t *testing.T) {
 	t.Parallel()
 	d, next, term, won := reclaimTest(t)
 	_, err := d.direct.Revoke(harness.Context(t), term.ID())
@@ -272,8 +273,8 @@ func TestReclaimWithoutALease(t *testing.T) {
 	requireKept(t, d.Store, d.group, idsOf(won)...)
 }
 
-// In TestClaimsUnderWayCountInAReclaim, a claim succeeds under the old lease while the reclaim starts.
-func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
+// In TestReclaim_IncludesClaimsInFlight, a claim succeeds under the old lease while the reclaim starts.
+func TestReclaim_IncludesClaimsInFlight(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	var claimed []*Claim
@@ -298,7 +299,7 @@ func TestClaimsUnderWayCountInAReclaim(t *testing.T) {
 
 // A reclaim that waits for claims in flight honors its context: the keeper may be closing, or may have lost the next
 // lease as well.
-func TestAReclaimWaitsNoLongerThanItMay(t *testing.T) {
+func TestReclaim_HonorsContextWhileWaiting(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	returned := d.dropResponses(t, 1, func() {
@@ -314,8 +315,8 @@ func TestAReclaimWaitsNoLongerThanItMay(t *testing.T) {
 	requireKept(t, d.Store, d.group, append(idsOf(won), "more")...)
 }
 
-// TestAnotherClusterIsForgotten points a store at another etcd cluster, whose revisions are far behind.
-func TestAnotherClusterIsForgotten(t *testing.T) {
+// TestReclaim_ForgetsOldCluster points a store at another etcd cluster, whose revisions are far behind.
+func TestReclaim_ForgetsOldCluster(t *testing.T) {
 	t.Parallel()
 	first, second, group := etcdtest.Start(t), etcdtest.Start(t), harness.Group(t)
 	direct := first.Client(t)
@@ -350,9 +351,9 @@ func TestAnotherClusterIsForgotten(t *testing.T) {
 	}
 }
 
-// TestAnotherClusterIsForgottenAfterASecondLapse loses the first lease in the new cluster before the store has
+// TestReclaim_ForgetsOldClusterAfterSecondLeaseLoss loses the first lease in the new cluster before the store has
 // reclaimed. The store must not compare ETags from the old cluster with records in the new one.
-func TestAnotherClusterIsForgottenAfterASecondLapse(t *testing.T) {
+func TestReclaim_ForgetsOldClusterAfterSecondLeaseLoss(t *testing.T) {
 	t.Parallel()
 	first, second, group := etcdtest.Start(t), etcdtest.Start(t), harness.Group(t)
 	for i := range 100 {
@@ -387,8 +388,8 @@ func TestAnotherClusterIsForgottenAfterASecondLapse(t *testing.T) {
 	require.NoError(t, claimAll(t, s, group, "owner", []string{"0"})[0].Checkpoint(harness.Context(t), tenure.At(1)))
 }
 
-// TestFailedReclaimsLeaveNothingBehind repeatedly tries to move partitions to a lease that is gone.
-func TestFailedReclaimsLeaveNothingBehind(t *testing.T) {
+// TestReclaim_FailuresLeakNoState repeatedly tries to move partitions to a lease that is gone.
+func TestReclaim_FailuresLeakNoState(t *testing.T) {
 	t.Parallel()
 	d, _, term, won := reclaimTest(t)
 	_, err := d.direct.Revoke(harness.Context(t), term.ID())
@@ -404,9 +405,10 @@ func TestFailedReclaimsLeaveNothingBehind(t *testing.T) {
 	require.Len(t, kept(d.Store, d.group), len(won))
 }
 
-// In TestAReclaimThatWasCutOffBeginsAnew, another owner claims, advances and releases a partition while the lease is
-// lost. A reclaim then puts the record again, and its response is lost. The state of the earlier claim is stale.
-func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
+// In TestReclaim_DropsStaleStateAfterLostResponse, another owner claims, advances and releases a partition while the
+// lease is lost. A reclaim then puts the record again, and its response is lost. The state of the earlier claim is
+// stale.
+func TestReclaim_DropsStaleStateAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	won := claimAll(t, d.Store, d.group, "owner", []string{"0"})[0]
@@ -439,7 +441,7 @@ func TestAReclaimThatWasCutOffBeginsAnew(t *testing.T) {
 
 // A program loses its lease, and then releases or claims what the store has kept for it. If it does neither, the store
 // releases the partitions after a while.
-func TestReclaimedPartitionsAreClaimedOrReleased(t *testing.T) {
+func TestReclaim_PartitionsAreClaimedOrReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
@@ -465,7 +467,7 @@ func TestReclaimedPartitionsAreClaimedOrReleased(t *testing.T) {
 }
 
 // etcd has revoked the lease, and the keeper does not know it yet. A claim finds out, and claims under the next lease.
-func TestAClaimFindsThatTheLeaseIsGone(t *testing.T) {
+func TestClaim_RetriesUnderNextLease(t *testing.T) {
 	t.Parallel()
 	for _, others := range [][]string{nil, {"unowned"}} {
 		t.Run(fmt.Sprint("with ", len(others), " others"), func(t *testing.T) {

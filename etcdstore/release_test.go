@@ -25,7 +25,7 @@ var releases = []struct {
 	{"Close", func(ctx context.Context, o *Claim) error { return o.store.Close(ctx) }, 10},
 }
 
-func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
+func TestRelease_SucceedsWithCanceledContext(t *testing.T) {
 	t.Parallel()
 	for name, contextOf := range map[string]func(*simulation, *Claim) context.Context{
 		"of the ownership": func(_ *simulation, o *Claim) context.Context { return o.Context() },
@@ -51,7 +51,7 @@ func TestAReleaseSucceedsWithACanceledContext(t *testing.T) {
 	}
 }
 
-func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
+func TestRelease_ReturnsInTimeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ timeout, want time.Duration }{
 		{-time.Second, timelimit.CleanupGrace}, {time.Second, time.Second},
@@ -76,7 +76,7 @@ func TestAReleaseReturnsInTimeWithoutEtcd(t *testing.T) {
 }
 
 // The request with the last checkpoint is slow, or waits behind a slow one. The next owner still starts there.
-func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
+func TestRelease_FinalCheckpointIsNotOvertaken(t *testing.T) {
 	t.Parallel()
 	for name, overtake := range map[string]func(*simulation, simulatedStore, *Claim){
 		"a claim":  func(t *simulation, s simulatedStore, _ *Claim) { require.Empty(t, t.claim(s, "bob", nil)) },
@@ -118,7 +118,7 @@ func TestNothingOvertakesTheLastCheckpoint(t *testing.T) {
 
 // The store rejects the last checkpoint itself, but Release does not learn that in time, because the write is in a
 // batch with that of another partition.
-func TestARejectedReleaseOutlivesItsDeadline(t *testing.T) {
+func TestRelease_OutlivesDeadlineIfCheckpointRejected(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -141,7 +141,7 @@ func TestARejectedReleaseOutlivesItsDeadline(t *testing.T) {
 }
 
 // A release overtakes a claim of the same owner, which then finds no record and puts one.
-func TestAClaimThatAReleaseOvertakesBlocksNobody(t *testing.T) {
+func TestClaim_OvertakenByReleaseLeavesNoOrphan(t *testing.T) {
 	t.Parallel()
 	for name, options := range map[string]*ClaimOptions{"a confirmation": nil, "a restart": {Restart: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestAClaimThatAReleaseOvertakesBlocksNobody(t *testing.T) {
 }
 
 // A slow restart puts its record after a release, another claim and a deletion. The ownership of that claim must end.
-func TestAnOwnershipEndsWhenALateClaimReplacesIt(t *testing.T) {
+func TestClaim_LostWhenReplacedByLateClaim(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -184,7 +184,7 @@ func TestAnOwnershipEndsWhenALateClaimReplacesIt(t *testing.T) {
 
 // A delayed copy of a claim can arrive at any time until the lease is gone. This one replaces the record of a later
 // claim, so the keys on the lease stay the same. That is why the store remembers such partitions after their release.
-func TestAnAuditFindsAVeryLateClaim(t *testing.T) {
+func TestAudit_FindsVeryLateClaim(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -200,7 +200,7 @@ func TestAnAuditFindsAVeryLateClaim(t *testing.T) {
 	})
 }
 
-func TestAStoreClaimsWhatItHasRelinquished(t *testing.T) {
+func TestClaim_ReplacesRelinquishedRecord(t *testing.T) {
 	t.Parallel()
 	simulate(t, 1, func(t *simulation) {
 		s := t.start()
@@ -210,7 +210,7 @@ func TestAStoreClaimsWhatItHasRelinquished(t *testing.T) {
 }
 
 // A store from WithKeeper closes while the pipeline, which stays open, still repeats one of its checkpoints.
-func TestAStoreThatSharesItsPipelineClosesInTime(t *testing.T) {
+func TestClose_ReturnsInTimeWithSharedPipeline(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"no space", "unreachable"} {
 		t.Run(fault, func(t *testing.T) {
@@ -242,7 +242,7 @@ func TestAStoreThatSharesItsPipelineClosesInTime(t *testing.T) {
 }
 
 // A member cancels its releases when its lease can no longer be trusted, and must not wait any longer than that.
-func TestRelease_IsNotExtendedForAMember(t *testing.T) {
+func TestRelease_IsNotExtendedForMember(t *testing.T) {
 	t.Parallel()
 	for name, last := range map[string]tenure.Position{"without a checkpoint": {}, "with a checkpoint": tenure.At(10)} {
 		t.Run(name, func(t *testing.T) {

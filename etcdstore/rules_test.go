@@ -291,7 +291,7 @@ func TestRules(t *testing.T) {
 }
 
 // The simulated etcd must follow the same rules as a real one.
-func TestRulesOfTheSimulation(t *testing.T) { //nolint:tparallel // Its subtests share two stores.
+func TestRules_SimulatedEtcd(t *testing.T) { //nolint:tparallel // Its subtests share two stores.
 	t.Parallel()
 	etcd := etcdsim.New(t, 1)
 	testRules(t, "", func() *clientv3.Client {
@@ -344,7 +344,7 @@ func (t *rulesTest) positions() map[string]int64 {
 	return positions
 }
 
-func TestKeeperCarriesOneStore(t *testing.T) {
+func TestNewWithKeeper_RejectsKeeperInUse(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.NewClient(t, etcdtest.Shared())
 	keeper := harness.StartKeeper(t, client, 10*time.Second)
@@ -360,7 +360,7 @@ func TestKeeperCarriesOneStore(t *testing.T) {
 	require.ErrorIs(t, err, lease.ErrKeeperClosed, "a store closes its keeper")
 }
 
-func TestStoreWithoutKeeper(t *testing.T) {
+func TestStore_WithoutKeeper(t *testing.T) {
 	t.Parallel()
 	s, group := startStore(t, etcdtest.NewClient(t, etcdtest.Shared()), nil), harness.Group(t)
 	_, err := s.Claim(t.Context(), group, "ann", []string{"0"}, nil)
@@ -371,7 +371,7 @@ func TestStoreWithoutKeeper(t *testing.T) {
 	require.Len(t, listed, 1)
 }
 
-func TestNewNamesAllBadOptions(t *testing.T) {
+func TestNewWithKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	t.Parallel()
 	_, err := NewWithKeeper(nil, nil, &Options{Prefix: "//"})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)

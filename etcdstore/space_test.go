@@ -16,7 +16,7 @@ import (
 )
 
 // Claims and checkpoints wait until etcd has space. One warning is logged for all of them, and nothing is lost.
-func TestWritesWaitForSpace(t *testing.T) {
+func TestStore_WritesWaitForSpace(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	core, logged := observer.New(zapcore.WarnLevel)

@@ -17,7 +17,7 @@ import (
 
 // A checkpoint is written together with the caller's operations, or not at all. If a compare among them does not hold,
 // the error names it, and the caller can try again.
-func TestAFailedCompareRejectsTheCheckpoint(t *testing.T) {
+func TestCheckpoint_RejectedByFailedCompare(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))
@@ -72,7 +72,7 @@ func TestAFailedCompareRejectsTheCheckpoint(t *testing.T) {
 }
 
 // A handler gets up to 300 events, and may put a key for each of them.
-func TestManyOperationsGoWithACheckpoint(t *testing.T) {
+func TestCheckpoint_WithManyOperations(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, harness.StartKeeper(t, client, 10*time.Second))

@@ -15,7 +15,7 @@ var orders = tenure.Group{
 	Namespace: "contoso.servicebus.windows.net", Stream: "orders", Name: "$Default",
 }
 
-func TestValidateClaims(t *testing.T) {
+func TestValidate_Claims(t *testing.T) {
 	t.Parallel()
 	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
 	validate := func(group tenure.Group, owner string, partitions []string, options ClaimOptions) error {
@@ -76,7 +76,7 @@ func TestValidateClaims(t *testing.T) {
 	}
 }
 
-func TestValidateCheckpoint(t *testing.T) {
+func TestValidate_Checkpoint(t *testing.T) {
 	t.Parallel()
 	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
 	invalid, large := "\xff", strings.Repeat("o", record.MaxBytes)
@@ -110,7 +110,7 @@ func TestValidateCheckpoint(t *testing.T) {
 }
 
 // Keys and values count as they are stored.
-func TestSizeIsExactAtTheLimit(t *testing.T) {
+func TestValidate_ExactSizeLimit(t *testing.T) {
 	t.Parallel()
 	s := &Store{session: &session.Session{Keys: record.Keys{Prefix: record.DefaultPrefix}}}
 	validate := func(owner string) error {

@@ -18,7 +18,7 @@ import (
 
 // Authentication is enabled while members run. They had credentials from the start, but etcd did not check them. Their
 // tokens expire after a second, including while one member is paused. All members continue, and nothing is lost.
-func TestAuthenticationIsSwitchedOn(t *testing.T) {
+func TestGroup_SurvivesEnablingAuthentication(t *testing.T) {
 	t.Parallel()
 	const root = "root" // user and password
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 1, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })

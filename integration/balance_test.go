@@ -18,7 +18,7 @@ import (
 
 // Three members handle 64 busy partitions. A fourth one joins, and one of the first three leaves. Every event is
 // handled exactly once, and the partitions of the member that left are handled again within 100 ms of its last drain.
-func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
+func TestGroup_PlannedMovesRepeatNothing(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	const limit = 100 * time.Millisecond
 	testkit.Within(t, limit, func(t *testing.T) time.Duration {
@@ -43,7 +43,7 @@ func TestPlannedMovesOfMembersRepeatNothing(t *testing.T) {
 
 // Members of four groups are killed one after another, 8 in total, or 20 with -tags integration. Each time, all
 // partitions of the member have a new owner within the TTL and a second.
-func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
+func TestGroup_TakesOverFromKilledMemberInTime(t *testing.T) {
 	const (
 		groups = 4
 		limit  = ttl + time.Second
@@ -85,7 +85,7 @@ func TestPartitionsOfAKilledMemberMoveInTime(t *testing.T) {
 
 // Two members have 1,024 partitions each. One leaves, and the other handles its partitions within 250 ms of the last
 // drain. The number of transactions, unlike the time, can also be checked on an overloaded machine.
-func TestAMemberLeavesAThousandPartitions(t *testing.T) {
+func TestGroup_HandsOverThousandPartitionsInTime(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	const (
 		partitions = 1024
@@ -117,7 +117,7 @@ func TestAMemberLeavesAThousandPartitions(t *testing.T) {
 
 // A member is paused until others own all its partitions, and then resumes. It begins no event under its former claims,
 // its late checkpoints are rejected, and handlers do not overlap.
-func TestAPausedMemberResumes(t *testing.T) {
+func TestGroup_FencesPausedMember(t *testing.T) {
 	t.Parallel()
 	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24)
 	c.start("a", "b", "c")
@@ -163,7 +163,7 @@ func fenceBefore(reports []member.Report, partition string, before time.Duration
 
 // Handlers ignore their contexts, and a paused member resumes. The checks find the events that it begins without trust.
 // The guarantees that do not depend on handlers still hold.
-func TestIgnoredContextsAreFound(t *testing.T) {
+func TestChecker_DetectsIgnoredContexts(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	c := newProcessGroup(t, etcdtest.StartProcessesOf(t, memberBinary(t), 1).Endpoints(), 24, func(config *member.Config) {
@@ -201,7 +201,7 @@ func TestIgnoredContextsAreFound(t *testing.T) {
 
 // The leader of a three-node etcd is disconnected from its peers while partitions move to a new member. Clients can
 // still reach it. All guarantees hold, and all partitions are handled again.
-func TestTheLeaderIsIsolatedWhilePartitionsMove(t *testing.T) {
+func TestGroup_SurvivesLeaderIsolationDuringMoves(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	etcd := etcdtest.StartProcesses(t, 3)

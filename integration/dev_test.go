@@ -15,7 +15,7 @@ import (
 )
 
 // Two consumers start with --dev and the same folder, and share the partitions without any other setup.
-func TestConsumersShareADevEtcd(t *testing.T) {
+func TestConsume_SharesDevEtcd(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	// Cleanups run in reverse order: this one waits for etcd after the fleet has stopped, before the folder is removed.

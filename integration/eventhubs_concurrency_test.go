@@ -117,7 +117,7 @@ func (k *keyTest) requireInOrder(perPartition int) {
 
 // One key of a partition fails for a long time, while a hundred thousand events with other keys are handled. The
 // process is killed in the meantime. In the end, all events are handled, in order for each key.
-func TestOneKeyFailsForLong(t *testing.T) {
+func TestKeyOrder_HoldsWhileOneKeyFails(t *testing.T) {
 	t.Parallel()
 	const events, healthy = 100_000, 100_000 - 100_000/allKeys
 	k := newKeyTest(t, 1, events)
@@ -145,7 +145,7 @@ func TestOneKeyFailsForLong(t *testing.T) {
 
 // Processes share a hub, and each handles 16 keys of a partition concurrently. They are killed, paused and stopped at
 // random, and random keys fail for a while. No event is lost, and each key's events are in order.
-func TestKeysStayInOrderInChaos(t *testing.T) {
+func TestKeyOrder_HoldsUnderChaos(t *testing.T) {
 	t.Parallel()
 	lasts := 20 * time.Second
 	if set := os.Getenv("TENURE_CHAOS"); set != "" {

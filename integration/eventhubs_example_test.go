@@ -22,7 +22,7 @@ import (
 )
 
 // Two processes of the example program share a hub, and one continues where the other was stopped.
-func TestExampleProgram(t *testing.T) {
+func TestExampleProgram_SharesHubAndResumes(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
@@ -96,7 +96,7 @@ func (s *hubTest) runExample(program, name string) (stop func()) {
 }
 
 // The first diff in docs/migration.md turns a program that compiles into the example program.
-func TestPageShowsThePrograms(t *testing.T) {
+func TestExampleProgram_MatchesMigrationDiff(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	read := func(path string) string {

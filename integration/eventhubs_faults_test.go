@@ -34,7 +34,7 @@ import (
 
 // Links and connections are lost repeatedly. No progress is checkpointed, so events would be repeated if a partition
 // did not continue after the last handled event.
-func TestLinkLossRepeatsNothing(t *testing.T) {
+func TestEventHubs_LinkLossRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	for name, retries := range map[string]azeventhubs.RetryOptions{
 		"reconnected by the SDK": quickRetries, "reconnected by the consumer": noRetries,
@@ -123,7 +123,7 @@ func (f *failureRecorder) await(t *testing.T, wanted error) error {
 
 // A handler fails. Only the failed event is repeated, even though the partition started at the latest event and no
 // handled event had been checkpointed.
-func TestHandlerFailureLosesNothing(t *testing.T) {
+func TestEventHubs_HandlerFailureLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 5})
 	failed := newFailureRecorder()
@@ -174,7 +174,7 @@ func awaitCheckpoint(t *testing.T, s *hubTest, partition string, sequence int64)
 }
 
 // A partition starts at the latest event only once. Events that arrive while no consumer runs are read later.
-func TestTheLatestPositionIsRemembered(t *testing.T) {
+func TestEventHubs_StoresLatestStartPosition(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("1", 10) // partition 0 stays empty
@@ -194,7 +194,7 @@ func TestTheLatestPositionIsRemembered(t *testing.T) {
 
 // The SDKs start at the latest event if there is no checkpoint. So a consumer stores its start before it has handled
 // anything, in case one of them takes over. Events that had expired before that are not reported as lost.
-func TestTheEarliestPositionIsRemembered(t *testing.T) {
+func TestEventHubs_StoresEarliestStartPosition(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("1", 10)
@@ -215,7 +215,7 @@ func TestTheEarliestPositionIsRemembered(t *testing.T) {
 
 // A hub was deleted and recreated, and a checkpoint without a sequence number is past its end. The error names the
 // partition and the fix, and the fix works. Other partitions are still read.
-func TestRefusedCheckpoint(t *testing.T) {
+func TestEventHubs_ReportsRejectedStartOffset(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
@@ -241,7 +241,7 @@ func TestRefusedCheckpoint(t *testing.T) {
 
 // Another program reads a partition with a higher owner level. The consumer reports it, and continues when the other
 // program has stopped.
-func TestAnotherReceiverTakesTheLink(t *testing.T) {
+func TestEventHubs_RecoversFromStolenLink(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	failed := newFailureRecorder()
@@ -264,7 +264,7 @@ func TestAnotherReceiverTakesTheLink(t *testing.T) {
 }
 
 // A plain handler opens the stream itself, and writes each checkpoint and its own count in one transaction.
-func TestAStreamWithoutAConsumer(t *testing.T) {
+func TestEventHubs_StreamInPlainHandler(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 200})
 	join := func(name string) (stop func()) {
@@ -320,7 +320,7 @@ func TestAStreamWithoutAConsumer(t *testing.T) {
 }
 
 // A consumer is disconnected from etcd, but not from Event Hubs. It stops before another one starts.
-func TestConsumerStopsWhenItLosesEtcd(t *testing.T) {
+func TestEventHubs_StopsWhenDisconnectedFromEtcd(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
@@ -358,7 +358,7 @@ func (s *hubTest) requireMaxMoves(limit int) {
 }
 
 // Event Hubs is unreachable when a consumer starts. The consumer waits for it, but exits if the host is unknown.
-func TestEventHubsIsAwayAtTheStart(t *testing.T) {
+func TestEventHubs_UnreachableAtStartup(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	road := faultproxy.New(t, s.hub.Address())
@@ -383,7 +383,7 @@ func TestEventHubsIsAwayAtTheStart(t *testing.T) {
 }
 
 // The consumer group does not exist. The consumer exits with an error instead of retrying forever.
-func TestAConsumerGroupThatDoesNotExist(t *testing.T) {
+func TestConsume_ExitsOnUnknownConsumerGroup(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Groups: []string{"billing"}})
@@ -397,7 +397,7 @@ func TestAConsumerGroupThatDoesNotExist(t *testing.T) {
 
 // A consumer waits for the first event of an empty partition. Its link then stays open but delivers no more events. The
 // consumer opens a new link, gets the event, and logs the reason.
-func TestASilentLinkIsOpenedAgain(t *testing.T) {
+func TestEventHubs_ReopensStalledLink(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	core, logs := observer.New(zap.WarnLevel)

@@ -21,7 +21,7 @@ import (
 
 // With the hub's connection string, the Blob gateway knows the partitions of a new group, and --start latest stores
 // each partition's end when it is first claimed.
-func TestTheGatewayAsksTheHub(t *testing.T) {
+func TestGateway_ReadsPartitionsFromHub(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 3})
 	s.hub.Append("0", 10)

@@ -32,7 +32,7 @@ func sleepHandler(d time.Duration) func(context.Context, hubEvent) error {
 
 // A handler takes 50 ms for each event of a long backlog. A second consumer gets its partition within the drain
 // timeout, and continues after the last handled event.
-func TestAPlannedMoveWaitsForASlowHandler(t *testing.T) {
+func TestEventHubs_PlannedMoveWaitsForSlowHandler(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 2000})
 	slow := program{handle: sleepHandler(50 * time.Millisecond)}
@@ -49,7 +49,7 @@ func TestAPlannedMoveWaitsForASlowHandler(t *testing.T) {
 
 // A handler takes long for one event. The events before it are still checkpointed, by time and by number, so a crash
 // would not repeat them.
-func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
+func TestEventHubs_CheckpointsWhileHandlerIsBusy(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		interval time.Duration
@@ -85,7 +85,7 @@ func TestCheckpointsAreWrittenWhileAHandlerIsBusy(t *testing.T) {
 }
 
 // A handler does not finish an event although its partition must move. The next owner starts with that event.
-func TestAnInterruptedDrainRepeatsOnlyItsCall(t *testing.T) {
+func TestEventHubs_InterruptedDrainRepeatsOnlyLastCall(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 200})
 	core, logs := observer.New(zap.WarnLevel)
@@ -111,7 +111,7 @@ func TestAnInterruptedDrainRepeatsOnlyItsCall(t *testing.T) {
 }
 
 // The handler hangs in one partition, and another partition has no events. Only the first one has stalled.
-func TestAPartitionWithoutEventsHasNotStalled(t *testing.T) {
+func TestEventHubs_IdlePartitionIsNotStalled(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
 	s.hub.Append("0", 1)
@@ -136,7 +136,7 @@ func TestAPartitionWithoutEventsHasNotStalled(t *testing.T) {
 
 // Many events wait, and the handler is fast. It gets batches of the size that the options ask for, although the
 // consumer normally requests fewer events at a time.
-func TestLargeBatchesAreFull(t *testing.T) {
+func TestEventHubs_FillsLargeBatches(t *testing.T) {
 	t.Parallel()
 	const size, events = 3000, 9000
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: events})

@@ -17,7 +17,7 @@ import (
 
 // A key is regenerated while partitions are being read, and the connection string file is updated later. The consumer
 // resumes at its position.
-func TestAReplacedKeyIsReadFromItsFile(t *testing.T) {
+func TestEventHubs_ReloadsRotatedKey(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
 	file := filepath.Join(t.TempDir(), "connection-string")

@@ -12,7 +12,7 @@ import (
 )
 
 // Events are large, and their handler is slow. The consumer requests only as many events as fit into BufferBytes.
-func TestMemoryIsBoundedByBytes(t *testing.T) {
+func TestEventHubs_BufferBytesBoundsMemory(t *testing.T) {
 	t.Parallel()
 	const (
 		partitions = 4

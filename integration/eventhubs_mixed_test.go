@@ -102,7 +102,7 @@ func (s *hubTest) readPartition(ctx context.Context, name string, partition *aze
 
 // Consumers replace the SDK's Processors one by one. While Processors remain, consumers steal their share from them and
 // use the same owner level. Afterwards they use a higher one.
-func TestConsumersReplaceProcessors(t *testing.T) {
+func TestProcessor_ReplacedByConsumers(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	x, y := s.startProcessor("x"), s.startProcessor("y")
@@ -146,7 +146,7 @@ func TestConsumersReplaceProcessors(t *testing.T) {
 
 // A Processor cannot reach etcd for longer than the TTL, but keeps reading. Another one resumes from the last
 // checkpoints, and the store rejects the first one's late checkpoints. Later the first one gets partitions again.
-func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
+func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
@@ -165,7 +165,7 @@ func TestAProcessorsLateCheckpointsAreRejected(t *testing.T) {
 
 // A Processor joins consumers and steals partitions from them, as Processors do from each other. This stops the
 // handlers, and no event is lost.
-func TestAProcessorJoinsConsumers(t *testing.T) {
+func TestProcessor_JoinsConsumers(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	a := s.join("a", program{})

@@ -23,7 +23,7 @@ import (
 
 // A slow program reads events from the pipe of tenure consume, which is then killed. The next consumer starts shortly
 // before the last event that the program handled, instead of at the first one.
-func TestASlowReaderOfAPipeIsCheckpointed(t *testing.T) {
+func TestConsume_CheckpointsSlowPipeReader(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 2000})

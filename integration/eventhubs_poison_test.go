@@ -21,7 +21,7 @@ import (
 
 // A handler always fails at some events, with an error or a panic. With SkipAfter, the consumer skips them after some
 // attempts and keeps records of them. All other events are handled.
-func TestPoisonedEventsAreSkipped(t *testing.T) {
+func TestEventHubs_SkipsPoisonEvents(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 60})
 	p := program{handle: func(_ context.Context, event hubEvent) error {
@@ -77,7 +77,7 @@ func (s *hubTest) requireAllExcept(missing ...int64) {
 }
 
 // With SkipUndecodable, the consumer skips an event that it cannot decode.
-func TestUndecodableEventsAreSkipped(t *testing.T) {
+func TestEventHubs_SkipsUndecodableEvents(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, namelessEvent, jsonEvent)
@@ -103,7 +103,7 @@ func failAtFour(_ context.Context, event hubEvent) error {
 
 // "tenure event replay" prints skipped events and deletes their records. With --force it does so while a
 // member handles the partition.
-func TestSkippedEventsAreReplayed(t *testing.T) {
+func TestEventReplay_PrintsEventsAndDeletesRecords(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
@@ -141,7 +141,7 @@ func (s *hubTest) command(arguments ...string) (string, error) {
 
 // An event always fails and blocks its partition or key. "tenure event skip" skips it while the consumer runs. Only
 // that event is missing, even if later ones were already handled.
-func TestAnEventIsSkippedByHand(t *testing.T) {
+func TestEventSkip_UnblocksRunningConsumer(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {

@@ -47,7 +47,7 @@ func skippedHub(t *testing.T) (s *hubTest, skipped func() []int64) {
 
 // A program reads skipped events from "tenure event replay" and exits at one of them. That event and the later ones
 // keep their records.
-func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
+func TestEventReplay_KeepsRecordsOfUnhandledEvents(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for endsAt, left := range map[int][]int64{1: {3, 4, 5}, 2: {4, 5}, 3: {5}, 4: {}} {
@@ -83,7 +83,7 @@ func TestEventsThatAProgramDoesNotHandleStaySkipped(t *testing.T) {
 
 // An event hub was deleted and recreated after events were skipped. In the new hub, their sequence numbers belong to
 // different events.
-func TestEventsOfAnEarlierHubAreNotReplayed(t *testing.T) {
+func TestEventReplay_OmitsEventsOfFormerHub(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s, skipped := skippedHub(t)

@@ -135,7 +135,7 @@ func (h *reservedHub) awaitAll(s *hubTest) {
 // run in order, each with a new etcd, and read the events of the earlier ones again.
 //
 //nolint:tparallel // The scenarios share the hub.
-func TestAReservedHub(t *testing.T) {
+func TestReservedHub_Scenarios(t *testing.T) {
 	t.Parallel()
 	connectionString := os.Getenv(reservedHubEnv)
 	if connectionString == "" {
@@ -163,7 +163,7 @@ func TestAReservedHub(t *testing.T) {
 	}
 }
 
-func TestAUsedHubIsRefused(t *testing.T) {
+func TestReservedHub_RejectsUnsuitableHub(t *testing.T) {
 	t.Parallel()
 	for want, options := range map[string]hubsim.Options{
 		"partition 0 of event hub orders has received events": {Partitions: reservedPartitions, Events: 1},

@@ -53,7 +53,7 @@ func (s *hubTest) sendRaw(events ...string) {
 
 // Producers in other languages send types that the SDK for Go cannot decode. The consumer gets these events in order,
 // with such values as text.
-func TestEventsOfOtherLanguagesArrive(t *testing.T) {
+func TestEventHubs_ConvertsTypesOfOtherSDKs(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, numberEvent, jsonEvent, decimalEvent, charEvent, jsonEvent)
@@ -85,7 +85,7 @@ func TestEventsOfOtherLanguagesArrive(t *testing.T) {
 
 // An event that cannot be decoded blocks its partition. Earlier events are handled, and the error names the event and
 // the solution.
-func TestAnUndecodableEventBlocksItsPartition(t *testing.T) {
+func TestEventHubs_UndecodableEventBlocksPartition(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
 	s.sendRaw(jsonEvent, jsonEvent, namelessEvent, jsonEvent)

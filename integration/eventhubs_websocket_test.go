@@ -19,7 +19,7 @@ import (
 )
 
 // A client reads a hub through a web socket.
-func TestAHubIsReadOverWebSockets(t *testing.T) {
+func TestEventHubs_ReadsOverWebSockets(t *testing.T) {
 	t.Parallel()
 	hub := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 1000})
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

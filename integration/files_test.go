@@ -25,7 +25,7 @@ import (
 )
 
 // The folder is empty when the consumers start. They read and share files that appear later.
-func TestNewFilesAreRead(t *testing.T) {
+func TestConsume_ReadsNewFiles(t *testing.T) {
 	t.Parallel()
 	stream := newFiles(t)
 	f := newFleet(t, stream, etcdtest.Start(t).Endpoints())
@@ -164,7 +164,7 @@ func (r *fileConsumers) append(name string, lines ...string) {
 }
 
 // The partitions of deleted files are removed: consumers close the files, and no record of them stays in etcd.
-func TestPartitionsOfDeletedFilesEnd(t *testing.T) {
+func TestConsume_RemovesPartitionsOfDeletedFiles(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t, "--ttl", "10s")
 	store, err := groupstest.New(etcdtest.NewClient(t, r.etcd), nil, nil)
@@ -209,7 +209,7 @@ func TestPartitionsOfDeletedFilesEnd(t *testing.T) {
 }
 
 // While a folder is unmounted, its files appear deleted. When they are back, consumers resume at their positions.
-func TestAFolderThatIsNotMounted(t *testing.T) {
+func TestConsume_ResumesAfterRemount(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t, "--ttl", "10s")
 	store, err := groupstest.New(etcdtest.NewClient(t, r.etcd), nil, nil)
@@ -261,7 +261,7 @@ func TestAFolderThatIsNotMounted(t *testing.T) {
 
 // With "--from latest", a group starts at the end of the files at its first start. Later consumers also read what
 // arrived while none ran, including new files.
-func TestFromLatestMeansWhenTheGroupBegan(t *testing.T) {
+func TestConsume_FromLatestAppliesOnlyToFirstStart(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t, "--from", "latest")
 	r.append("a", "before")
@@ -281,7 +281,7 @@ func TestFromLatestMeansWhenTheGroupBegan(t *testing.T) {
 }
 
 // The reader of the output is slow. The next owner of a partition continues after the last line that it read.
-func TestASlowReaderIsNotSentLinesTwice(t *testing.T) {
+func TestConsume_RepeatsNoLinesForSlowReader(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t)
 	r.pause = 5 * time.Millisecond
@@ -305,7 +305,7 @@ func TestASlowReaderIsNotSentLinesTwice(t *testing.T) {
 }
 
 // The consumer exits when its output is closed, as in "tenure consume | head -1".
-func TestAClosedPipeEndsTheConsumer(t *testing.T) {
+func TestConsume_ExitsOnClosedPipe(t *testing.T) {
 	t.Parallel()
 	r := newFileConsumers(t)
 	r.append("a", "one", "two")

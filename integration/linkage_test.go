@@ -13,7 +13,7 @@ import (
 )
 
 // The top level has these folders, each with the code that its name promises.
-func TestTheLayout(t *testing.T) {
+func TestLayout_TopLevelDirectories(t *testing.T) {
 	t.Parallel()
 	for folder, has := range map[string]string{
 		".":          "type Ownership struct",
@@ -42,7 +42,7 @@ func sourceHas(t *testing.T, folder string, texts ...string) bool {
 
 // Programs that import the libraries link etcd's client, but not the embedded server or the dependencies of the command
 // and the tests.
-func TestLibrariesDoNotLinkTheServer(t *testing.T) {
+func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/tenure-go/tenure"
 	deps := func(packages ...string) []string {
@@ -92,7 +92,7 @@ func TestLibrariesDoNotLinkTheServer(t *testing.T) {
 }
 
 // Releases of azblob after 1.8.0 import Apache Arrow, which adds a tenth to the code that the command compiles.
-func TestTheCommandStaysLean(t *testing.T) {
+func TestLinkage_CommandExcludesArrow(t *testing.T) {
 	t.Parallel()
 	out, err := testkit.CommandContext(t.Context(), "go", "list", "-deps", "../cmd/tenure").Output()
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 
 // Three consumers share a growing stream. A fourth one joins, and one of the first three leaves. Every event is printed
 // exactly once.
-func TestConsumersJoinAndLeave(t *testing.T) {
+func TestConsume_JoinAndLeaveRepeatNothing(t *testing.T) {
 	t.Parallel()
 	eachStream(t, func(t *testing.T, newStream func(*testing.T) stream) {
 		// On a busy machine, a shorter lease may expire, and this process may need longer than the default drain timeout to
@@ -44,7 +44,7 @@ func TestConsumersJoinAndLeave(t *testing.T) {
 
 // A consumer is killed. Within the TTL and a second, others read its partitions from the last checkpoints. Only events
 // after these are repeated, and none is lost.
-func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
+func TestConsume_TakesOverFromKilledProcess(t *testing.T) {
 	t.Parallel()
 	const (
 		ttl   = 10 * time.Second // On a busy machine, shorter leases of the other consumers may expire too.
@@ -80,7 +80,7 @@ func TestPartitionsOfAKilledConsumerMove(t *testing.T) {
 }
 
 // A second process with the owner id of a running one exits with an error. The first one continues.
-func TestAnOwnerIDInUseIsRefused(t *testing.T) {
+func TestConsume_RejectsOwnerIDInUse(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	t.Parallel()
 	const exitUsage = 2

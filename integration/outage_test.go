@@ -14,7 +14,7 @@ import (
 
 // etcd is stopped for 30 s, many times the TTL, and restarted. All consumers survive and continue, and no checkpoint is
 // lost or goes back.
-func TestConsumersOutliveAnEtcdOutage(t *testing.T) {
+func TestConsume_SurvivesEtcdOutage(t *testing.T) {
 	t.Parallel()
 	const outage = 30 * time.Second
 	etcd := etcdtest.Start(t)
@@ -30,7 +30,7 @@ func TestConsumersOutliveAnEtcdOutage(t *testing.T) {
 }
 
 // The leader of a three-node etcd is paused for three times the TTL and then resumes.
-func TestConsumersOutliveAPausedLeader(t *testing.T) {
+func TestConsume_SurvivesPausedEtcdLeader(t *testing.T) {
 	t.Parallel()
 	const pause = 3 * ttl
 	etcd := etcdtest.StartProcesses(t, 3)

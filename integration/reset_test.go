@@ -24,7 +24,7 @@ import (
 
 // "tenure checkpoint reset" sets checkpoints to a time, the end or the beginning of an event hub, and consumers
 // continue there.
-func TestAResetToATimeOfAHub(t *testing.T) {
+func TestCheckpointReset_ToTimeOrEitherEndOfHub(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2})
@@ -80,7 +80,7 @@ func TestAResetToATimeOfAHub(t *testing.T) {
 }
 
 // The SDK's Processor starts at the position that the operator has set.
-func TestAProcessorStartsAfterAReset(t *testing.T) {
+func TestCheckpointReset_AppliesToProcessor(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 20})
@@ -99,7 +99,7 @@ func TestAProcessorStartsAfterAReset(t *testing.T) {
 
 // "tenure checkpoint import" reads missing offsets and the hub's name from the hub. If a checkpoint is after the
 // partition's end, it belongs to a former hub, and nothing is added.
-func TestAnImportCompletesCheckpoints(t *testing.T) {
+func TestCheckpointImport_FillsMissingFieldsFromHub(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 3, Events: 30})
@@ -138,7 +138,7 @@ func TestAnImportCompletesCheckpoints(t *testing.T) {
 }
 
 // "tenure checkpoint reset" also works for files, whose lines have no timestamps.
-func TestAResetToTheEndOfFiles(t *testing.T) {
+func TestCheckpointReset_ToEndOfFiles(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1})
@@ -172,7 +172,7 @@ func TestAResetToTheEndOfFiles(t *testing.T) {
 
 // With --force, "tenure checkpoint reset" takes the partitions from a running member. The member then handles the
 // events since that time again.
-func TestAResetWhileAMemberRuns(t *testing.T) {
+func TestCheckpointReset_ForcedWhileMemberRuns(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 2, Events: 40})

@@ -22,7 +22,7 @@ import (
 // etcd and a member are lost. etcd is restored from a snapshot that is some seconds old, with higher revisions, as its
 // documentation requires. The other members continue from the snapshot's checkpoints. Events are repeated, but none is
 // lost, and handlers do not overlap.
-func TestEtcdIsRestoredFromAnOlderSnapshot(t *testing.T) {
+func TestGroup_SurvivesEtcdRestore(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	tool, err := build.Program("etcdutl", "integration/servers/etcdutl", "go.etcd.io/etcd/etcdutl/v3")

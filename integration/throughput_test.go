@@ -11,7 +11,7 @@ import (
 )
 
 // Four consumers share 16 partitions and print 200,000 events. 40,000 of them arrive during the test.
-func TestFourConsumersPrintEveryEvent(t *testing.T) {
+func TestConsume_FourProcessesPrintEveryEvent(t *testing.T) {
 	const goal = 200_000
 	stream := hub{hubsim.Start(t, hubsim.Options{Partitions: 16, Events: 160_000, AppendRate: 4_000})}
 	f := newFleet(t, stream, etcdtest.Start(t).Endpoints())

@@ -18,7 +18,7 @@ import (
 
 // The three etcd nodes are upgraded one at a time, from 3.5 to 3.6 and then to 3.7, as docs/operations.md describes. A
 // group writes checkpoints throughout. No event is lost or repeated.
-func TestEtcdIsUpgradedUnderAGroup(t *testing.T) {
+func TestGroup_SurvivesRollingEtcdUpgrade(t *testing.T) {
 	t.Parallel()
 	etcd35, etcd36, etcd37 := etcdBinary(t, "etcd35"), etcdBinary(t, "etcd36"), memberBinary(t)
 	const members = 3

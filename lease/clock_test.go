@@ -9,14 +9,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func TestForwardJumpsOfTheWallClockCount(t *testing.T) {
+func TestClock_CountsForwardWallClockJumps(t *testing.T) {
 	require.Equal(t, time.Hour, elapsedBetween(time.Second, time.Hour))
 	require.Equal(t, time.Second, elapsedBetween(time.Second, -time.Hour))
 	require.Equal(t, time.Second, elapsedBetween(time.Second, time.Second+clockStep))
 	require.Equal(t, time.Duration(0), elapsedBetween(0, 0))
 }
 
-func TestClocksAdvance(t *testing.T) {
+func TestClock_Advances(t *testing.T) {
 	for _, clock := range []func() time.Duration{machineClock(), wallClock()} {
 		start, first := time.Now(), clock()
 		for clock() == first {

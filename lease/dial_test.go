@@ -86,7 +86,7 @@ func awaitRenewal(t *testing.T, term *lease.Term) {
 	}
 }
 
-func TestRenewalsDoNotLogIn(t *testing.T) {
+func TestAuth_RenewalsDoNotAuthenticate(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
@@ -102,9 +102,9 @@ func TestRenewalsDoNotLogIn(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// TestAClientLogsInOnce concurrently sends every kind of request that needs a token, at startup and after a restart of
-// etcd. etcd uses its default bcrypt cost, so that all of them wait for the authentication.
-func TestAClientLogsInOnce(t *testing.T) {
+// TestAuth_ConcurrentRequestsAuthenticateOnce concurrently sends every kind of request that needs a token, at startup
+// and after a restart of etcd. etcd uses its default bcrypt cost, so that all of them wait for the authentication.
+func TestAuth_ConcurrentRequestsAuthenticateOnce(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) {
 		if !testkit.UnderRace { // The race detector makes even the lowest cost slow enough.
@@ -143,8 +143,8 @@ func TestAClientLogsInOnce(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// In TestNewWaitsForABusyEtcd, etcd accepts the password but cannot commit the token in time.
-func TestNewWaitsForABusyEtcd(t *testing.T) {
+// In TestAuth_RetriesWhenEtcdIsBusy, etcd accepts the password but cannot commit the token in time.
+func TestAuth_RetriesWhenEtcdIsBusy(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
@@ -165,8 +165,8 @@ func TestNewWaitsForABusyEtcd(t *testing.T) {
 	require.EqualValues(t, 1, logins.Load())
 }
 
-// TestALostLeaderCostsNoLogins closes all gRPC streams, as a leader change can. The tokens remain valid.
-func TestALostLeaderCostsNoLogins(t *testing.T) {
+// TestAuth_LeaderLossDoesNotReauthenticate closes all gRPC streams, as a leader change can. The tokens remain valid.
+func TestAuth_LeaderLossDoesNotReauthenticate(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.StartCluster(t, 3)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
@@ -189,7 +189,7 @@ func TestALostLeaderCostsNoLogins(t *testing.T) {
 	require.EqualValues(t, 1, logins.Load())
 }
 
-func TestAUserWhoMayNotReadTheKeyIsRefused(t *testing.T) {
+func TestNewKeeper_RequiresReadPermission(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret", etcdtest.Grant{
@@ -205,8 +205,8 @@ func TestAUserWhoMayNotReadTheKeyIsRefused(t *testing.T) {
 	require.NoError(t, keeper.Close(soon(t)))
 }
 
-// TestCloseAfterASignal closes a keeper as "defer keeper.Close(ctx)" does after a signal has canceled ctx.
-func TestCloseAfterASignal(t *testing.T) {
+// TestClose_WithCanceledContext closes a keeper as "defer keeper.Close(ctx)" does after a signal has canceled ctx.
+func TestClose_WithCanceledContext(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	ctx, stop := context.WithCancel(t.Context())
@@ -223,9 +223,9 @@ func TestCloseAfterASignal(t *testing.T) {
 	require.Empty(t, found.Kvs)
 }
 
-// TestALostRenewalIsRepeatedElsewhere uses a client with two connections, one of which goes silent. The lease must be
-// renewed over the other one, even by a client that would have to authenticate for a second gRPC stream.
-func TestALostRenewalIsRepeatedElsewhere(t *testing.T) {
+// TestRenewal_IsRetriedOnAnotherConnection uses a client with two connections, one of which goes silent. The lease must
+// be renewed over the other one, even by a client that would have to authenticate for a second gRPC stream.
+func TestRenewal_IsRetriedOnAnotherConnection(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
@@ -258,9 +258,9 @@ func TestALostRenewalIsRepeatedElsewhere(t *testing.T) {
 	}
 }
 
-// TestAnUnansweredRequestHoldsUpNoOthers drops the response to the request that triggered an authentication. The other
-// requests waited for that authentication, and must not wait for the response too.
-func TestAnUnansweredRequestHoldsUpNoOthers(t *testing.T) {
+// TestAuth_LostResponseBlocksNoOtherRequest drops the response to the request that triggered an authentication. The
+// other requests waited for that authentication, and must not wait for the response too.
+func TestAuth_LostResponseBlocksNoOtherRequest(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
@@ -288,8 +288,8 @@ func TestAnUnansweredRequestHoldsUpNoOthers(t *testing.T) {
 	require.EqualValues(t, 2, logins.Load())
 }
 
-// TestALockWaitsLongerThanATokenLasts uses a token that expires after a second.
-func TestALockWaitsLongerThanATokenLasts(t *testing.T) {
+// TestLock_WaitOutlastsAuthToken uses a token that expires after a second.
+func TestLock_WaitOutlastsAuthToken(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")

@@ -95,7 +95,7 @@ func requireRenewed(t *testing.T, term *Term) {
 	}
 }
 
-func TestTermOutlivesItsTTLAndCloseRevokes(t *testing.T) {
+func TestTerm_OutlivesTTLUntilCloseRevokes(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	const ttl = 4 * time.Second
@@ -115,7 +115,7 @@ func TestTermOutlivesItsTTLAndCloseRevokes(t *testing.T) {
 	require.ErrorIs(t, err, ErrKeeperClosed)
 }
 
-func TestLeaseRevokedFromOutside(t *testing.T) {
+func TestTerm_EndsWhenLeaseIsRevoked(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	k := startKeeper(t, client, 10*time.Second)
@@ -128,7 +128,7 @@ func TestLeaseRevokedFromOutside(t *testing.T) {
 	requireEnd(t, term, tenure.ErrLeaseGone)
 }
 
-func TestNoSpace(t *testing.T) {
+func TestKeeper_NoSpace(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
 	client := cluster.Client(t)
@@ -161,7 +161,7 @@ func TestNoSpace(t *testing.T) {
 	requireTerm(t, k)
 }
 
-func TestAuthenticationExpiresAndPermissionIsDenied(t *testing.T) {
+func TestAuth_TokenExpiryAndPermissionDenied(t *testing.T) {
 	t.Parallel()
 	// The token expires between any two renewals.
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.AuthTokenTTL = 1 })
@@ -204,7 +204,7 @@ func TestAuthenticationExpiresAndPermissionIsDenied(t *testing.T) {
 	requireRenewed(t, requireTerm(t, k))
 }
 
-func TestAnotherClusterBehindTheSameAddress(t *testing.T) {
+func TestTerm_EndsWhenClusterIDChanges(t *testing.T) {
 	t.Parallel()
 	first, second := etcdtest.Start(t), etcdtest.Start(t)
 	p := faultproxy.New(t, first.Member(0).Address())
@@ -217,7 +217,7 @@ func TestAnotherClusterBehindTheSameAddress(t *testing.T) {
 	putKey(t, second.Client(t), next, "key")
 }
 
-func TestRestartOfEtcdIsSurvived(t *testing.T) {
+func TestTerm_SurvivesEtcdRestart(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)
@@ -229,8 +229,8 @@ func TestRestartOfEtcdIsSurvived(t *testing.T) {
 	requireKey(t, client, true)
 }
 
-// TestStartAndStop starts and stops keepers, their dependents and their waiters in every order.
-func TestStartAndStop(t *testing.T) {
+// TestKeeper_StartsAndStopsInAnyOrder starts and stops keepers, their dependents and their waiters in every order.
+func TestKeeper_StartsAndStopsInAnyOrder(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	random := rand.New(rand.NewPCG(testSeed(t), 0))
@@ -286,7 +286,7 @@ func followTerms(k *Keeper, client *clientv3.Client, revoke bool) error {
 }
 
 // A team has its own prefix in a shared etcd, through etcd's namespace package, and its user may access nothing else.
-func TestANamespacedClient(t *testing.T) {
+func TestKeeper_NamespacedClient(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret", etcdtest.Grant{
@@ -302,7 +302,7 @@ func TestANamespacedClient(t *testing.T) {
 }
 
 // Without a proxy, renewals cost etcd one message each, plus one for each keepalive stream.
-func TestRenewalsShareAStream(t *testing.T) {
+func TestRenewal_SharesStream(t *testing.T) {
 	t.Parallel()
 	var streams, messages atomic.Int64
 	client := etcdtest.Start(t).Client(t, func(cfg *clientv3.Config) {
@@ -369,7 +369,7 @@ func (b *busy) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return &pb.LeaseKeepAliveResponse{ID: id, TTL: 10}, nil
 }
 
-func TestABusyEtcdRenewsLeases(t *testing.T) {
+func TestRenewal_SucceedsOnBusyEtcd(t *testing.T) {
 	t.Parallel()
 	r := &requests{shared: &shared{}, leases: &busy{}}
 	defer r.shared.closeIdle()
@@ -380,7 +380,7 @@ func TestABusyEtcdRenewsLeases(t *testing.T) {
 }
 
 // An etcd that is too old is rejected immediately. The test makes a current etcd report an old version.
-func TestAnOldServerIsRefused(t *testing.T) {
+func TestNewKeeper_RejectsOldServer(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	for version, refused := range map[string]bool{"3.4.37": true, "2.3.8": true, "3.5.0": false, "4.0.0": false} {

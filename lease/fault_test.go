@@ -235,10 +235,10 @@ var faults = map[string]fault{
 	},
 }
 
-// TestDoneClosesBeforeTheKeyIsGone injects every kind of network fault between a keeper and etcd, while a second client
-// with a healthy network watches a key on the keeper's lease. The client library's session gets the same faults for
-// comparison.
-func TestDoneClosesBeforeTheKeyIsGone(t *testing.T) {
+// TestDone_ClosesBeforeKeyIsDeleted injects every kind of network fault between a keeper and etcd, while a second
+// client with a healthy network watches a key on the keeper's lease. The client library's session gets the same faults
+// for comparison.
+func TestDone_ClosesBeforeKeyIsDeleted(t *testing.T) {
 	seed := testSeed(t)
 	cluster := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.UnsafeNoFsync = true })
 	direct := cluster.Client(t)

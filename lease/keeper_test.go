@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-func TestOptionsAreCheckedTogether(t *testing.T) {
+func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	_, err := NewKeeper(t.Context(), nil, &Options{TTL: 1500 * time.Millisecond})
 	require.ErrorContains(t, err, "client is nil")
 	require.ErrorContains(t, err, "Options.TTL is 1.5s: want whole seconds, at least 1s")
@@ -28,7 +28,7 @@ func TestOptionsAreCheckedTogether(t *testing.T) {
 	require.Equal(t, defaultReadKey, filled.ReadKey)
 }
 
-func TestFirstGrantRetriesUntilItsContextEnds(t *testing.T) {
+func TestNewKeeper_RetriesGrantUntilDeadline(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrNoSpace }
@@ -42,7 +42,7 @@ func TestFirstGrantRetriesUntilItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestFirstGrantFailsAtOnceForGood(t *testing.T) {
+func TestNewKeeper_FailsImmediatelyOnPermanentError(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.answer = func(string, *pb.ResponseHeader) error { return rpctypes.ErrAuthFailed }
@@ -52,7 +52,7 @@ func TestFirstGrantFailsAtOnceForGood(t *testing.T) {
 	})
 }
 
-func TestFirstGrantUnanswered(t *testing.T) {
+func TestNewKeeper_GrantGetsNoResponse(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.silent = true
@@ -74,7 +74,7 @@ func lose(t *testing.T, f *fakeEtcd, k *Keeper) *Term {
 	return term
 }
 
-func TestHolderTakesOverBeforeTheTermIsOutAndTheOldLeaseGone(t *testing.T) {
+func TestReclaim_PrecedesNewTermAndOldLeaseRevocation(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -124,7 +124,7 @@ func TestHolderTakesOverBeforeTheTermIsOutAndTheOldLeaseGone(t *testing.T) {
 	})
 }
 
-func TestReclaimEndsWithTheTermAndStartsAgainWithTheNext(t *testing.T) {
+func TestReclaim_EndsWithTermAndRestartsWithNext(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -157,7 +157,7 @@ func TestReclaimEndsWithTheTermAndStartsAgainWithTheNext(t *testing.T) {
 	})
 }
 
-func TestAKeeperHasOneDependent(t *testing.T) {
+func TestKeeper_AllowsOneDependent(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -166,7 +166,7 @@ func TestAKeeperHasOneDependent(t *testing.T) {
 	})
 }
 
-func TestWithoutAHolderTheNextTermIsOutAtOnce(t *testing.T) {
+func TestReclaim_IsSkippedWithoutDependent(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -179,8 +179,8 @@ func TestWithoutAHolderTheNextTermIsOutAtOnce(t *testing.T) {
 	})
 }
 
-// TestASignalDuringClose cancels the context of a Close that has begun.
-func TestASignalDuringClose(t *testing.T) {
+// TestClose_ContextCanceledMidway cancels the context of a Close that has begun.
+func TestClose_ContextCanceledMidway(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -193,7 +193,7 @@ func TestASignalDuringClose(t *testing.T) {
 }
 
 // Close's context has already expired, as when Close is deferred after work that timed out.
-func TestCloseAfterADeadline(t *testing.T) {
+func TestClose_WithExpiredContext(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -212,7 +212,7 @@ func TestCloseAfterADeadline(t *testing.T) {
 	})
 }
 
-func TestCloseStopsTheHolderThenEndsTheTermThenRevokes(t *testing.T) {
+func TestClose_StopsDependentThenEndsTermThenRevokes(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -245,7 +245,7 @@ func TestCloseStopsTheHolderThenEndsTheTermThenRevokes(t *testing.T) {
 	})
 }
 
-func TestCloseReportsWhatItCouldNotDoAndTriesAgain(t *testing.T) {
+func TestClose_ReportsFailureAndCanBeRetried(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -263,7 +263,7 @@ func TestCloseReportsWhatItCouldNotDoAndTriesAgain(t *testing.T) {
 	})
 }
 
-func TestCloseDuringAGrantAndDuringAReclaim(t *testing.T) {
+func TestClose_DuringGrantAndReclaim(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -301,7 +301,7 @@ func TestCloseDuringAGrantAndDuringAReclaim(t *testing.T) {
 
 // A cluster change remains the cause until the dependent has reclaimed, even if the first lease in the new cluster is
 // lost before that.
-func TestAChangedClusterIsToldUntilTheHolderHasTakenOver(t *testing.T) {
+func TestReclaim_CauseStaysClusterChangeUntilSuccess(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()

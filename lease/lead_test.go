@@ -57,7 +57,7 @@ func (e *election) stop(t *testing.T, cancel context.CancelFunc) {
 	}
 }
 
-func TestLeadSurvivesOutages(t *testing.T) {
+func TestLead_SurvivesOutages(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		a, linkA := etcd.Client()
 		b, linkB := etcd.Client()
@@ -83,7 +83,7 @@ func TestLeadSurvivesOutages(t *testing.T) {
 	})
 }
 
-func TestLeadSurvivesRejectedCredentials(t *testing.T) {
+func TestLead_SurvivesRejectedCredentials(t *testing.T) {
 	t.Parallel()
 	for name, set := range map[string]func(ctx context.Context, root *clientv3.Client, valid bool) error{
 		"role": func(ctx context.Context, root *clientv3.Client, valid bool) (err error) {
@@ -126,7 +126,7 @@ func TestLeadSurvivesRejectedCredentials(t *testing.T) {
 }
 
 // The function returns because its fence has failed, before any watch has reported the loss. That is not its result.
-func TestLeadReturnsOnlyTheResultOfALeader(t *testing.T) {
+func TestLead_ReturnsOnlyResultOfLeader(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		terms := 0
@@ -143,7 +143,7 @@ func TestLeadReturnsOnlyTheResultOfALeader(t *testing.T) {
 }
 
 // The function gives up on a write long before the term ends, and returns its error.
-func TestLeadSurvivesAnOutageThatItsFunctionReports(t *testing.T) {
+func TestLead_SurvivesOutageReportedByFunction(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, link := etcd.Client()
 		terms := 0
@@ -163,7 +163,7 @@ func TestLeadSurvivesAnOutageThatItsFunctionReports(t *testing.T) {
 	})
 }
 
-func TestLeadReturnsIfItsClientIsClosed(t *testing.T) {
+func TestLead_ReturnsIfClientIsClosed(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client, closed := cluster.Client(t), cluster.Client(t)

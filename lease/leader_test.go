@@ -23,12 +23,12 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
 
-// TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers shows why renewals need the confirming read. A leader that was
+// TestTrust_EndsBeforeKeyExpiresWithPausedLeader shows why renewals need the confirming read. A leader that was
 // paused and resumed answers renewals before it learns of its successor, which expires the lease anyway. The keepers
 // talk only to that leader. Soon after it has resumed and answered, the network goes silent, so that nothing corrects
 // them. Some pauses are shorter than the trust window, so that the paused leader's response would extend it; others are
 // longer than the TTL.
-func TestTrustEndsBeforeTheKeyWhenAPausedLeaderAnswers(t *testing.T) {
+func TestTrust_EndsBeforeKeyExpiresWithPausedLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("pauses etcd processes for ten seconds")
 	}
@@ -132,7 +132,7 @@ func pausedLeaderTrial(
 	return lead, err
 }
 
-func TestTermOutlivesALeaderChange(t *testing.T) {
+func TestTerm_SurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.StartCluster(t, 3)
 	client := cluster.Client(t)

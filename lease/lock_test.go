@@ -106,7 +106,7 @@ func awaitWaiters(t *testing.T, client *clientv3.Client, n int) {
 	}
 }
 
-func TestProcessesGetAKeyInTurn(t *testing.T) {
+func TestLock_IsAcquiredInTurn(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	client := cluster.Client(t)
@@ -156,10 +156,10 @@ func countTransactions(n *atomic.Int64) func(*clientv3.Config) {
 	}
 }
 
-// TestTheKeyIsReleased exits the function in every possible way, and then acquires the lock immediately.
+// TestLock_IsReleasedOnEveryExit exits the function in every possible way, and then acquires the lock immediately.
 //
 //nolint:tparallel // The subtests use the same key.
-func TestTheKeyIsReleased(t *testing.T) {
+func TestLock_IsReleasedOnEveryExit(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	take := func(t *testing.T) {
@@ -221,7 +221,7 @@ func TestTheKeyIsReleased(t *testing.T) {
 
 // The lease of the killed process has a minute left. Only its successor, which has its name, may revoke it, and only
 // once it is dead.
-func TestOnlyASuccessorRevokesAKilledHolder(t *testing.T) {
+func TestLock_OnlySuccessorRevokesKilledHolder(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux shows which processes are dead")
@@ -238,7 +238,7 @@ func TestOnlyASuccessorRevokesAKilledHolder(t *testing.T) {
 }
 
 // The successor revokes its predecessor even if the lock then goes to a caller that has waited longer.
-func TestASuccessorQueuesBehindOthers(t *testing.T) {
+func TestLock_SuccessorQueuesBehindOthers(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux shows which processes are dead")
@@ -258,7 +258,7 @@ func TestASuccessorQueuesBehindOthers(t *testing.T) {
 }
 
 // The live holder's file is gone, and an unlocked one has its name.
-func TestAnotherFileDoesNotMakeTwoHolders(t *testing.T) {
+func TestLock_ReplacedFileDoesNotAllowTwoHolders(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux shows which processes are dead")
@@ -277,7 +277,7 @@ func TestAnotherFileDoesNotMakeTwoHolders(t *testing.T) {
 func startHolder(t *testing.T) (client *clientv3.Client, kill func()) {
 	t.Helper()
 	endpoint := etcdtest.Start(t).Endpoints()[0]
-	cmd := testkit.Command(os.Args[0], "-test.run=^TestHoldUntilKilled$")
+	cmd := testkit.Command(os.Args[0], "-test.run=^TestLock_ChildHoldsUntilKilled$")
 	cmd.Env = append(os.Environ(), holderEnv+"="+endpoint)
 	output, err := cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -295,9 +295,9 @@ func startHolder(t *testing.T) (client *clientv3.Client, kill func()) {
 	return client, process.Kill
 }
 
-// TestAKeyThatCouldNotBeReleased stops a holder that is cut off from etcd. The same program reacquires the lock before
-// the old lease has expired.
-func TestAKeyThatCouldNotBeReleased(t *testing.T) {
+// TestLock_IsReacquiredAfterFailedRelease stops a holder that is cut off from etcd. The same program reacquires the
+// lock before the old lease has expired.
+func TestLock_IsReacquiredAfterFailedRelease(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux shows which processes are dead")
@@ -326,8 +326,8 @@ const (
 	holderTTL = time.Minute
 )
 
-// TestHoldUntilKilled is the process of the test above.
-func TestHoldUntilKilled(t *testing.T) {
+// TestLock_ChildHoldsUntilKilled is the process of the test above.
+func TestLock_ChildHoldsUntilKilled(t *testing.T) {
 	endpoint := os.Getenv(holderEnv)
 	if endpoint == "" {
 		t.Skip("runs in a process of its own")
@@ -340,9 +340,9 @@ func TestHoldUntilKilled(t *testing.T) {
 	}, &lease.LockOptions{Holder: "killed", LeaseTTL: holderTTL}))
 }
 
-// TestTheContextEndsBeforeTheNextProcessHasTheKey cuts the holder off from etcd. The next process may acquire the lock
+// TestLock_CancelsHolderBeforeNextAcquires cuts the holder off from etcd. The next process may acquire the lock
 // only after the holder's context is canceled.
-func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
+func TestLock_CancelsHolderBeforeNextAcquires(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Defaults)
 	p := faultproxy.New(t, cluster.Member(0).Address())
@@ -372,7 +372,7 @@ func TestTheContextEndsBeforeTheNextProcessHasTheKey(t *testing.T) {
 	require.NoError(t, await(t, second.returned))
 }
 
-func TestOneOfManyThatDoNotWaitGetsTheLock(t *testing.T) {
+func TestLock_OneNonWaitingCallerWins(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	const n = 10
@@ -400,8 +400,8 @@ func TestOneOfManyThatDoNotWaitGetsTheLock(t *testing.T) {
 	require.NoError(t, processes.Wait())
 }
 
-// TestLocksOfEtcdsOwnPackage shares a lock with a program that uses etcd's concurrency package.
-func TestLocksOfEtcdsOwnPackage(t *testing.T) {
+// TestLock_InteroperatesWithConcurrencyPackage shares a lock with a program that uses etcd's concurrency package.
+func TestLock_InteroperatesWithConcurrencyPackage(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	session, err := concurrency.NewSession(client)
@@ -423,7 +423,7 @@ func TestLocksOfEtcdsOwnPackage(t *testing.T) {
 	require.NoError(t, session.Close())
 }
 
-func TestALockNamesTheMissingPermission(t *testing.T) {
+func TestLock_ReportsMissingPermission(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	read, write := clientv3.PermissionType(clientv3.PermRead), clientv3.PermissionType(clientv3.PermReadWrite)
@@ -453,9 +453,9 @@ func simulate(t *testing.T, test func(ctx context.Context, t *testing.T, etcd *e
 	})
 }
 
-// TestADeadlineReleasesTheKey ends two calls with a deadline. Processes on other machines cannot see that they have
+// TestLock_IsReleasedAtDeadline ends two calls with a deadline. Processes on other machines cannot see that they have
 // returned.
-func TestADeadlineReleasesTheKey(t *testing.T) {
+func TestLock_IsReleasedAtDeadline(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		bounded, cancel := context.WithTimeout(ctx, time.Minute)
@@ -470,8 +470,8 @@ func TestADeadlineReleasesTheKey(t *testing.T) {
 	})
 }
 
-// TestALostReleaseIsNoticed drops the watch event for the lock's release, as some versions of etcd do.
-func TestALostReleaseIsNoticed(t *testing.T) {
+// TestLock_DetectsReleaseWithoutWatchEvent drops the watch event for the lock's release, as some versions of etcd do.
+func TestLock_DetectsReleaseWithoutWatchEvent(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		first := holdLock(ctx, client, nil)
@@ -489,7 +489,7 @@ func TestALostReleaseIsNoticed(t *testing.T) {
 	})
 }
 
-func TestOtherKeysAreNeitherRecordsNorTouched(t *testing.T) {
+func TestLock_IgnoresForeignKeys(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		granted, err := client.Grant(ctx, 3600)
@@ -526,7 +526,7 @@ func TestOtherKeysAreNeitherRecordsNorTouched(t *testing.T) {
 	})
 }
 
-func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
+func TestLock_MaxWaitLimitsOnlyWaiting(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, link := etcd.Client()
 		link.Delay(50 * time.Millisecond)
@@ -546,7 +546,7 @@ func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
 }
 
 // An outage is no reason to believe that another process does the work.
-func TestMaxWaitEndsAnOutageWithoutErrLocked(t *testing.T) {
+func TestLock_MaxWaitInOutageIsNotErrLocked(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, link := etcd.Client()
 		link.Refuse()
@@ -561,7 +561,7 @@ func TestMaxWaitEndsAnOutageWithoutErrLocked(t *testing.T) {
 	})
 }
 
-func TestInvalidArgumentsOfALock(t *testing.T) {
+func TestLock_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	err := lease.Lead(t.Context(), nil, "", nil, &lease.LockOptions{LeaseTTL: 10, MaxWait: time.Second})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
@@ -571,7 +571,7 @@ func TestInvalidArgumentsOfALock(t *testing.T) {
 }
 
 // The lease has a minute, so its renewals would be much too late.
-func TestAHolderStopsWithinASecondOfLosingItsRecord(t *testing.T) {
+func TestLock_HolderStopsSoonAfterLosingRecord(t *testing.T) {
 	remove := func(kv *mvccpb.KeyValue) clientv3.Op { return clientv3.OpDelete(string(kv.Key)) }
 	for name, lose := range map[string]func(*etcdsim.Etcd, *etcdsim.Link, *mvccpb.KeyValue) clientv3.Op{
 		"deleted": func(_ *etcdsim.Etcd, _ *etcdsim.Link, kv *mvccpb.KeyValue) clientv3.Op { return remove(kv) },
@@ -618,7 +618,7 @@ func TestAHolderStopsWithinASecondOfLosingItsRecord(t *testing.T) {
 }
 
 // The caller's context is canceled, as by SIGTERM, and the function finishes its work.
-func TestALockIsWatchedUntilTheFunctionReturns(t *testing.T) {
+func TestLock_IsWatchedUntilFunctionReturns(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		for _, waits := range []bool{false, true} {
@@ -643,7 +643,7 @@ func TestALockIsWatchedUntilTheFunctionReturns(t *testing.T) {
 }
 
 // An operator deletes the record, and a late copy of the holder's request creates it again. The watch is silent.
-func TestAHolderNoticesThatItsRecordWasRecreated(t *testing.T) {
+func TestLock_HolderDetectsRecreatedRecord(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, link := etcd.Client()
 		operator, _ := etcd.Client()
@@ -660,7 +660,7 @@ func TestAHolderNoticesThatItsRecordWasRecreated(t *testing.T) {
 	})
 }
 
-func TestAWaiterWhoseRecordIsDeletedQueuesAgain(t *testing.T) {
+func TestLock_WaiterRequeuesIfRecordIsDeleted(t *testing.T) {
 	simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
 		client, _ := etcd.Client()
 		first := holdLock(ctx, client, nil)

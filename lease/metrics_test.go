@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit"
 )
 
-func TestMetricsTellWhatBecameOfLeases(t *testing.T) {
+func TestMetrics_ReportLeaseOutcomes(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)

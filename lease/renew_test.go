@@ -43,7 +43,7 @@ func waitEnd(t *testing.T, term *Term) {
 	}
 }
 
-func TestAtRestOneRenewalAndOneReadEveryThird(t *testing.T) {
+func TestRenewal_OnceWithOneReadPerThirdOfTTL(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.delay = func() time.Duration { return time.Millisecond }
@@ -61,7 +61,7 @@ func TestAtRestOneRenewalAndOneReadEveryThird(t *testing.T) {
 }
 
 // Keepers that started at different times align their renewals, so that one wake-up of etcd serves many.
-func TestRenewalsOfAllKeepersMeet(t *testing.T) {
+func TestRenewal_IsAlignedAcrossKeepers(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		moments := make(map[time.Time]int)
@@ -90,7 +90,7 @@ func TestRenewalsOfAllKeepersMeet(t *testing.T) {
 	})
 }
 
-func TestTrustIsDatedFromTheSend(t *testing.T) {
+func TestTrust_IsDatedFromSend(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.delay = func() time.Duration { return 250 * time.Millisecond }
@@ -113,7 +113,7 @@ func TestTrustIsDatedFromTheSend(t *testing.T) {
 	})
 }
 
-func TestSilenceEndsTheTermWhenTrustDoes(t *testing.T) {
+func TestTerm_EndsWithTrustIfEtcdIsSilent(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -141,7 +141,7 @@ func TestSilenceEndsTheTermWhenTrustDoes(t *testing.T) {
 	})
 }
 
-func TestEachUseLooksAtTheClock(t *testing.T) {
+func TestTerm_ChecksClockOnEachUse(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -157,7 +157,7 @@ func TestEachUseLooksAtTheClock(t *testing.T) {
 	})
 }
 
-func TestSuspensionIsNoticedSoonAfterwards(t *testing.T) {
+func TestTerm_EndsSoonAfterSuspend(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -170,7 +170,7 @@ func TestSuspensionIsNoticedSoonAfterwards(t *testing.T) {
 	})
 }
 
-func TestARenewalCountsOnlyIfTheLeaderStayed(t *testing.T) {
+func TestRenewal_CountsOnlyIfLeaderIsUnchanged(t *testing.T) {
 	tests := map[string]struct {
 		before, renewal, read uint64
 		counts                bool
@@ -210,7 +210,7 @@ func TestARenewalCountsOnlyIfTheLeaderStayed(t *testing.T) {
 
 // A proxy may answer a renewal that never reached etcd: with the lease's remaining TTL or, if the client has detected
 // the proxy, with etcd's response to an earlier renewal.
-func TestAnAnswerWithoutARenewalExtendsNothing(t *testing.T) {
+func TestRenewal_StaleProxyResponseExtendsNothing(t *testing.T) {
 	for name, relayed := range map[string]bool{"the time that is left": false, "an earlier answer": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
@@ -234,7 +234,7 @@ func TestAnAnswerWithoutARenewalExtendsNothing(t *testing.T) {
 
 // Behind a proxy, any etcd node may respond. One that has not responded in this Raft term before is asked again,
 // because it sets the Raft term of the response after it has asked the leader.
-func TestAMemberThatMayNotHaveKnownTheLeaderIsAskedAgain(t *testing.T) {
+func TestRenewal_IsRepeatedIfNodeMayNotKnowLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.relayed = true
@@ -256,7 +256,7 @@ func TestAMemberThatMayNotHaveKnownTheLeaderIsAskedAgain(t *testing.T) {
 	})
 }
 
-func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
+func TestRenewal_IsRepeatedOnceForNewLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -276,9 +276,9 @@ func TestANewLeaderCostsOneMoreRenewal(t *testing.T) {
 	})
 }
 
-// In TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce, etcd is silent for most of the TTL and then has a new leader,
+// In TestRenewal_IsRepeatedImmediatelyAfterElection, etcd is silent for most of the TTL and then has a new leader,
 // so all pending renewals fail together.
-func TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce(t *testing.T) {
+func TestRenewal_IsRepeatedImmediatelyAfterElection(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.ttl = time.Minute
@@ -297,7 +297,7 @@ func TestRenewalsThatWaitedForALeaderAreRepeatedAtOnce(t *testing.T) {
 
 // After a restart, etcd is in a new Raft term, and the backoff has grown. The first renewal that gets through does not
 // count, so the next one must not wait.
-func TestTheRenewalAfterARestartDoesNotWaitForTheBackoff(t *testing.T) {
+func TestRenewal_SkipsBackoffAfterRestart(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
@@ -322,7 +322,7 @@ func TestTheRenewalAfterARestartDoesNotWaitForTheBackoff(t *testing.T) {
 }
 
 // A discarded renewal shows that etcd has a leader again. It is not the reason for the outage before it.
-func TestANewLeaderIsNotTheReasonOfALapse(t *testing.T) {
+func TestTerm_ExpiryReasonIsNotNewLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		term := currentTerm(t, fakeKeeper(t, f, clock.now))
@@ -346,7 +346,7 @@ func TestANewLeaderIsNotTheReasonOfALapse(t *testing.T) {
 
 // Handlers stop a tenth of the TTL before trust expires. With the default TTL, an election never stops them, regardless
 // of when it starts.
-func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
+func TestDefaultTTL_OutlastsElection(t *testing.T) {
 	const electionTimeout, shortest = 5 * time.Second, 7 * time.Second // the least that etcd derives from it
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
@@ -370,7 +370,7 @@ func TestTheDefaultTTLOutlastsAnElection(t *testing.T) {
 	})
 }
 
-func TestLeaderThatNeverAgreesEndsTheTerm(t *testing.T) {
+func TestTerm_EndsIfRaftTermsNeverMatch(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -391,7 +391,7 @@ func TestLeaderThatNeverAgreesEndsTheTerm(t *testing.T) {
 	})
 }
 
-func TestAnswersThatEndTheTermAtOnce(t *testing.T) {
+func TestTerm_EndsImmediatelyOnFatalResponse(t *testing.T) {
 	tests := map[string]struct {
 		answer func(request string, header *pb.ResponseHeader) error
 		lose   bool // the lease
@@ -474,7 +474,7 @@ func TestAnswersThatEndTheTermAtOnce(t *testing.T) {
 	}
 }
 
-func TestRevisionsOfRenewalsMayLag(t *testing.T) {
+func TestRenewal_ToleratesLaggingRevision(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -492,7 +492,7 @@ func TestRevisionsOfRenewalsMayLag(t *testing.T) {
 	})
 }
 
-func TestAClusterThatChangedWhileEtcdWasAwayIsNoticedByTheGrant(t *testing.T) {
+func TestKeeper_GrantDetectsClusterChange(t *testing.T) {
 	for name, header := range map[string]*pb.ResponseHeader{
 		"another cluster": {ClusterId: 2, Revision: 10, RaftTerm: 5},
 		"an older state":  {ClusterId: 1, Revision: 9, RaftTerm: 5},
@@ -525,7 +525,7 @@ func TestAClusterThatChangedWhileEtcdWasAwayIsNoticedByTheGrant(t *testing.T) {
 	}
 }
 
-func TestASlowLinkKeepsTheTerm(t *testing.T) {
+func TestTerm_SurvivesSlowLink(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.ttl = 3 * time.Second
@@ -539,7 +539,7 @@ func TestASlowLinkKeepsTheTerm(t *testing.T) {
 	})
 }
 
-func TestALinkThatBecomesSlowKeepsTheTerm(t *testing.T) {
+func TestTerm_SurvivesLinkSlowdown(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.ttl = 5 * time.Second
@@ -552,7 +552,7 @@ func TestALinkThatBecomesSlowKeepsTheTerm(t *testing.T) {
 	})
 }
 
-func TestALinkTooSlowForTheTTLGivesNoTerm(t *testing.T) {
+func TestTerm_IsNotIssuedIfLinkIsTooSlow(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		f.ttl = 2 * time.Second // trusted for 1.8 s, and a confirmed renewal takes 2 s
@@ -570,7 +570,7 @@ func TestALinkTooSlowForTheTTLGivesNoTerm(t *testing.T) {
 	})
 }
 
-func TestFailuresAreRetriedWithinTheThird(t *testing.T) {
+func TestRenewal_RetriesFailuresWithBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)
@@ -592,7 +592,7 @@ func TestFailuresAreRetriedWithinTheThird(t *testing.T) {
 	})
 }
 
-func TestTheReasonOfALapseIsTheLastFailure(t *testing.T) {
+func TestTerm_ExpiryReasonIsLastFailure(t *testing.T) {
 	for name, test := range map[string]struct{ failure, reason error }{
 		"no leader":         {rpctypes.ErrNoLeader, tenure.ErrNoLeader},
 		"permission denied": {rpctypes.ErrPermissionDenied, tenure.ErrPermissionDenied},
@@ -617,9 +617,9 @@ func TestTheReasonOfALapseIsTheLastFailure(t *testing.T) {
 	}
 }
 
-// TestTrustNeverOutlivesTheLease injects random network and clock faults. The keeper's and etcd's clocks run at the
+// TestTrust_NeverOutlivesLease injects random network and clock faults. The keeper's and etcd's clocks run at the
 // same rate.
-func TestTrustNeverOutlivesTheLease(t *testing.T) {
+func TestTrust_NeverOutlivesLease(t *testing.T) {
 	seed := testSeed(t)
 	for run := range uint64(20) {
 		bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
@@ -675,7 +675,7 @@ func TestTrustNeverOutlivesTheLease(t *testing.T) {
 	}
 }
 
-func TestAProcessThatHangsLosesItsLease(t *testing.T) {
+func TestRenewal_StopsWhenProcessHangs(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
 		t.Helper()
 		k := fakeKeeper(t, f, clock.now)

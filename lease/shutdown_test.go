@@ -13,7 +13,7 @@ import (
 )
 
 // An etcd that shuts down waits for open gRPC streams. The client closes them, and resumes its watches afterwards.
-func TestStreamsDoNotDelayARestartOfEtcd(t *testing.T) {
+func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 	t.Parallel()
 	servers := make(chan *grpc.Server, 2) // before and after the restart
 	cluster := etcdtest.Start(t, func(cfg *embed.Config) { cfg.ServiceRegister = func(s *grpc.Server) { servers <- s } })

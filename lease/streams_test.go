@@ -50,7 +50,7 @@ func withAndWithoutPassword(
 }
 
 // Each lock has a lease and a watch, and is held for longer than its first grant can be trusted.
-func TestMoreLocksThanStreams(t *testing.T) {
+func TestStreams_MoreLocksThanStreamLimit(t *testing.T) {
 	const limit, locks, ttl = 10, 25, 10 * time.Second
 	limited := func(cfg *embed.Config) { cfg.MaxConcurrentStreams = limit }
 	withAndWithoutPassword(t, limited, func(t *testing.T, client *clientv3.Client, _ *atomic.Int64) {
@@ -72,7 +72,7 @@ func TestMoreLocksThanStreams(t *testing.T) {
 }
 
 // Callers give up at any moment of their wait. etcd's client keeps the stream of a watch that is canceled too early.
-func TestAbandonedWaitsLeaveNoStreams(t *testing.T) {
+func TestStreams_AreNotLeakedByCanceledWaits(t *testing.T) {
 	withAndWithoutPassword(t, func(*embed.Config) {}, func(t *testing.T, client *clientv3.Client, streams *atomic.Int64) {
 		granted, err := client.Grant(soon(t), 600) // The holder has no streams.
 		require.NoError(t, err)

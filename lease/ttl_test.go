@@ -17,7 +17,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-func TestTheDefaultTTLFollowsTheElectionTimeout(t *testing.T) {
+func TestDefaultTTL_FollowsElectionTimeout(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		heartbeatMs, electionMs uint
@@ -44,7 +44,7 @@ func TestTheDefaultTTLFollowsTheElectionTimeout(t *testing.T) {
 }
 
 // Each lock has its own keeper. Only the first one of a client pays for the default TTL.
-func TestAClientAsksForTheShortestTTLOnce(t *testing.T) {
+func TestDefaultTTL_IsProbedOncePerClient(t *testing.T) {
 	t.Parallel()
 	var probes atomic.Int64
 	client := etcdtest.Start(t).Client(t, func(cfg *clientv3.Config) {

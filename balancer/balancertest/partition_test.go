@@ -37,7 +37,7 @@ func stored(p *balancertest.Partition) (numbers []int64) {
 	return numbers
 }
 
-func TestDrain(t *testing.T) {
+func TestPartition_Drain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := balancertest.NewPartition("0", &balancertest.Options{Start: tenure.At(41)})
 		time.AfterFunc(7*time.Second, p.Drain)
@@ -48,7 +48,7 @@ func TestDrain(t *testing.T) {
 }
 
 // Without the ownership, nothing more is stored.
-func TestEndTrustAndLose(t *testing.T) {
+func TestPartition_EndTrustAndLose(t *testing.T) {
 	for cause, end := range map[error]func(*balancertest.Partition){
 		balancer.ErrTrustEnded: (*balancertest.Partition).EndTrust, tenure.ErrOwnershipLost: (*balancertest.Partition).Lose,
 	} {
@@ -69,7 +69,7 @@ func TestEndTrustAndLose(t *testing.T) {
 }
 
 // Marks from before a drain timeout are stored, and later ones are ignored.
-func TestDrainTimeout(t *testing.T) {
+func TestPartition_DrainTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := balancertest.NewPartition("0", &balancertest.Options{CheckpointInterval: time.Hour})
 		p.Drain()
@@ -86,7 +86,7 @@ func TestDrainTimeout(t *testing.T) {
 }
 
 // A handler that fails continues from its last mark.
-func TestHandlersThatFail(t *testing.T) {
+func TestPartition_FailedHandlerKeepsLastMark(t *testing.T) {
 	for want, fail := range map[string]func() error{
 		"broken":                          func() error { return errBroken },
 		"the handler panicked: boo":       func() error { panic("boo") },
@@ -103,7 +103,7 @@ func TestHandlersThatFail(t *testing.T) {
 }
 
 // The next owner continues where this one has stopped, with a higher fencing token.
-func TestNext(t *testing.T) {
+func TestPartition_Next(t *testing.T) {
 	var tokens []int64
 	p := balancertest.NewPartition("0", nil)
 	for n := range int64(3) {
@@ -131,7 +131,7 @@ func failingWithOps(err error) *balancertest.Partition {
 	})
 }
 
-func TestAFailedComparisonChangesNothing(t *testing.T) {
+func TestCheckpoint_FailedCompareChangesNothing(t *testing.T) {
 	partition := failingWithOps(tenure.ErrCompareFailed)
 	require.NoError(t, partition.Run(func(ctx context.Context, p *balancer.Partition) error {
 		p.Mark(tenure.At(1))
@@ -146,7 +146,7 @@ func TestAFailedComparisonChangesNothing(t *testing.T) {
 }
 
 // If the checkpoint was stored, an earlier mark would make the next owner repeat its operations.
-func TestNoMarkFollowsAnUnknownOutcome(t *testing.T) {
+func TestMark_IsNotStoredAfterUnknownOutcome(t *testing.T) {
 	p := failingWithOps(fmt.Errorf("%w: %w", tenure.ErrOutcomeUnknown, errBroken))
 	require.ErrorIs(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
 		p.Mark(tenure.At(1))
@@ -157,7 +157,7 @@ func TestNoMarkFollowsAnUnknownOutcome(t *testing.T) {
 	require.Empty(t, stored(p))
 }
 
-func TestAMarkNeverOvertakesACheckpoint(t *testing.T) {
+func TestMark_NeverOvertakesCheckpoint(t *testing.T) {
 	for name, checkpointAt := range map[string]time.Duration{
 		"the mark is in flight": 6 * time.Second, "the checkpoint is in flight": 4 * time.Second,
 	} {
@@ -183,7 +183,7 @@ func TestAMarkNeverOvertakesACheckpoint(t *testing.T) {
 	}
 }
 
-func TestAMarkDuringACheckpointIsKept(t *testing.T) {
+func TestMark_DuringCheckpointIsKept(t *testing.T) {
 	var handled *balancer.Partition
 	partition := balancertest.NewPartition("0", &balancertest.Options{
 		OnCheckpoint: func(context.Context, balancertest.Checkpoint) error {
@@ -201,7 +201,7 @@ func TestAMarkDuringACheckpointIsKept(t *testing.T) {
 	require.Equal(t, []int64{5, 9}, stored(partition))
 }
 
-func TestAMarkThatCannotBeStoredFailsTheHandler(t *testing.T) {
+func TestMark_StoreErrorFailsHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := balancertest.NewPartition("0", &balancertest.Options{
 			OnCheckpoint: func(context.Context, balancertest.Checkpoint) error { return errBroken },
@@ -211,7 +211,7 @@ func TestAMarkThatCannotBeStoredFailsTheHandler(t *testing.T) {
 }
 
 // An empty page token must not make a handler read its last page forever.
-func TestMarkingTheZeroPosition(t *testing.T) {
+func TestMark_RejectsReturnToZeroPosition(t *testing.T) {
 	p := balancertest.NewPartition("0", nil)
 	require.ErrorIs(t, p.Run(func(ctx context.Context, p *balancer.Partition) error {
 		p.Mark(p.Position())

@@ -20,7 +20,7 @@ import (
 
 // Random deploys, each with a different concurrency, and occasional failed calls. The stream uses every third sequence
 // number. Nothing is repeated, and each key stays in order.
-func TestDeploysWithKeysAndGaps(t *testing.T) {
+func TestConcurrency_DeploysWithKeysAndGaps(t *testing.T) {
 	t.Parallel()
 	for i := range testkit.Trials(10) {
 		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
@@ -59,7 +59,7 @@ func TestDeploysWithKeysAndGaps(t *testing.T) {
 }
 
 // The stall limit applies to each call, even while others succeed.
-func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
+func TestConcurrency_StallLimitAppliesToEachCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var tries atomic.Int32
 		w.start(backlog(400, keys(20)), consumer.Each(func(ctx context.Context, e event) error {
@@ -83,7 +83,7 @@ func TestOtherCallsDoNotHideOneThatHangs(t *testing.T) {
 }
 
 // All events belong to a few keys. The keys are divided among the calls, so that as many as possible run concurrently.
-func TestCallsShareTheKeys(t *testing.T) {
+func TestConcurrency_DividesKeysAmongCalls(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		const events, work = 2000, 100 * time.Millisecond
 		s := backlog(events, keys(20))
@@ -95,7 +95,7 @@ func TestCallsShareTheKeys(t *testing.T) {
 	})
 }
 
-func TestConcurrentBatchesHaveTheirSize(t *testing.T) {
+func TestConcurrency_FillsBatches(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ size, concurrency int }{{500, 8}, {100, 64}} {
 		subtest(t, strconv.Itoa(test.size), func(t *testing.T, w *world) {
@@ -115,7 +115,7 @@ func TestConcurrentBatchesHaveTheirSize(t *testing.T) {
 	}
 }
 
-func TestConcurrentBatchesStayWithinBufferBytes(t *testing.T) {
+func TestConcurrency_BatchesStayWithinBufferBytes(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var inMemory atomic.Int64
 		s := backlog(1_000_000, func(e *event) {
@@ -131,7 +131,7 @@ func TestConcurrentBatchesStayWithinBufferBytes(t *testing.T) {
 	})
 }
 
-func TestOptionsThatCutConcurrentBatchesAreLogged(t *testing.T) {
+func TestConcurrency_LogsOptionsThatLimitBatches(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		options options
@@ -149,7 +149,7 @@ func TestOptionsThatCutConcurrentBatchesAreLogged(t *testing.T) {
 	}
 }
 
-func TestAllCallsAreUsed(t *testing.T) {
+func TestConcurrency_IsFullyUsed(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		const events, work = 12_800, 10 * time.Millisecond
 		w.start(backlog(events, keys(1000)), w.each(takes(work)), options{Concurrency: 64})
@@ -159,7 +159,7 @@ func TestAllCallsAreUsed(t *testing.T) {
 }
 
 // One key has failed for a long time. The next owner does not read all that the others have handled meanwhile.
-func TestAReaderJumpsOverProcessedEvents(t *testing.T) {
+func TestRead_SeeksPastProcessedEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.rewrite(4, seqset.Range{From: 6, To: 99_997})
 		var read atomic.Int64

@@ -196,7 +196,7 @@ func TestPoll_ChangedPageIsRepeated(t *testing.T) {
 
 // Events 1 and 4 fail, so the checkpoint is at event 0 and lists the others. Then event 2 is deleted, and event 4 takes
 // the place of event 3, which is listed.
-func TestPoll_DigestCoversTheList(t *testing.T) {
+func TestPoll_DigestCoversList(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		source := &inbox{sizes: []int{3}, items: upTo(7)}
 		o := options{Concurrency: 4}
@@ -229,7 +229,7 @@ func TestPoll_DelayDoesNotPassToAnotherEvent(t *testing.T) {
 }
 
 // The source deletes the items that are handled, so each owner finds the failing one under another number.
-func TestPoll_AttemptsFollowTheID(t *testing.T) {
+func TestPoll_AttemptsFollowID(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		err   error
@@ -367,7 +367,7 @@ func TestPoll_DigestCoversOmittedEvents(t *testing.T) {
 	})
 }
 
-func TestPoll_SkipsAndRecordsEventWithOnlyAnID(t *testing.T) {
+func TestPoll_SkipsAndRecordsEventWithOnlyID(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var calls atomic.Int64
 		w.start(cursors(30), w.each(func(n int64) error {
@@ -425,7 +425,7 @@ func TestPoll_PrefersSequenceNumbersToIDs(t *testing.T) {
 	})
 }
 
-func TestPoll_SaysWhatIsWrongWithAPage(t *testing.T) {
+func TestPoll_ReportsInvalidPage(t *testing.T) {
 	t.Parallel()
 	withID := []event{{ID: "a"}}
 	mixed := []event{{ID: "a", Position: tenure.At(0)}, {ID: "b"}}
@@ -463,7 +463,7 @@ func TestPoll_LedgerRejectsItsNumbers(t *testing.T) {
 	})
 }
 
-func TestPoll_LagGetsTheCursor(t *testing.T) {
+func TestPoll_LagGetsCursor(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var asked atomic.Value
 		var o options

@@ -19,7 +19,7 @@ import (
 )
 
 // Each event takes 200 ms and must not be repeated. However long a process has run, it stops after the current one.
-func TestADeployWaitsForOneCall(t *testing.T) {
+func TestDrain_WaitsForOneCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		send := consumer.Each(func(ctx context.Context, e event) error {
 			pass(200 * time.Millisecond)
@@ -45,7 +45,7 @@ func TestADeployWaitsForOneCall(t *testing.T) {
 
 // A handler writes each batch to a database, which takes 4 s for any number of events. It gets full batches, and
 // planned moves wait for them.
-func TestBulkWritersGetLargeBatches(t *testing.T) {
+func TestBatch_BulkWritersGetFullBatches(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		write := consumer.Batch(300, 5*time.Millisecond, func(ctx context.Context, events []event) error {
 			pass(4 * time.Second)
@@ -63,7 +63,7 @@ func TestBulkWritersGetLargeBatches(t *testing.T) {
 }
 
 // A batch waits to fill for the configured time, counted from its first event. A drain does not wait for it.
-func TestABatchWaitsToFill(t *testing.T) {
+func TestBatch_WaitsToFill(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		trickle := stream{open: func(ctx context.Context, id string, after tenure.Position) (reader, error) {
 			all, err := backlog(1000).open(ctx, id, after)
@@ -90,7 +90,7 @@ func TestABatchWaitsToFill(t *testing.T) {
 	})
 }
 
-func TestACallThatRisksTheDrainIsLogged(t *testing.T) {
+func TestDrain_LogsCallThatRisksTimeout(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(backlog(3), w.each(func(n int64) error {
 			pass([]time.Duration{12 * time.Second, time.Minute, time.Second}[n])
@@ -109,7 +109,7 @@ func TestACallThatRisksTheDrainIsLogged(t *testing.T) {
 }
 
 // A call does not count once the drain has timed out, although it returns nil. The calls before it do.
-func TestADrainThatTimesOutKeepsEarlierWork(t *testing.T) {
+func TestDrain_TimeoutKeepsEarlierWork(t *testing.T) {
 	t.Parallel()
 	for name, overdue := range map[string]time.Duration{"it returns": 0, "it hangs": time.Minute} {
 		subtest(t, name, func(t *testing.T, w *world) {
@@ -132,7 +132,7 @@ func TestADrainThatTimesOutKeepsEarlierWork(t *testing.T) {
 }
 
 // etcd renews leases while it is out of space, but accepts no checkpoints.
-func TestNoCallsWhileCheckpointsAreBehind(t *testing.T) {
+func TestCheckpoint_OverdueBlocksCalls(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(backlog(10_000), w.each(takes(100*time.Millisecond)), options{})
 		pass(7 * time.Second)
@@ -146,7 +146,7 @@ func TestNoCallsWhileCheckpointsAreBehind(t *testing.T) {
 }
 
 // At any moment, a crash would repeat at most CheckpointCount events, even if etcd is slow.
-func TestCheckpointCountLimitsRepeats(t *testing.T) {
+func TestCheckpoint_CountLimitsRepeats(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ size, concurrency int }{{1, 1}, {30, 1}, {500, 1}, {1, 8}, {30, 8}} {
 		subtest(t, strconv.Itoa(test.size)+"x"+strconv.Itoa(test.concurrency), func(t *testing.T, w *world) {
@@ -172,7 +172,7 @@ func TestCheckpointCountLimitsRepeats(t *testing.T) {
 }
 
 // A callback calls runtime.Goexit. The partition's run fails, and the member restarts it.
-func TestGoexitEndsTheRun(t *testing.T) {
+func TestFailure_GoexitRestartsPartition(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
@@ -190,7 +190,7 @@ func TestGoexitEndsTheRun(t *testing.T) {
 	}
 }
 
-func TestTheCommandCanLimitBatches(t *testing.T) {
+func TestBatch_DriverCanLimitSize(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var sizes []int
 		var limit atomic.Int64
@@ -207,7 +207,7 @@ func TestTheCommandCanLimitBatches(t *testing.T) {
 }
 
 // The consumer does not depend on what a handler does with its slice.
-func TestAHandlerMayModifyItsBatch(t *testing.T) {
+func TestBatch_HandlerMayModifySlice(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(backlog(20), consumer.Batch(8, time.Second, func(ctx context.Context, events []event) error {
 			defer clear(events)
@@ -223,7 +223,7 @@ func TestAHandlerMayModifyItsBatch(t *testing.T) {
 }
 
 // Each reading is a system call.
-func TestEach_ReadsTheTrustClockOncePerEvent(t *testing.T) {
+func TestEach_ReadsTrustClockOncePerEvent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var readings atomic.Int64
 		read := w.clock
@@ -242,7 +242,7 @@ func TestEach_ReadsTheTrustClockOncePerEvent(t *testing.T) {
 }
 
 // The machine is suspended during a call. Timers stand still meanwhile, so only the trust clock shows it (G2).
-func TestEach_StartsNoCallAfterASuspend(t *testing.T) {
+func TestEach_StartsNoCallAfterSuspend(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var suspended atomic.Int64
 		read := w.clock

@@ -192,7 +192,7 @@ func (l *ledger) Close() error {
 
 // The database is restored while events are being applied. That is neither an attempt of an event nor a failure of the
 // partition.
-func TestALedgerThatHasChangedIsReplaced(t *testing.T) {
+func TestLedger_IsReplacedAfterChange(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(t *testing.T, w *world) {
@@ -214,7 +214,7 @@ func TestALedgerThatHasChangedIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAnIdleLedgerIsVerified(t *testing.T) {
+func TestLedger_IsVerifiedWhileIdle(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
@@ -232,7 +232,7 @@ func TestAnIdleLedgerIsVerified(t *testing.T) {
 	})
 }
 
-func TestFailuresOfALedger(t *testing.T) {
+func TestLedger_Failures(t *testing.T) {
 	t.Parallel()
 	panics := func() error { panic(errBroken) }
 	fails := func() error { return errBroken }

@@ -153,7 +153,7 @@ func TestMemory_ClosedReaderIsFreed(t *testing.T) {
 // Many partitions are idle, then have a backlog of tiny events, and then are idle again.
 //
 //nolint:paralleltest // It measures the heap of the process.
-func TestMemory_FollowsTheBacklog(t *testing.T) {
+func TestMemory_FollowsBacklog(t *testing.T) {
 	const partitions, events, buffer = 20, 1000, 2 << 20
 
 	for name, test := range map[string]struct {

@@ -39,7 +39,7 @@ func trickle(inSecond int64) stream {
 }
 
 // A member breaks for good. The only other one works, but has reason to be suspected.
-func TestBrokenMember_LosesItsPartitionToASuspectedOne(t *testing.T) {
+func TestBrokenMember_LosesPartitionToSuspectedMember(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		events int64

@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-func TestDefaults(t *testing.T) {
+func TestOptions_Defaults(t *testing.T) {
 	t.Parallel()
 	problems := new(validate.Problems)
 	filled := (*Options)(nil).withDefaults(1, false, problems)
@@ -67,7 +67,7 @@ func TestNew_BalancesByLoadOnlyIfNumbersAreDense(t *testing.T) {
 	}
 }
 
-func TestEveryProblemIsReported(t *testing.T) {
+func TestNew_ReportsAllProblems(t *testing.T) {
 	t.Parallel()
 	requireProblems := func(c *Consumer, err error) func(...string) {
 		return func(problems ...string) {

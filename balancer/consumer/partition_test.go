@@ -35,7 +35,7 @@ func (s *recordingStream) Open(
 	return s.stream.Open(ctx, p, after)
 }
 
-func TestPartition_LoggerNamesTheOwnership(t *testing.T) {
+func TestPartition_LoggerNamesOwnership(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		_, partition := w.startOpened()
 
@@ -81,7 +81,7 @@ func TestPartition_FailConsumerWithNilStillFails(t *testing.T) {
 	})
 }
 
-func TestPartition_WorksWithoutAConsumer(t *testing.T) {
+func TestPartition_WorksWithoutConsumer(t *testing.T) {
 	t.Parallel()
 
 	partition := &consumer.Partition{ID: "0"}
@@ -95,7 +95,7 @@ type rejectedStream struct{ stream }
 
 func (rejectedStream) Alive(context.Context) error { return errBroken }
 
-func TestAlive_AsksTheStream(t *testing.T) {
+func TestAlive_AsksStream(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		p := w.start(rejectedStream{backlog(1)}, consumer.Batch(1, 0, w.record), options{})
 		require.ErrorIs(t, p.Alive(t.Context()), errBroken)
@@ -124,7 +124,7 @@ func TestPartition_FailConsumerSkipsNoEvent(t *testing.T) {
 	}
 }
 
-func TestPartition_FailConsumerForgivesAStall(t *testing.T) {
+func TestPartition_FailConsumerForgivesStall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		misconfigured := consumer.Each(func(ctx context.Context, e event) error {
 			e.Partition.FailConsumer(errBroken)
@@ -141,7 +141,7 @@ func TestPartition_FailConsumerForgivesAStall(t *testing.T) {
 }
 
 // The dead-letter queue does not exist. The first OnSkip ends the consumer, while the second event waits for its turn.
-func TestPartition_FailConsumerStopsAQueuedSkip(t *testing.T) {
+func TestPartition_FailConsumerStopsQueuedSkip(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var calls atomic.Int64
 		h := consumer.Each(func(context.Context, event) error {
@@ -161,7 +161,7 @@ func TestPartition_FailConsumerStopsAQueuedSkip(t *testing.T) {
 }
 
 // A delay that a call requests during the drain must reach the next owner, as it does after a canceled context.
-func TestPartition_FailConsumerKeepsARequestedDelay(t *testing.T) {
+func TestPartition_FailConsumerKeepsRequestedDelay(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"cancel", "FailConsumer"} {
 		subtest(t, how, func(t *testing.T, w *world) {

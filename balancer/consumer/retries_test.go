@@ -69,7 +69,7 @@ func TestRetries_OutlastProcesses(t *testing.T) {
 }
 
 // The partition moves after five failures on its member, and the next member continues the count.
-func TestRetries_ContinueOnTheNextMember(t *testing.T) {
+func TestRetries_ContinueOnNextMember(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var calls [2]atomic.Int64
 		for i := range calls {
@@ -106,7 +106,7 @@ func TestRetries_InheritedDelayIsPublished(t *testing.T) {
 	})
 }
 
-func TestRetries_AreClearedByAReset(t *testing.T) {
+func TestRetries_AreClearedByReset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var calls atomic.Int64
 		w.start(backlog(5), w.each(countFailures(&calls, tenure.RetryAfter(time.Hour, errBroken), 2)), options{})
@@ -120,7 +120,7 @@ func TestRetries_AreClearedByAReset(t *testing.T) {
 }
 
 // The new stream has another event with the same number.
-func TestRetries_DoNotApplyToARecreatedStream(t *testing.T) {
+func TestRetries_DoNotApplyToRecreatedStream(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		inGeneration := func(generation string) stream {
 			return pages(
@@ -167,7 +167,7 @@ func TestRetries_AreNoProgress(t *testing.T) {
 }
 
 // The write ignores its context, and the sink has never been flushed, so there is no checkpoint yet.
-func TestRetries_CountAStalledWrite(t *testing.T) {
+func TestRetries_CountStalledWrite(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		f := &files{world: w, write: func(n int64) error {
 			if n == 5 {
@@ -186,7 +186,7 @@ func TestRetries_CountAStalledWrite(t *testing.T) {
 }
 
 // The database is restored while event 6 waits. The lost events are applied again, and event 6 still waits.
-func TestRetries_SurviveARewind(t *testing.T) {
+func TestRetries_SurviveRewind(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()

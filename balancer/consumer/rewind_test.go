@@ -40,7 +40,7 @@ func (w *world) forgetSkipped() {
 }
 
 // The record is behind the checkpoint for many reasons other than a restore.
-func TestOnlyARestoreRewinds(t *testing.T) {
+func TestRewind_OnlyAfterRestore(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		w.rewrite(9) // The group had another handler.
@@ -59,7 +59,7 @@ func TestOnlyARestoreRewinds(t *testing.T) {
 }
 
 // The database is restored while no consumer runs. The rewind is stored before the first call.
-func TestALedgerRewinds(t *testing.T) {
+func TestRewind_IsStoredBeforeFirstCall(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		db.consume(backlog(10), options{})
@@ -92,7 +92,7 @@ func TestALedgerRewinds(t *testing.T) {
 }
 
 // The database lacks only events that were processed ahead of the checkpoint.
-func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
+func TestRewind_ReappliesEventsAheadOfCheckpoint(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
@@ -109,7 +109,7 @@ func TestALedgerRewindsToItsCheckpoint(t *testing.T) {
 
 // Between the backup and the restore, events are skipped, one of them is applied by a reset, and another reset passes
 // events. The database ends as it was before the restore.
-func TestARewindKeepsSkipsAndResets(t *testing.T) {
+func TestRewind_KeepsSkipsAndResets(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		db.reject(3, 5, 15)
@@ -136,7 +136,7 @@ func TestARewindKeepsSkipsAndResets(t *testing.T) {
 }
 
 // The mark does not list that many skipped events, so the consumer finds them in etcd.
-func TestARewindKeepsManySkips(t *testing.T) {
+func TestRewind_KeepsManySkips(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
@@ -153,7 +153,7 @@ func TestARewindKeepsManySkips(t *testing.T) {
 }
 
 // An operator resets the checkpoint after a restore, before a consumer has noticed it.
-func TestAResetHasTheLastWord(t *testing.T) {
+func TestRewind_IsOverriddenByReset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
@@ -166,7 +166,7 @@ func TestAResetHasTheLastWord(t *testing.T) {
 }
 
 // A record with another identity may be new although the effects are there, so a rewind could apply them twice.
-func TestAMissingRecordDoesNotRewind(t *testing.T) {
+func TestRewind_NotForMissingRecord(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		db.consume(backlog(10), options{})
@@ -180,7 +180,7 @@ func TestAMissingRecordDoesNotRewind(t *testing.T) {
 }
 
 // Consumers start against empty databases before the backup is restored.
-func TestARecordThatReturnsRewinds(t *testing.T) {
+func TestRewind_WhenRecordReturns(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		db.consume(backlog(6), options{})
@@ -203,7 +203,7 @@ func TestARecordThatReturnsRewinds(t *testing.T) {
 
 // A rollout moves a partition back and forth between two records. The new one was created when the effects already
 // existed.
-func TestAlternatingRecordsRepeatNoEffects(t *testing.T) {
+func TestRewind_AlternatingRecordsRepeatNoEffects(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		id, name string
@@ -238,7 +238,7 @@ func taggedCursors(events int64) consumer.Stream[int64] {
 		})
 }
 
-func TestARewindWarnsIfItUndoesAResetToAnOffset(t *testing.T) {
+func TestRewind_WarnsIfItUndoesResetToOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db, cursors := newDatabase(w), taggedCursors(4)
 		restore := db.backup()
@@ -272,7 +272,7 @@ func TestResume_RestoreAfterResetIsNoticedWhileIdle(t *testing.T) {
 }
 
 // A rewind and a reset fetch from the beginning, and omit the events up to their position.
-func TestCursorsWithoutTheGenerationRewind(t *testing.T) {
+func TestRewind_CursorsWithoutGeneration(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		db.consume(taggedCursors(5), options{})
@@ -287,7 +287,7 @@ func TestCursorsWithoutTheGenerationRewind(t *testing.T) {
 	})
 }
 
-func TestLostEventsThatHaveExpiredAreReported(t *testing.T) {
+func TestRewind_ReportsExpiredLostEvents(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		restore := db.backup()
@@ -302,7 +302,7 @@ func TestLostEventsThatHaveExpiredAreReported(t *testing.T) {
 }
 
 // A stream that filters has checkpoints between its events. A move must not leave a hole in the record.
-func TestMovesInGapsLeaveNoHoles(t *testing.T) {
+func TestLedger_MovesInGapsLeaveNoHoles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		for _, end := range []int64{15, 17, 35, 55} {
@@ -321,7 +321,7 @@ func TestMovesInGapsLeaveNoHoles(t *testing.T) {
 }
 
 // The checkpoint is a cursor without a sequence number, and the rewind needs a list for the skipped event.
-func TestAStreamWithCursorsRewinds(t *testing.T) {
+func TestRewind_StreamWithCursors(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		cursors := consumer.PollCursor(group, balancer.Fixed("0"), time.Second,
 			func(_ context.Context, _ string, after tenure.Position) (page, error) {
@@ -345,7 +345,7 @@ func TestAStreamWithCursorsRewinds(t *testing.T) {
 }
 
 // Backups are restored in any order, also during rewinds, and processes crash. Events that were skipped stay skipped.
-func TestRandomRestores(t *testing.T) {
+func TestRewind_RandomRestores(t *testing.T) {
 	t.Parallel()
 	for _, concurrency := range []int{1, 4} {
 		subtest(t, strconv.Itoa(concurrency), func(_ *testing.T, w *world) {

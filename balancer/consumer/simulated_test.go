@@ -171,7 +171,7 @@ func (f *fleet) isDone() bool {
 
 // Random owners handle a partition with several calls at a time. They crash, or the partition moves. Some keys fail for
 // a while. No event is lost, the events of each key are in order, and planned moves repeat nothing.
-func TestConcurrentCalls(t *testing.T) {
+func TestConcurrency_RandomCrashesAndMoves(t *testing.T) {
 	t.Parallel()
 	for i := range testkit.Trials(40) {
 		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
@@ -231,7 +231,7 @@ func (f *fleet) heal() {
 // Members handle several keys of each partition at a time, while they lose responses, are cut off, join and leave, and
 // etcd's leader changes. No event is lost, the events of each key are in order, and none that a checkpoint covers is
 // repeated.
-func TestConcurrentCallsOnASimulatedEtcd(t *testing.T) {
+func TestConcurrency_RandomEtcdFaults(t *testing.T) {
 	t.Parallel()
 	for i := range testkit.Trials(20) {
 		subtest(t, strconv.Itoa(i), func(_ *testing.T, w *world) {

@@ -76,7 +76,7 @@ func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
 
 // Only a recreated stream has another event with the number of the skipped one. Offsets prove nothing: those of Poll
 // depend on where the pages happen to begin.
-func TestSkipped_WhichEventIsTheSame(t *testing.T) {
+func TestSkipped_EventIdentity(t *testing.T) {
 	t.Parallel()
 	streamOf := func(generation, offset string) stream {
 		return backlog(10, func(e *event) { e.Position = e.Position.WithGeneration(generation).WithOffset(offset) })

@@ -51,7 +51,7 @@ func (h hooks) skipper() handler {
 }
 
 // Whichever call hangs, it is logged and published, and a shutdown waits only for the drain and stop timeouts.
-func TestEveryCallThatHangsIsVisible(t *testing.T) {
+func TestSlowCall_IsLoggedAndPublished(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		handler           func(hooks) handler
@@ -91,7 +91,7 @@ func TestEveryCallThatHangsIsVisible(t *testing.T) {
 }
 
 // The stall limit cancels a call, but cannot end it.
-func TestACallStaysVisibleAfterItWasCanceled(t *testing.T) {
+func TestSlowCall_StaysVisibleAfterCancellation(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		o := options{}
 		o.StallLimit = 20 * time.Second

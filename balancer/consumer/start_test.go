@@ -117,7 +117,7 @@ func (w *world) resume() {
 	require.NoError(w.t, w.operator().RemoveControl(w.ctx, group, groups.Pause, "0"))
 }
 
-func TestBounds_DecideTheStart(t *testing.T) {
+func TestBounds_DecideStart(t *testing.T) {
 	t.Parallel()
 
 	// The partition has the events 10 to 19 of generation b.
@@ -198,7 +198,7 @@ func TestBounds_AreCheckedWhileIdle(t *testing.T) {
 	})
 }
 
-func TestBounds_AreCheckedBeforeAPageGetsItsGeneration(t *testing.T) {
+func TestBounds_AreCheckedBeforePageGetsItsGeneration(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 9)
 		w.start(s, w.each(nil), options{})
@@ -226,7 +226,7 @@ func (s blocking) Open(_ context.Context, _ *consumer.Partition, at tenure.Posit
 	}), nil
 }
 
-func TestBounds_AreCheckedWhileAReaderBlocks(t *testing.T) {
+func TestBounds_AreCheckedWhileReaderBlocks(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 99)
 		w.start(blocking{s}, w.each(nil), options{})
@@ -240,7 +240,7 @@ func TestBounds_AreCheckedWhileAReaderBlocks(t *testing.T) {
 	})
 }
 
-func TestBounds_LabelTheFirstPageAfterAStartInOpen(t *testing.T) {
+func TestBounds_LabelFirstPageAfterStartInOpen(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, -1)
 		s.start = consumer.StartInOpen
@@ -254,7 +254,7 @@ func TestBounds_LabelTheFirstPageAfterAStartInOpen(t *testing.T) {
 	})
 }
 
-func TestBounds_AreCheckedWhileTheBufferIsFull(t *testing.T) {
+func TestBounds_AreCheckedWhileBufferIsFull(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 99)
 		w.start(s, w.each(takes(20*time.Second)), options{ReadAhead: 10})
@@ -271,7 +271,7 @@ type offsetTopic struct{ *topic }
 
 func (offsetTopic) ResumesAtOffsets() bool { return true }
 
-func TestBounds_DoNotOverruleAnOffset(t *testing.T) {
+func TestBounds_DoNotOverruleOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.At(0).WithOffset("1500")})
 		s := newTopic("a", 10, 19)
@@ -292,7 +292,7 @@ func (idleOffsetTopic) Open(context.Context, *consumer.Partition, tenure.Positio
 	}), nil
 }
 
-func TestBounds_GiveNoLagForAnOffset(t *testing.T) {
+func TestBounds_GiveNoLagForOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.AtOffset("1500")})
 		w.start(idleOffsetTopic{offsetTopic{newTopic("a", 0, 999)}}, w.each(nil), options{})
@@ -304,7 +304,7 @@ func TestBounds_GiveNoLagForAnOffset(t *testing.T) {
 	})
 }
 
-func TestBounds_ThatAreInvalidFailThePartition(t *testing.T) {
+func TestBounds_FailPartitionIfInvalid(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.start(newTopic("a", 10, 3), w.each(nil), options{})
 		w.await("the run fails", func() bool { return len(w.logged("handler failed")) > 0 })
@@ -312,7 +312,7 @@ func TestBounds_ThatAreInvalidFailThePartition(t *testing.T) {
 	})
 }
 
-func TestBounds_GiveTheLag(t *testing.T) {
+func TestBounds_GiveLag(t *testing.T) {
 	t.Parallel()
 
 	for name, checkpoint := range map[string]tenure.Position{"expired": at("b", 3), "recreated": at("a", 99)} {
@@ -324,7 +324,7 @@ func TestBounds_GiveTheLag(t *testing.T) {
 	}
 }
 
-func TestTruncation_PausesThePartition(t *testing.T) {
+func TestTruncation_PausesPartition(t *testing.T) {
 	t.Parallel()
 
 	for name, prepare := range map[string]func(w *world, s *topic){
@@ -373,7 +373,7 @@ func TestTruncation_PausesThePartition(t *testing.T) {
 	}
 }
 
-func TestTruncation_IsReportedByTheStream(t *testing.T) {
+func TestTruncation_IsReportedByStream(t *testing.T) {
 	t.Parallel()
 
 	for name, s := range map[string]stream{
@@ -393,7 +393,7 @@ func TestTruncation_IsReportedByTheStream(t *testing.T) {
 	}
 }
 
-func TestTruncation_PausesBeforeASlowCallReturns(t *testing.T) {
+func TestTruncation_PausesBeforeSlowCallReturns(t *testing.T) {
 	simulate(t, func(_ *testing.T, w *world) {
 		release := make(chan struct{})
 		defer close(release)
@@ -408,7 +408,7 @@ func TestTruncation_PausesBeforeASlowCallReturns(t *testing.T) {
 	})
 }
 
-func TestTruncation_PausesBeforeADrainReleasesThePartition(t *testing.T) {
+func TestTruncation_PausesBeforeDrainReleasesPartition(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var isSent atomic.Bool
 		delayPause := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
@@ -435,7 +435,7 @@ func TestTruncation_PausesBeforeADrainReleasesThePartition(t *testing.T) {
 	})
 }
 
-func TestTruncation_PausesAgainAfterAMereResume(t *testing.T) {
+func TestTruncation_PausesAgainAfterMereResume(t *testing.T) {
 	simulate(t, func(_ *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: at("a", 99)})
 		w.start(newTopic("a", 0, 39), w.each(nil), options{})
@@ -446,7 +446,7 @@ func TestTruncation_PausesAgainAfterAMereResume(t *testing.T) {
 	})
 }
 
-func TestTruncation_LedgerForgetsTheLaterNumbers(t *testing.T) {
+func TestTruncation_LedgerForgetsLaterNumbers(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		s := newTopic("a", 0, 99)
 		w.start(s, newDatabase(w).handler(), options{})
@@ -463,7 +463,7 @@ func TestTruncation_LedgerForgetsTheLaterNumbers(t *testing.T) {
 	})
 }
 
-func TestStart_InANewGenerationDropsTheListOfHandledEvents(t *testing.T) {
+func TestStart_InNewGenerationDropsAheadList(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: at("a", 1), Ahead: seqset.Encode(1, 0, []seqset.Range{{From: 3, To: 3}})})
 		w.start(pages(page{End: at("b", -1)}, numbered(0, 1, 2, 3, 4)), w.each(nil), options{})
@@ -474,7 +474,7 @@ func TestStart_InANewGenerationDropsTheListOfHandledEvents(t *testing.T) {
 	})
 }
 
-func TestStart_RefusesAnOffsetThatTheStreamHasNotDeclared(t *testing.T) {
+func TestStart_RejectsUndeclaredOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.AtOffset("10")})
 		s := newTopic("a", 0, 19)
@@ -528,7 +528,7 @@ func (w *world) owners(records *groups.Store) (owners []string) {
 	return owners
 }
 
-func TestOutage_AtTheStartMakesTheConsumerWait(t *testing.T) {
+func TestOutage_AtStartMakesConsumerWait(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		b := newBroker(time.Now())
 		b.isDown.Store(true)
@@ -542,7 +542,7 @@ func TestOutage_AtTheStartMakesTheConsumerWait(t *testing.T) {
 	})
 }
 
-func TestOutage_ThatIsPermanentEndsRun(t *testing.T) {
+func TestOutage_EndsRunIfPermanent(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		b := newBroker(time.Now())
 		b.isGone.Store(true)

@@ -19,7 +19,7 @@ type unknownKeyError struct{}
 func (unknownKeyError) Error() string { return "rpc: failed, status code 401" }
 func (unknownKeyError) RPCCode() int  { return http.StatusUnauthorized }
 
-func TestAlive_FailsAfterFiveMinutesOfRefusals(t *testing.T) {
+func TestAlive_FailsAfterFiveMinutesOfRejections(t *testing.T) {
 	t.Parallel()
 
 	const connectionString = "Endpoint=sb://shop.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey=b2xk"

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
-func TestEveryProblemIsReported(t *testing.T) {
+func TestOptions_AllProblemsAreReported(t *testing.T) {
 	t.Parallel()
 	two := azeventhubs.StartPosition{Earliest: new(true), Offset: new("7")}
 	_, err := FromConnectionString("Endpoint=sb://ns/;SharedAccessKeyName=n;SharedAccessKey=a2V5", "orders", "billing",

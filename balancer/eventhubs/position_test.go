@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-func TestAfterACheckpoint(t *testing.T) {
+func TestStart_AfterCheckpoint(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		at   tenure.Position
@@ -35,7 +35,7 @@ func TestAfterACheckpoint(t *testing.T) {
 	}
 }
 
-func TestStartWithoutACheckpoint(t *testing.T) {
+func TestStart_WithoutCheckpoint(t *testing.T) {
 	t.Parallel()
 	noon := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	starts := azeventhubs.StartPositions{

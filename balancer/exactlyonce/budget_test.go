@@ -58,7 +58,7 @@ func (p sharedPool) users() (n int, isListed bool) {
 
 // Independent packages open the same pool, even while the others' transactions fill it. Their functions also query the
 // pool.
-func TestDatabasesOfOnePoolLeaveAConnectionFree(t *testing.T) {
+func TestBudget_SharedPoolKeepsOneConnectionFree(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		pool := w.sharedPool(2)
@@ -106,7 +106,7 @@ func TestDatabasesOfOnePoolLeaveAConnectionFree(t *testing.T) {
 
 // A function hangs and ignores its context. Other calls get its place in the pool, the pool can be closed, and its
 // transaction has no effect when it wakes up.
-func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
+func TestBudget_HungFunctionLosesConnection(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		pool := w.sharedPool(2)
@@ -146,7 +146,7 @@ func TestAFunctionThatHangsLosesItsConnection(t *testing.T) {
 }
 
 // Databases whose calls keep deadlocking are serialized together. A single deadlock changes nothing.
-func TestCallsThatKeepDeadlockingTakeTurns(t *testing.T) {
+func TestBudget_RepeatedDeadlocksSerializeCalls(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		pool := w.sharedPool(4)

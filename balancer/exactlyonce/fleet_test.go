@@ -89,7 +89,7 @@ func (w *world) consume(
 }
 
 // Events that violate the same constraint are each skipped after their own attempts, and the others are applied.
-func TestEventsThatViolateTheSameConstraintAreSkipped(t *testing.T) {
+func TestEvents_SkipsEachConstraintViolation(t *testing.T) {
 	values := func(values ...int64) []event {
 		events := span(0, int64(len(values)-1))
 		for i, value := range values {
@@ -133,7 +133,7 @@ func TestEventsThatViolateTheSameConstraintAreSkipped(t *testing.T) {
 
 // Gaps in the sequence numbers do not split the record. A skipped event does, and is the only one that is applied when
 // the stream is read again.
-func TestTheRecordCoversGapsButNotSkippedEvents(t *testing.T) {
+func TestRecord_CoversGapsButNotSkippedEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	w.exec(`alter table effects add constraint broken check (event <> 100)`)
@@ -181,7 +181,7 @@ func (w *world) runJob(ctx context.Context, etcd *clientv3.Client, handler job.H
 
 // Parts that violate the same constraint are each given up. Once that is fixed, the next run continues at their
 // cursors.
-func TestPartsThatViolateTheSameConstraintAreGivenUp(t *testing.T) {
+func TestSteps_ConstraintViolationFailsEachPart(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		w.exec(`alter table rows add constraint broken check (part = 'c' or row <> 25)`)
@@ -199,7 +199,7 @@ func TestPartsThatViolateTheSameConstraintAreGivenUp(t *testing.T) {
 }
 
 // A shutdown lets the current step commit. The part is done only if that step says so.
-func TestDoneWhileDraining(t *testing.T) {
+func TestSteps_DoneWhileDraining(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	etcd, db := w.startEtcd(), w.open()
@@ -228,7 +228,7 @@ func TestDoneWhileDraining(t *testing.T) {
 }
 
 // A job with a mistake in its SQL ends, and says why.
-func TestSteps_MissingColumnFailsThePart(t *testing.T) {
+func TestSteps_MissingColumnFailsPart(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	var calls atomic.Int64
@@ -353,7 +353,7 @@ func TestDrain_WaitingCallsAreHandedBack(t *testing.T) {
 }
 
 // The database decides whether a part is done, and where it continues.
-func TestAJobRedoesWhatTheDatabaseLacks(t *testing.T) {
+func TestSteps_RedoesWhatDatabaseLacks(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	etcd, handler := w.startEtcd(), w.open().steps("rows", insertTen)
@@ -367,7 +367,7 @@ func TestAJobRedoesWhatTheDatabaseLacks(t *testing.T) {
 }
 
 // A cursor that JSON stores as {} would commit its first step forever.
-func TestUnusableHandlersAreRejected(t *testing.T) {
+func TestHandler_IsRejectedIfUnusable(t *testing.T) {
 	t.Parallel()
 	type position struct{ id int }
 	etcd, db := etcdtest.Start(t).Client(t), &Database[pgx.Tx]{}

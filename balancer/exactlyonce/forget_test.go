@@ -43,7 +43,7 @@ func TestForget_RemovesLaterNumbersOnce(t *testing.T) {
 	})
 }
 
-func TestForget_WaitsForTheTransactionsOfTheFormerOwner(t *testing.T) {
+func TestForget_WaitsForTransactionsOfFormerOwner(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		a, b := w.start("a"), w.start("b")
@@ -142,7 +142,7 @@ func (h *history) reset(to tenure.Position, request string) {
 
 func (h *history) effects() int { return h.number(`select count(*) from effects`) }
 
-func TestReset_AcrossAGenerationPauses(t *testing.T) {
+func TestReset_AcrossGenerationPauses(t *testing.T) {
 	t.Parallel()
 
 	for name, test := range map[string]struct {
@@ -178,7 +178,7 @@ func TestReset_AcrossAGenerationPauses(t *testing.T) {
 	}
 }
 
-func TestGeneration_GainedAfterACrashPauses(t *testing.T) {
+func TestGeneration_GainedAfterCrashPauses(t *testing.T) {
 	t.Parallel()
 	h := newHistory(t)
 	require.Empty(t, h.consumeUpTo(true, "", 9))
@@ -207,7 +207,7 @@ func TestGeneration_GainedWithUnappliedEventsSuggestsNoReset(t *testing.T) {
 	h.requireEffects(40)
 }
 
-func TestReset_AfterARecreation(t *testing.T) {
+func TestReset_AfterRecreation(t *testing.T) {
 	t.Parallel()
 	h := newHistory(t)
 	require.Empty(t, h.consumeUpTo(true, "a", 39))

@@ -19,7 +19,7 @@ import (
 )
 
 // The function's transaction supports everything that a pgx transaction does, except ending it.
-func TestTransactionsOfPgx(t *testing.T) { //nolint:gocognit // The ways have nothing in common.
+func TestPgx_TransactionMethods(t *testing.T) { //nolint:gocognit // The ways have nothing in common.
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	const insert = `insert into effects (event) values ($1)`
@@ -168,7 +168,7 @@ func copyText(ctx context.Context, tx pgx.Tx, events []event) error {
 
 // If the record's statement cannot be prepared, pgx does not send BEGIN either. Postgres would commit whatever the
 // function then sent on the connection, with each retry.
-func TestApply_ConnIsNeverOutsideTheTransaction(t *testing.T) {
+func TestApply_ConnIsNeverOutsideTransaction(t *testing.T) {
 	t.Parallel()
 
 	t.Run("the record is locked", func(t *testing.T) {
@@ -235,7 +235,7 @@ func TestApply_UnreadResultsCount(t *testing.T) {
 }
 
 // The function's error counts even if it has left rows open, or pgx cannot encode its values.
-func TestErrorsOfPgxCount(t *testing.T) {
+func TestPgx_ClientErrorsCount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	db := w.pgx(w.url())

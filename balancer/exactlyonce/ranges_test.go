@@ -9,7 +9,7 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-func TestMergeIsTheUnion(t *testing.T) {
+func TestMerge_ReturnsUnion(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {

@@ -83,7 +83,7 @@ func (p *process) pgxLedger() *eventLedger[pgx.Tx, int64] {
 	return l
 }
 
-func TestNothingIsWrittenToARowThatHasChanged(t *testing.T) {
+func TestRecord_ChangedRowRejectsWrites(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		a := w.start("a")
@@ -101,7 +101,7 @@ func TestNothingIsWrittenToARowThatHasChanged(t *testing.T) {
 }
 
 // A row that is unchanged gets no events from memory that another row has lost.
-func TestHolesAreFilledOnlyWithRecordedEvents(t *testing.T) {
+func TestRecord_FillsHolesOnlyWithRecordedEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	a := w.start("a")
@@ -120,7 +120,7 @@ func TestHolesAreFilledOnlyWithRecordedEvents(t *testing.T) {
 }
 
 // After a restore, a call uses a row that is as it was at the backup. Its event must not overtake the lost one.
-func TestARestoreEndsTheRun(t *testing.T) {
+func TestRestore_EndsEpoch(t *testing.T) {
 	t.Parallel()
 	pgtest.Shared(t) // skips the test without Postgres
 	server, err := pgtest.New()
@@ -176,7 +176,7 @@ func TestVerify(t *testing.T) {
 }
 
 // The identity survives a restore and deleted rows, but neither new tables nor a new name.
-func TestTheIdentityOfARecord(t *testing.T) {
+func TestRecord_Identity(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, clients()[0])
 	a := w.start("a")
@@ -203,7 +203,7 @@ func TestTheIdentityOfARecord(t *testing.T) {
 
 // A dump is restored while a consumer runs. Partition 0 gets further events, partition 1 none, and partition 2 had no
 // record yet. Then the operator deletes a record with its effects, to have them applied again.
-func TestAConsumerFillsTheGapAfterARestore(t *testing.T) {
+func TestRestore_ConsumerReappliesLostEvents(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		var lengths [3]atomic.Int64
@@ -339,7 +339,7 @@ func (w *world) loggedJob(etcd *clientv3.Client, step applyStep, parts ...string
 }
 
 // A dump is restored between two steps. The epoch is still the one in the dump.
-func TestAPartContinuesFromItsRestoredCursor(t *testing.T) {
+func TestRestore_PartResumesFromRestoredCursor(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		part := w.openPart(insertTen)
@@ -353,7 +353,7 @@ func TestAPartContinuesFromItsRestoredCursor(t *testing.T) {
 	})
 }
 
-func TestAJobReportsWhereItsDatabaseDiffers(t *testing.T) {
+func TestRestore_JobReportsWhereDatabaseDiffers(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	var lose sync.Once

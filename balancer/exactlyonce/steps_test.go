@@ -81,7 +81,7 @@ func (w *world) requireRows(rows int) {
 }
 
 // A part has any number of transactions. The next owner continues after the last one that was committed.
-func TestPartsContinue(t *testing.T) {
+func TestSteps_ResumesAfterLastCommit(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		calls := 0
@@ -103,7 +103,7 @@ func TestPartsContinue(t *testing.T) {
 }
 
 // The cursor and done count only if the step is committed.
-func TestOnlyCommittedPositionsCount(t *testing.T) {
+func TestSteps_OnlyCommittedPositionsCount(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		for name, fail := range map[string]func(ctx context.Context, do execute) (bool, error){
 			"an error":          func(context.Context, execute) (bool, error) { return false, errOwn },
@@ -143,7 +143,7 @@ func TestOnlyCommittedPositionsCount(t *testing.T) {
 }
 
 // Done reads the database, and neither takes over the record nor waits for a step.
-func TestDoneReadsTheDatabase(t *testing.T) {
+func TestSteps_DoneReadsDatabase(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		reader := w.openPart(nil)
@@ -166,7 +166,7 @@ func TestDoneReadsTheDatabase(t *testing.T) {
 }
 
 // A cursor that cannot be stored, or no longer fits its type, would repeat a step forever.
-func TestUnusableCursorsArePermanentErrors(t *testing.T) {
+func TestSteps_UnusableCursorIsPermanentError(t *testing.T) {
 	t.Parallel()
 	w := newJob(t, clients()[0])
 	step := func(name string) error {
@@ -189,7 +189,7 @@ func TestUnusableCursorsArePermanentErrors(t *testing.T) {
 }
 
 // A mistake in the function's SQL counts in a job. What a restore can cause does not, and neither does the record.
-func TestStep_MistakesInSQLCount(t *testing.T) {
+func TestSteps_MistakesInSQLCount(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		db := w.open()
@@ -217,7 +217,7 @@ func TestStep_MistakesInSQLCount(t *testing.T) {
 }
 
 // The response to the COMMIT of a step is lost.
-func TestALostCommitRepeatsNoStep(t *testing.T) {
+func TestSteps_LostCommitRepeatsNoStep(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		proxy := faultproxy.New(t, pgtest.Shared(t).Addr())
@@ -246,7 +246,7 @@ func TestALostCommitRepeatsNoStep(t *testing.T) {
 
 // A process that is cut off may lock rows that all other parts wait for, so that no member has time for its part.
 // Postgres aborts its transaction then.
-func TestSilentTransactionsOfPartsEnd(t *testing.T) {
+func TestSteps_IdleTransactionsHaveTimeout(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		for setting, want := range map[string]string{"0": "10min", "1min": "1min"} {
 			w := newWorld(t, c, "idle_in_transaction_session_timeout = '"+setting+"'")
@@ -259,7 +259,7 @@ func TestSilentTransactionsOfPartsEnd(t *testing.T) {
 }
 
 // A former owner that was paused in a transaction cannot commit after the next one has begun.
-func TestAReplacedPartIsRolledBack(t *testing.T) {
+func TestSteps_ReplacedOwnerIsRolledBack(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newJob(t, c)
 		paused, resume := make(chan struct{}), make(chan struct{})

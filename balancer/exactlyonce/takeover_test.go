@@ -317,7 +317,7 @@ func TestTakeOver_IsNotStarvedByBlockedReads(t *testing.T) {
 }
 
 // The next owner cannot even find out whether the partition has a record.
-func TestTakeOver_StartsIfFindingTheRecordIsBlocked(t *testing.T) {
+func TestTakeOver_StartsIfFindingRecordIsBlocked(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		p := w.newPauser()
@@ -337,7 +337,7 @@ func TestTakeOver_StartsIfFindingTheRecordIsBlocked(t *testing.T) {
 }
 
 // One call loses its connection while another one is waiting to add a row to the record.
-func TestTakeOver_StartsIfAddingARowIsBlocked(t *testing.T) {
+func TestTakeOver_StartsIfAddingRowIsBlocked(t *testing.T) {
 	forEachClient(t, func(t *testing.T, c client) {
 		w := newWorld(t, c)
 		breakNext := w.useHalfOpen()

@@ -91,7 +91,7 @@ func (p *process) await(path string, want int, pattern string) {
 	}, time.Minute, 50*time.Millisecond)
 }
 
-func TestAProcessIsReadyIfAllItsMembersAre(t *testing.T) {
+func TestReadiness_RequiresAllMembers(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	rooms := p.member("rooms")
@@ -140,7 +140,7 @@ func TestAProcessIsReadyIfAllItsMembersAre(t *testing.T) {
 	require.NoError(t, p.Add("rooms", p.member("rooms")), "the name and the group are free again")
 }
 
-func TestAStuckMemberFailsTheLivenessProbe(t *testing.T) {
+func TestLiveness_FailsForStuckMember(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	healthy := p.member("healthy")
@@ -158,7 +158,7 @@ func TestAStuckMemberFailsTheLivenessProbe(t *testing.T) {
 	p.await("/healthz", http.StatusServiceUnavailable, `^stuck: the member's loop does not respond.*\n$`)
 }
 
-func TestInvalidMembersAreRejected(t *testing.T) {
+func TestAdd_RejectsInvalidMembers(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
 	require.ErrorIs(t, p.Add("nil", nil), tenure.ErrInvalidArgument)
@@ -171,7 +171,7 @@ func TestInvalidMembersAreRejected(t *testing.T) {
 	p.await("/readyz", http.StatusOK, "^ok\n$")
 }
 
-func TestOwnMetricsAreServed(t *testing.T) {
+func TestMetrics_ServesCustomGatherer(t *testing.T) {
 	t.Parallel()
 	own := prometheus.NewRegistry()
 	own.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "orders_total", Help: "Orders."}))

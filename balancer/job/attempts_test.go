@@ -17,7 +17,7 @@ import (
 
 // A login with a wrong password must not be tried more often because there are more processes, or because they are
 // replaced during the calls or between them.
-func TestMaxAttempts_HoldsForTheGroup(t *testing.T) {
+func TestMaxAttempts_HoldsForGroup(t *testing.T) {
 	t.Parallel()
 	for _, lifetime := range []time.Duration{1200 * time.Millisecond, 2500 * time.Millisecond, time.Hour} {
 		t.Run(lifetime.String(), func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestMaxAttempts_HoldsForTheGroup(t *testing.T) {
 	}
 }
 
-func TestRetryAfter_SurvivesADeploy(t *testing.T) {
+func TestRetryAfter_SurvivesDeploy(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls []time.Time
 		do := Whole(func(context.Context, Part) error {
@@ -90,7 +90,7 @@ func TestRetryAfter_DoesNotBlockOtherParts(t *testing.T) {
 	})
 }
 
-func TestRetryAfter_IsEndedByAnOperator(t *testing.T) {
+func TestRetryAfter_IsEndedByOperator(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Whole(func(_ context.Context, part Part) error {
@@ -113,7 +113,7 @@ func TestRetryAfter_IsEndedByAnOperator(t *testing.T) {
 
 // A part fails permanently while another is still running. A process that joins leaves it alone, but an operator can
 // retry it.
-func TestFailedPart_IsRetriedByAnOperatorButNotByAJoin(t *testing.T) {
+func TestFailedPart_IsRetriedByOperatorButNotByJoin(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var calls tally
 		do := Whole(func(ctx context.Context, part Part) error {
@@ -152,7 +152,7 @@ func TestFailedPart_IsRetriedImmediately(t *testing.T) {
 	})
 }
 
-func TestCorruptAttempts_AreReplacedWithAWarning(t *testing.T) {
+func TestCorruptAttempts_AreReplacedWithWarning(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.put("control/attempts/0", `{"count":"many"}`)
 
@@ -163,7 +163,7 @@ func TestCorruptAttempts_AreReplacedWithAWarning(t *testing.T) {
 	})
 }
 
-func TestReset_GivesAPartFreshAttempts(t *testing.T) {
+func TestReset_GivesPartFreshAttempts(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		fail := Whole(func(context.Context, Part) error { return errBroken })
 		require.Len(t, f.start("a", fail, maxAttempts(2)).failed(), 1)
@@ -179,7 +179,7 @@ func TestReset_GivesAPartFreshAttempts(t *testing.T) {
 
 // One process works, slowly. The others are broken, and fail quickly. They must not use up the attempts of any part,
 // even if the working process has had trouble of its own.
-func TestBrokenMachines_FailNoPart(t *testing.T) {
+func TestBrokenMachine_FailsNoPart(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		broken  int
@@ -267,7 +267,7 @@ func TestWaitingParts_KeepTheirLastAttempts(t *testing.T) {
 }
 
 // No process's calls succeed for a while. The parts must wait in the one whose errors use no attempts.
-func TestBrokenMachine_FailsNoPartDuringAnOutage(t *testing.T) {
+func TestBrokenMachine_FailsNoPartDuringOutage(t *testing.T) {
 	run(t, 30, func(t *testing.T, f *fleet) {
 		over := time.Now().Add(2 * time.Minute)
 		working := f.start("a", Whole(func(ctx context.Context, _ Part) error {
@@ -300,7 +300,7 @@ func TestDonePart_LeavesNoRecordOfItsFailures(t *testing.T) {
 	})
 }
 
-func TestPin_DoesNotPullAPartBackToABrokenProcess(t *testing.T) {
+func TestPin_DoesNotPullPartBackToBrokenProcess(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.put("control/pin/0", `{"owner_id":"b"}`)
 
@@ -317,7 +317,7 @@ func TestPin_DoesNotPullAPartBackToABrokenProcess(t *testing.T) {
 }
 
 // Three processes start together. The job has ended by the time that the slower ones have listed its parts.
-func TestRun_WithASlowSourceRetriesNothing(t *testing.T) {
+func TestRun_WithSlowSourceRetriesNothing(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var logins tally
 		login := Whole(func(_ context.Context, part Part) error {

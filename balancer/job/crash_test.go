@@ -47,7 +47,7 @@ func (f *fleet) startCrashing(id string, handler func(crash func()) Handler, cha
 }
 
 // etcd is unavailable for longer than the TTL during several calls in a row. The process survives.
-func TestOutagesAreNotCrashes(t *testing.T) {
+func TestCrashes_OutageDoesNotCount(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		const outages = 2 * isolateAfter
 		client, link := f.sim.Client()
@@ -67,7 +67,7 @@ func TestOutagesAreNotCrashes(t *testing.T) {
 }
 
 // The drain timeout cancels a call during a brief etcd outage. The process still records that it has survived.
-func TestADrainTimeoutIsNotACrash(t *testing.T) {
+func TestCrashes_DrainTimeoutDoesNotCount(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		client, link := f.sim.Client()
 		begun := make(chan struct{})
@@ -87,7 +87,7 @@ func TestADrainTimeoutIsNotACrash(t *testing.T) {
 
 // Some parts need too much memory, and a supervisor restarts the process after each crash. They must not revive each
 // other, and the parts that merely run alongside them must be done.
-func TestRun_EndsAlthoughPartsCrashTheProcess(t *testing.T) {
+func TestRun_EndsAlthoughPartsCrashProcess(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ crashing, attempts int }{{1, 2}, {1, 3}, {2, 2}, {2, 3}, {2, 5}} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestRun_EndsAlthoughPartsCrashTheProcess(t *testing.T) {
 }
 
 // A long part survives more crashes than it has attempts, because it stores steps in between.
-func TestRun_StepsResetTheCrashes(t *testing.T) {
+func TestRun_StepsResetCrashes(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		handler := func(crash func()) Handler {
 			calls := 0
@@ -146,7 +146,7 @@ func TestRun_StepsResetTheCrashes(t *testing.T) {
 }
 
 // A worker reports the position that it has started from, and then crashes the process.
-func TestRun_RepeatedPositionDoesNotResetTheCrashes(t *testing.T) {
+func TestRun_RepeatedPositionDoesNotResetCrashes(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		handler := func(crash func()) Handler {
 			return Interruptible(func(ctx context.Context, _ Part, call *Call) (bool, error) {

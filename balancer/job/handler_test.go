@@ -15,7 +15,7 @@ import (
 )
 
 // JSON would store this cursor as {}, and the first page would be copied forever.
-func TestNewRejectsACursorThatLosesFields(t *testing.T) {
+func TestNew_RejectsLossyCursor(t *testing.T) {
 	t.Parallel()
 	type position struct{ id int }
 	step := func(_ context.Context, _ Part, at *position) (bool, error) { return at.id > 2, nil }
@@ -24,7 +24,7 @@ func TestNewRejectsACursorThatLosesFields(t *testing.T) {
 	require.ErrorContains(t, err, "cursor.id is not exported")
 }
 
-func TestFailedStepsDoNotChangeTheCursor(t *testing.T) {
+func TestSteps_FailureDoesNotChangeCursor(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		type position struct {
 			At    time.Time
@@ -47,7 +47,7 @@ func TestFailedStepsDoNotChangeTheCursor(t *testing.T) {
 }
 
 // A crash can lose the end of a part. The step that follows must not get a cursor from beyond that end.
-func TestLastCursorIsNotStored(t *testing.T) {
+func TestSteps_LastCursorIsNotStored(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		require.NoError(t, f.start("a", Steps(func(_ context.Context, _ Part, n *int) (bool, error) {
 			*n++
@@ -59,7 +59,7 @@ func TestLastCursorIsNotStored(t *testing.T) {
 }
 
 // An operator resets parts to a number, to the beginning, and to an invalid cursor.
-func TestCursorsAfterAReset(t *testing.T) {
+func TestSteps_CursorsAfterReset(t *testing.T) {
 	run(t, 3, func(t *testing.T, f *fleet) {
 		f.reset("0", `{"sequence_number":7}`)
 		f.reset("1", `{"sequence_number":-1}`)
@@ -76,7 +76,7 @@ func TestCursorsAfterAReset(t *testing.T) {
 }
 
 // A retry would repeat the effects of the step, and fail in the same way.
-func TestStepIsNotRepeatedIfItsCursorCannotBeStored(t *testing.T) {
+func TestSteps_UnstorableCursorIsNotRetried(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var steps tally
 		p := f.start("a", Steps(func(_ context.Context, part Part, x *float64) (bool, error) {

@@ -18,7 +18,7 @@ import (
 )
 
 // A call sees the drain and stops midway. That neither completes its part nor counts as a failure.
-func TestInterruptible_StopsMidwayAtADrain(t *testing.T) {
+func TestInterruptible_StopsMidwayAtDrain(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		begun := make(chan struct{})
 		first := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
@@ -44,7 +44,7 @@ func TestInterruptible_StopsMidwayAtADrain(t *testing.T) {
 	})
 }
 
-func TestInterruptible_IsDoneDuringADrainIfItSaysSo(t *testing.T) {
+func TestInterruptible_CanFinishDuringDrain(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		begun := make(chan struct{})
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
@@ -59,7 +59,7 @@ func TestInterruptible_IsDoneDuringADrainIfItSaysSo(t *testing.T) {
 	})
 }
 
-func TestInterruptible_IsCalledAgainIfItStopsWithoutADrain(t *testing.T) {
+func TestInterruptible_IsCalledAgainIfItStopsWithoutDrain(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Interruptible(func(_ context.Context, part Part, _ *Call) (bool, error) {
@@ -72,7 +72,7 @@ func TestInterruptible_IsCalledAgainIfItStopsWithoutADrain(t *testing.T) {
 	})
 }
 
-func TestCall_CheckpointStoresAPositionThatWasOnlyMarked(t *testing.T) {
+func TestCall_CheckpointStoresPositionThatWasOnlyMarked(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			assert.NoError(t, call.Mark(tenure.At(3)))
@@ -88,7 +88,7 @@ func TestCall_CheckpointStoresAPositionThatWasOnlyMarked(t *testing.T) {
 	})
 }
 
-func TestCall_RejectsAPositionThatCannotBeStored(t *testing.T) {
+func TestCall_RejectsPositionThatCannotBeStored(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		invalid := []tenure.Position{{}, tenure.AtOffset("\xff"), tenure.AtOffset(strings.Repeat("x", 2<<20))}
 
@@ -131,7 +131,7 @@ func TestCall_IsInvalidAfterItsFunctionHasReturned(t *testing.T) {
 }
 
 // Checkpoints during a call keep it from stalling. They reset the attempts only if they have a new position.
-func TestCall_CheckpointsPreventAStall(t *testing.T) {
+func TestCall_CheckpointsPreventStall(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Interruptible(func(ctx context.Context, part Part, call *Call) (bool, error) {
@@ -154,7 +154,7 @@ func TestCall_CheckpointsPreventAStall(t *testing.T) {
 	})
 }
 
-func TestCall_MarksPreventAStall(t *testing.T) {
+func TestCall_MarksPreventStall(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Interruptible(func(ctx context.Context, part Part, call *Call) (bool, error) {
@@ -172,7 +172,7 @@ func TestCall_MarksPreventAStall(t *testing.T) {
 	})
 }
 
-func TestCall_ConcurrentMarksAgreeWithTheMember(t *testing.T) {
+func TestCall_ConcurrentMarksAgreeWithMember(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {
 			member, ok := call.run.run.(interface{ Last() driver.Progress })
@@ -193,7 +193,7 @@ func TestCall_ConcurrentMarksAgreeWithTheMember(t *testing.T) {
 }
 
 // The member adds fields to the checkpoint. If those made it too large, the store's error would end the ownership.
-func TestCall_StoresTheLargestPositionThatItAccepts(t *testing.T) {
+func TestCall_StoresLargestPositionThatItAccepts(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		ofLength := func(n int) tenure.Position { return tenure.AtOffset(strings.Repeat("x", n+1)) }
 		p := f.start(strings.Repeat("a", 60), Interruptible(func(_ context.Context, _ Part, call *Call) (bool, error) {

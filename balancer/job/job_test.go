@@ -22,7 +22,7 @@ const doneBefore = "all parts were already done"
 
 // Each part is done once, and all processes return when the job is done. A process that joins later logs that it has
 // nothing to do, until a checkpoint is reset.
-func TestJobCompletes(t *testing.T) {
+func TestRun_CompletesEachPartOnce(t *testing.T) {
 	t.Parallel()
 	test := func(t *testing.T, f *fleet) {
 		var count tally
@@ -62,7 +62,7 @@ func TestJobCompletes(t *testing.T) {
 }
 
 // The log gives the reason for a new plan.
-func TestPlansOfAJobHaveReasons(t *testing.T) {
+func TestRun_LogsReasonsForPlans(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Whole(func(ctx context.Context, _ Part) error {
 			return work(ctx, 2*time.Second) // The planner sees that the part has begun.
@@ -74,7 +74,7 @@ func TestPlansOfAJobHaveReasons(t *testing.T) {
 }
 
 // A part does not move while its handler runs, even if an idle process joins.
-func TestPartsDoNotMoveForBalance(t *testing.T) {
+func TestRun_DoesNotRebalanceRunningParts(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		first := f.start("a", Steps(func(ctx context.Context, _ Part, n *int) (bool, error) {
 			*n++
@@ -94,7 +94,7 @@ func TestPartsDoNotMoveForBalance(t *testing.T) {
 }
 
 // A query for the parts of a job finds none.
-func TestJobWithoutPartsIsDone(t *testing.T) {
+func TestRun_SucceedsWithoutParts(t *testing.T) {
 	run(t, 0, func(t *testing.T, f *fleet) {
 		var count tally
 		p := f.start("a", count.handler())
@@ -112,7 +112,7 @@ func TestJobWithoutPartsIsDone(t *testing.T) {
 }
 
 // The last part adds another one. The source is called again before the job ends.
-func TestPartIsAddedAtTheEnd(t *testing.T) {
+func TestRun_IncludesPartAddedAtEnd(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var parts atomic.Pointer[[]string]
 		parts.Store(&f.ids)
@@ -129,7 +129,7 @@ func TestPartIsAddedAtTheEnd(t *testing.T) {
 }
 
 // The source lists the parts that no process has begun. Those that are in progress are still done.
-func TestSourceListsWhatIsNotBegun(t *testing.T) {
+func TestRun_FinishesUnlistedPartsInProgress(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var mu sync.Mutex
 		pending := []string{"0", "1"}
@@ -153,7 +153,7 @@ func TestSourceListsWhatIsNotBegun(t *testing.T) {
 }
 
 // A job is run again with an additional part, which is done before Run returns. One part runs at a time, in byte order.
-func TestJobRunsAgainWithMoreParts(t *testing.T) {
+func TestRun_RerunCompletesAddedParts(t *testing.T) {
 	run(t, 0, func(t *testing.T, f *fleet) {
 		var order []string
 		var running atomic.Int32
@@ -173,7 +173,7 @@ func TestJobRunsAgainWithMoreParts(t *testing.T) {
 	})
 }
 
-func TestNewReportsAllProblems(t *testing.T) {
+func TestNew_ReportsAllProblems(t *testing.T) {
 	t.Parallel()
 	options := &Options{MaxAttempts: -1, RetryDelay: -1}
 	options.Capacity, options.Weight = -1, -1
@@ -188,7 +188,7 @@ func TestNewReportsAllProblems(t *testing.T) {
 }
 
 // A process whose calls all fail is not ready, so a rollout of it stops.
-func TestReadyOnceACallHasSucceeded(t *testing.T) {
+func TestReady_AfterCallSucceeds(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var fixed atomic.Bool
 		p := f.start("a", Steps(func(ctx context.Context, _ Part, _ *int) (bool, error) {

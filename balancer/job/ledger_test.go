@@ -78,7 +78,7 @@ func (l *table) Close() error {
 }
 
 // One ledger serves all steps of an attempt, and another one the final check.
-func TestLedgerIsReopenedAfterAFailure(t *testing.T) {
+func TestLedger_IsReopenedAfterFailure(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		d := newDatabase(t)
 		d.onStep = func(part string) error {
@@ -96,7 +96,7 @@ func TestLedgerIsReopenedAfterAFailure(t *testing.T) {
 }
 
 // The destination is restored from a backup: first while the job runs, and then after its end.
-func TestPartsThatTheLedgerLacksAreReopened(t *testing.T) {
+func TestLedger_MissingPartsAreReopened(t *testing.T) {
 	run(t, 3, func(t *testing.T, f *fleet) {
 		d := newDatabase(t)
 		d.onStep = func(part string) error {
@@ -126,7 +126,7 @@ func TestPartsThatTheLedgerLacksAreReopened(t *testing.T) {
 	})
 }
 
-func TestRunDoesNotSucceedWithoutTheLedgersAnswer(t *testing.T) {
+func TestLedger_DoneErrorFailsRun(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		d := newDatabase(t)
 		d.onDone = func(part string) error {
@@ -142,7 +142,7 @@ func TestRunDoesNotSucceedWithoutTheLedgersAnswer(t *testing.T) {
 	})
 }
 
-func TestLedgerThatCannotBeOpenedFailsItsPart(t *testing.T) {
+func TestLedger_OpenFailureFailsPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		open := func(context.Context, Part) (Ledger, error) { return nil, errBroken }
 		require.Equal(t, map[string]string{"0": "broken"}, f.start("a", WithLedger(open), maxAttempts(2)).failed())

@@ -31,7 +31,7 @@ func (f *fleet) awaitStep(part string) {
 	})
 }
 
-func TestARestartContinuesAPartThatIsNoLongerListed(t *testing.T) {
+func TestRun_RestartResumesUnlistedPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var count tally
 		first := f.start("a", tenSteps(&count))
@@ -43,7 +43,7 @@ func TestARestartContinuesAPartThatIsNoLongerListed(t *testing.T) {
 	})
 }
 
-func TestARestartRetriesAPartThatIsNoLongerListed(t *testing.T) {
+func TestRun_RestartRetriesUnlistedPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		fail := Whole(func(context.Context, Part) error { return tenure.Permanent(errBroken) })
 		require.Len(t, f.start("a", fail).failed(), 1)
@@ -56,7 +56,7 @@ func TestARestartRetriesAPartThatIsNoLongerListed(t *testing.T) {
 }
 
 // Only another process has listed a part, before this one joins or afterwards. The job is not done without that part.
-func TestPartsOfOtherProcessesBelongToTheJob(t *testing.T) {
+func TestRun_IncludesPartsOfOtherProcesses(t *testing.T) {
 	t.Parallel()
 	for name, joinsFirst := range map[string]bool{"listed before the join": false, "listed afterwards": true} {
 		start := func(f *fleet, count *tally) (ours, other *process) {
@@ -94,7 +94,7 @@ func TestPartsOfOtherProcessesBelongToTheJob(t *testing.T) {
 }
 
 // An operator drops a part that was listed by mistake.
-func TestARemovedPartIsNotRetried(t *testing.T) {
+func TestRun_DoesNotRetryRemovedPart(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		fail := Whole(func(context.Context, Part) error { return tenure.Permanent(errBroken) })
 		require.Len(t, f.start("a", fail).failed(), 1)

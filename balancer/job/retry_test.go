@@ -20,7 +20,7 @@ import (
 
 // A part that always fails does not block the others. All processes return an error that names it. When the job is run
 // again, only that part is retried.
-func TestPartFailsPermanently(t *testing.T) {
+func TestFailedPart_IsReportedAndRetriedByNextRun(t *testing.T) {
 	run(t, 5, func(t *testing.T, f *fleet) {
 		var count, tried tally
 		do := func(name string) Handler {
@@ -48,7 +48,7 @@ func TestPartFailsPermanently(t *testing.T) {
 }
 
 // All calls fail on one machine. Its parts are done on the other one.
-func TestPartsLeaveABrokenMachine(t *testing.T) {
+func TestBrokenMachine_LosesItsParts(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally
 		broken := f.start("a", Whole(func(context.Context, Part) error { return errBroken }))
@@ -60,7 +60,7 @@ func TestPartsLeaveABrokenMachine(t *testing.T) {
 }
 
 // A process has joined, but gets no parts yet. A part that has used half of its attempts waits for it.
-func TestPartIsNotGivenUpBeforeAnotherProcessHasTried(t *testing.T) {
+func TestMaxAttempts_ReservesAttemptsForOtherProcess(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		slowly := func(o *Options) { o.RebalanceDelay = time.Minute }
 		broken := f.start("a", Whole(func(ctx context.Context, _ Part) error {
@@ -77,7 +77,7 @@ func TestPartIsNotGivenUpBeforeAnotherProcessHasTried(t *testing.T) {
 
 // Two parts fail halfway with the same error. Each is given up after its own attempts, and continues from its cursor
 // when the job is run again.
-func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {
+func TestMaxAttempts_AppliesToEachPart(t *testing.T) {
 	run(t, 6, func(t *testing.T, f *fleet) {
 		var steps, failures tally
 		fixed := false
@@ -102,7 +102,7 @@ func TestPartsThatFailAlikeAreGivenUp(t *testing.T) {
 }
 
 // While a part waits for its retry, its process works on others, but never exceeds Capacity.
-func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
+func TestFailure_BackoffDoesNotBlockOtherParts(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally
 		var running, failures atomic.Int32
@@ -124,7 +124,7 @@ func TestAPartThatFailsDoesNotBlockOthers(t *testing.T) {
 }
 
 // A part is not given up just because a database outage outlasts its attempts.
-func TestTransientFailuresAreNotPermanent(t *testing.T) {
+func TestMaxAttempts_IgnoresTransientFailures(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var calls []time.Time
 		p := f.start("a", Whole(func(context.Context, Part) error {
@@ -145,7 +145,7 @@ func TestTransientFailuresAreNotPermanent(t *testing.T) {
 }
 
 // A step that succeeds resets the attempts and the delay.
-func TestOnlyConsecutiveFailuresCount(t *testing.T) {
+func TestMaxAttempts_CountsOnlyConsecutiveFailures(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		calls, began := 0, time.Now()
 		p := f.start("a", Steps(func(_ context.Context, _ Part, _ *struct{}) (bool, error) {
@@ -160,7 +160,7 @@ func TestOnlyConsecutiveFailuresCount(t *testing.T) {
 }
 
 // Neither this process nor another one retries a permanent error. An error without a text does not look like success.
-func TestPermanentErrorGivesUpImmediately(t *testing.T) {
+func TestFailure_PermanentErrorIsNotRetried(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var calls tally
 		do := Whole(func(_ context.Context, part Part) error {
@@ -174,7 +174,7 @@ func TestPermanentErrorGivesUpImmediately(t *testing.T) {
 	})
 }
 
-func TestPanicsAreFailuresOfTheirPart(t *testing.T) {
+func TestFailure_PanicFailsOnlyItsPart(t *testing.T) {
 	run(t, 3, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Whole(func(_ context.Context, part Part) error {
@@ -192,7 +192,7 @@ func TestPanicsAreFailuresOfTheirPart(t *testing.T) {
 }
 
 // A part whose checkpoint cannot be read does not block the job either, no matter which process owns it.
-func TestPartWithCorruptCheckpointFails(t *testing.T) {
+func TestFailure_CorruptCheckpointFailsPart(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		f.put("checkpoint/0", "{")
 		var count tally
@@ -205,7 +205,7 @@ func TestPartWithCorruptCheckpointFails(t *testing.T) {
 }
 
 // The stall limit applies to each call, and not to a part. Calls that exceed it count as attempts.
-func TestStallLimitAppliesToEachCall(t *testing.T) {
+func TestStallLimit_AppliesToEachCall(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var calls tally
 		p := f.start("a", Steps(func(ctx context.Context, part Part, n *int) (bool, error) {
@@ -223,7 +223,7 @@ func TestStallLimitAppliesToEachCall(t *testing.T) {
 }
 
 // A call ignores that the stall limit has canceled it. Its part is not started again meanwhile, but the others are.
-func TestACallThatNeverReturnsDoesNotBlockOthers(t *testing.T) {
+func TestStallLimit_HungCallDoesNotBlockOthers(t *testing.T) {
 	run(t, 3, func(t *testing.T, f *fleet) {
 		var calls tally
 		proceed := make(chan struct{})
@@ -245,7 +245,7 @@ func TestACallThatNeverReturnsDoesNotBlockOthers(t *testing.T) {
 }
 
 // A call that takes long is published with its duration and the earlier tries, until it ends.
-func TestAPartThatHangsIsPublished(t *testing.T) {
+func TestSlowCall_IsPublishedUntilItEnds(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var tries tally
 		proceed := make(chan struct{})
@@ -277,7 +277,7 @@ func TestAPartThatHangsIsPublished(t *testing.T) {
 
 // Processes have died while working on some parts. A part that has crashed two runs in isolation, so that the next
 // crash implicates no other part. After too many crashes it is given up, and the others are done.
-func TestPartsThatEndTheirProcess(t *testing.T) {
+func TestCrashes_IsolateAndThenFailPart(t *testing.T) {
 	run(t, 6, func(t *testing.T, f *fleet) {
 		for part, died := range map[string]int{"1": 1, "2": 2, "3": 10, "4": 10} {
 			f.putCrashes(part, died)

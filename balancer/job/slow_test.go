@@ -34,7 +34,7 @@ func (h hooks) Close() error {
 
 // Whichever call hangs, it is logged, and a shutdown waits only for the drain timeout and the stop timeout. It is
 // published too, unless the process does not own the part.
-func TestEveryCallThatHangsIsVisible(t *testing.T) {
+func TestSlowCall_IsReportedForEachMethod(t *testing.T) {
 	t.Parallel()
 	for method, seconds := range map[string]int{"open": 12, "Step": 12, "Close": 12, "Done": 0} {
 		t.Run(method, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestEveryCallThatHangsIsVisible(t *testing.T) {
 }
 
 // A worker of "tenure run" is one call. It is slow only when it stores no checkpoints.
-func TestCheckpointsKeepACallFromBeingSlow(t *testing.T) {
+func TestSlowCall_IsNotReportedWhileCheckpointing(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		p := f.start("a", Interruptible(func(ctx context.Context, _ Part, call *Call) (bool, error) {
 			for n, seconds := range []int{10, 10, 10, 15, 10} {

@@ -16,7 +16,7 @@ import (
 )
 
 // A shutdown waits for the call without canceling it, and begins no other part. What the call has done is not repeated.
-func TestPartFinishesWhileMemberLeaves(t *testing.T) {
+func TestDrain_LetsCallFinish(t *testing.T) {
 	run(t, 2, func(t *testing.T, f *fleet) {
 		var count tally
 		begun := make(chan struct{}, 2)
@@ -41,7 +41,7 @@ func TestPartFinishesWhileMemberLeaves(t *testing.T) {
 }
 
 // A job is stopped repeatedly. Only a step that reports done ends the part, and no step is repeated or omitted.
-func TestStepsContinueAfterEachShutdown(t *testing.T) {
+func TestSteps_ResumesAfterEachShutdown(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var rows []int
 		reached := make(chan struct{}, 1)
@@ -66,7 +66,7 @@ func TestStepsContinueAfterEachShutdown(t *testing.T) {
 }
 
 // A call that the drain timeout has canceled is repeated, even if it returns nil.
-func TestInterruptedCallDoesNotCount(t *testing.T) {
+func TestDrain_TimedOutCallIsRepeated(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		begun := make(chan struct{})
 		first := f.start("a", Whole(func(ctx context.Context, _ Part) error {
@@ -88,7 +88,7 @@ func TestInterruptedCallDoesNotCount(t *testing.T) {
 }
 
 // A call returns nil when the lease is about to expire by the clock, before a timer has canceled its context.
-func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
+func TestRun_PartIsNotDoneAfterTrustEnds(t *testing.T) {
 	run(t, 1, func(t *testing.T, f *fleet) {
 		var ahead, calls atomic.Int64
 		now := testkit.Clock()
@@ -106,7 +106,7 @@ func TestPartIsNotDoneAfterTrustEnds(t *testing.T) {
 }
 
 // A part is finished while etcd is unavailable and the lease expires. The part is not repeated.
-func TestPartFinishesDuringOutage(t *testing.T) {
+func TestRun_PartFinishesDuringOutage(t *testing.T) {
 	runReal(t, 1, func(t *testing.T, f *fleet) {
 		proxy := faultproxy.New(t, etcdtest.Shared()[0])
 		var calls atomic.Int32

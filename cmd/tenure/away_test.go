@@ -18,7 +18,7 @@ import (
 )
 
 // "tenure top" reports that etcd is silent, instead of showing stale state as current.
-func TestTopSaysThatEtcdIsAway(t *testing.T) {
+func TestTop_ReportsUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	etcd := faultproxy.New(t, strings.TrimPrefix(s.endpoints, "http://"))
@@ -31,7 +31,7 @@ func TestTopSaysThatEtcdIsAway(t *testing.T) {
 }
 
 // SIGTERM stops every command while etcd is silent or down, within the termination grace period in deploy/README.md.
-func TestSIGTERMWhileEtcdIsAway(t *testing.T) {
+func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 	t.Parallel()
 	const drainTimeout = 2 * time.Second
 	for name, lose := range map[string]func(*faultproxy.Proxy){
@@ -85,7 +85,7 @@ func TestSIGTERMWhileEtcdIsAway(t *testing.T) {
 }
 
 // Commands that start while etcd is down log why they are waiting, are not ready, and continue when it is back.
-func TestCommandsWaitForEtcd(t *testing.T) {
+func TestCommands_WaitForEtcd(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	etcd := faultproxy.New(t, strings.TrimPrefix(f.endpoints, "http://"))

@@ -60,7 +60,7 @@ func requireEnd(t *testing.T, f *fleet, drainTimeout time.Duration, ended chan e
 
 // The log and output of the first process, the group's planner, are never read. Others can still join, and the first
 // one can leave.
-func TestAGroupWorksWhileNobodyReadsTheOutputOfItsPlanner(t *testing.T) {
+func TestRun_BlockedOutputDoesNotStallPlanner(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
 	first, ended := startUnread(t, f, "run", "--group", "orders/billing", "--partitions", "4", "--", "sh", "-c", beater)
@@ -75,7 +75,7 @@ func TestAGroupWorksWhileNobodyReadsTheOutputOfItsPlanner(t *testing.T) {
 }
 
 // A process whose events and log are never read still exits in time, and the next one prints all events.
-func TestConsumeEndsWhileNobodyReadsItsOutput(t *testing.T) {
+func TestConsume_ExitsWithBlockedOutput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	folder := t.TempDir()
@@ -92,7 +92,7 @@ func TestConsumeEndsWhileNobodyReadsItsOutput(t *testing.T) {
 }
 
 // The etcd of "tenure dev" starts and stops even if its output is blocked.
-func TestDevEndsWhileNobodyReadsItsOutput(t *testing.T) {
+func TestDev_ExitsWithBlockedOutput(t *testing.T) {
 	t.Parallel()
 	address := etcdtest.FreeAddress(t)
 	dev := testkit.Command(os.Args[0], "dev", "--listen", address, "--dev-dir", devFolder(t), "--dev-linger", "1s")
@@ -114,7 +114,7 @@ func TestDevEndsWhileNobodyReadsItsOutput(t *testing.T) {
 }
 
 // Container images use different stop signals. Each of them triggers a graceful shutdown.
-func TestStopSignals(t *testing.T) {
+func TestSignals_GracefulShutdown(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []syscall.Signal{
 		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGWINCH,

@@ -12,7 +12,7 @@ import (
 )
 
 // The commands show, set and delete checkpoints. They refuse partitions that have an owner.
-func TestCheckpointsAreReset(t *testing.T) {
+func TestCheckpointReset_RequiresUnownedPartitions(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	r := s.command("checkpoint", "reset", "orders/billing", "--all", "--to", "sequence:7", "--dry-run")
@@ -63,7 +63,7 @@ func TestCheckpointsAreReset(t *testing.T) {
 }
 
 // With --force, a working fleet replays the events after the new checkpoints, each once.
-func TestAFleetReplays(t *testing.T) {
+func TestCheckpointReset_ForceReplaysRunningFleet(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	r := f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -105,7 +105,7 @@ func TestAFleetReplays(t *testing.T) {
 
 // A partition receives no events, so its worker writes no checkpoints. The owner still notices that a command took the
 // partition, long before its next lease audit, and logs why it stops the worker.
-func TestAQuietPartitionIsReplayed(t *testing.T) {
+func TestCheckpointReset_ReplaysIdlePartition(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	r := f.run("--owner-id", "a", "--ttl", longTTL.String(), "--", "sh", "-c", `

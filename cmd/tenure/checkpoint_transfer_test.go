@@ -13,7 +13,7 @@ import (
 )
 
 // An import restores an export, even in an empty etcd. An invalid file changes nothing.
-func TestCheckpointsAreExportedAndImported(t *testing.T) {
+func TestCheckpointImport_RestoresExport(t *testing.T) {
 	t.Parallel()
 	from, to := see(t), see(t)
 	file := filepath.Join(t.TempDir(), "billing.jsonl")
@@ -56,7 +56,7 @@ func TestCheckpointsAreExportedAndImported(t *testing.T) {
 }
 
 // A database restore is still detected after an import, except into another group, which has its own database record.
-func TestAnImportKeepsTheMarkOfALedger(t *testing.T) {
+func TestCheckpointImport_KeepsLedgerSummary(t *testing.T) {
 	t.Parallel()
 	const mark = `"ledger":"record=shop applied=0,42,0"`
 	from, to := see(t), see(t)
@@ -75,7 +75,7 @@ func TestAnImportKeepsTheMarkOfALedger(t *testing.T) {
 
 // An event hub's group is imported into an empty etcd under its short name, as docs/operations.md describes. Its
 // consumers use the full name, which comes from the file.
-func TestAHubsGroupMovesUnderItsShortName(t *testing.T) {
+func TestCheckpointImport_ResolvesShortGroupName(t *testing.T) {
 	t.Parallel()
 	from, to := see(t), see(t)
 	_, err := to.client.Delete(t.Context(), "\x00", clientv3.WithFromKey())

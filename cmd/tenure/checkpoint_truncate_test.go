@@ -19,7 +19,7 @@ type exported struct {
 	Ahead, Ledger  string
 }
 
-func TestCheckpointTruncate_KeepsWhatHasSurvived(t *testing.T) {
+func TestCheckpointTruncate_KeepsSurvivingProgress(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	ahead := func(runs ...seqset.Range) string { return seqset.Encode(41, 0, runs) }
@@ -84,7 +84,7 @@ func TestCheckpointTruncate_RejectsBadInput(t *testing.T) {
 		require(t, exitFailure, "partition is owned")
 }
 
-func TestPause_ByAnOwnerIsAProblem(t *testing.T) {
+func TestPause_ByOwnerIsReportedAsProblem(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/shop/orders/checkpoint/0", `{"sequence_number":41}`)

@@ -40,7 +40,7 @@ const (
 
 // Each group fails in a different way, with the marker in its error. Operators see it, and no route of the monitor or
 // of a member shows it to anonymous clients.
-func TestFailuresAreConfidential(t *testing.T) {
+func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	t.Parallel()
 	s := startSurvey(t)
 	planted := errors.New("cannot charge " + marker)

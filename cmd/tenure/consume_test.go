@@ -18,7 +18,7 @@ import (
 )
 
 // The command reports all mistakes together.
-func TestFlagsThatDoNotGoTogether(t *testing.T) {
+func TestConsume_RejectsConflictingFlags(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, test := range map[string]struct {
@@ -67,7 +67,7 @@ func TestFlagsThatDoNotGoTogether(t *testing.T) {
 	}
 }
 
-func TestFoldersThatCannotBeRead(t *testing.T) {
+func TestConsume_RejectsUnreadableDirectory(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
@@ -86,7 +86,7 @@ func TestFoldersThatCannotBeRead(t *testing.T) {
 
 // A new user needs only --dev and a folder. The next process does not print the same lines again, and SIGTERM is
 // success.
-func TestConsumeFilesWithDev(t *testing.T) {
+func TestConsume_FilesWithDev(t *testing.T) {
 	t.Parallel()
 	dev, dir := t.TempDir(), t.TempDir()
 	write := func(name, text string) {
@@ -124,7 +124,7 @@ func TestConsumeFilesWithDev(t *testing.T) {
 }
 
 // The --dev etcd outlives the command. It must not keep the command's inherited descriptors open, such as a pipe.
-func TestDevEtcdInheritsNoDescriptors(t *testing.T) {
+func TestDev_EtcdInheritsNoDescriptors(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	reader, writer, err := os.Pipe()
@@ -145,7 +145,7 @@ func TestDevEtcdInheritsNoDescriptors(t *testing.T) {
 }
 
 // The command does not join a group in which the records show another program, and writes nothing.
-func TestConsumeRefusesOtherPrograms(t *testing.T) {
+func TestConsume_RejectsGroupOfOtherProgram(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	dir := folderWith(t, map[string]string{"a": "one\n"})
@@ -179,7 +179,7 @@ func (s *seen) start(args ...string) *runner {
 
 // Processes of the command do not count as other programs, even in their grace. When another program joins, those
 // without --share-group leave.
-func TestConsumeLeavesWhenAnotherProgramJoins(t *testing.T) {
+func TestConsume_LeavesWhenOtherProgramJoins(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	dir := folderWith(t, map[string]string{"0": "one\n"})

@@ -96,7 +96,7 @@ func (m *mailbox) awaitBlockedAt(event string) {
 }
 
 // The first event fails before there is any cursor, and the other one in the middle of the second page.
-func TestEventSkip_KeepsTheCursor(t *testing.T) {
+func TestEventSkip_KeepsCursor(t *testing.T) {
 	t.Parallel()
 	m := openMailbox(t, "a!", "b", "c", "d", "e!", "f")
 
@@ -125,7 +125,7 @@ func TestEventSkip_DeletedEventLosesNoOther(t *testing.T) {
 	m.awaitSent("a", "b", "c", "e")
 }
 
-func TestCheckpointReset_ContinuesTheCount(t *testing.T) {
+func TestCheckpointReset_ContinuesCount(t *testing.T) {
 	t.Parallel()
 	m := openMailbox(t, "a", "b!", "c")
 	m.awaitBlockedAt("1")

@@ -13,7 +13,7 @@ var deafBeater = "trap '' TERM PIPE\n" + strings.Replace(beater, "trap 'draining
 
 // A process that is killed and restarted with the same owner ID keeps its partitions, and starts workers long before
 // its old lease would have expired.
-func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
+func TestRun_RestartAfterCrashResumesImmediately(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
 	f.ttl = endlessTTL
@@ -44,7 +44,7 @@ func TestAKilledProcessStartsAgainAtOnce(t *testing.T) {
 }
 
 // A process counts as alive while it is paused, and also while one of its workers runs.
-func TestNobodyTakesOverFromWorkersThatRun(t *testing.T) {
+func TestRun_NoTakeoverFromRunningWorkers(t *testing.T) {
 	t.Parallel()
 	for name, signal := range map[string]syscall.Signal{"paused": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
 		t.Run(name, func(t *testing.T) {

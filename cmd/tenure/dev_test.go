@@ -74,7 +74,7 @@ func TestDev(t *testing.T) {
 
 // A website in the user's browser can send HTTP requests to the port of "tenure dev". It gets no answer, because the
 // port serves only gRPC. etcd's HTTP endpoints, such as its metrics, are served only on a socket that this user owns.
-func TestWebsitesCannotReadTheDevEtcd(t *testing.T) {
+func TestDev_PortServesOnlyGRPC(t *testing.T) {
 	t.Parallel()
 	address, folder := etcdtest.FreeAddress(t), devFolder(t)
 	startDev(t, address, folder)

@@ -21,7 +21,7 @@ func examine(t *testing.T, etcd *etcdtest.Cluster, args ...string) map[string][]
 }
 
 // By default, etcd never compacts. The doctor estimates how long the quota lasts, and leaves the history alone.
-func TestTheDoctorFindsAnEtcdWithoutCompaction(t *testing.T) {
+func TestDoctor_ReportsMissingCompaction(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 16 << 20 })
 	idle := examine(t, etcd)["compaction"][0]
@@ -42,7 +42,7 @@ func TestTheDoctorFindsAnEtcdWithoutCompaction(t *testing.T) {
 	require.Regexp(t, `never compacted its history\. At .* an hour, it reaches its quota of 16 MiB in about \d`, busy.What)
 }
 
-func TestTheDoctorAcceptsAnEtcdThatCompacts(t *testing.T) {
+func TestDoctor_AcceptsAutoCompaction(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) {
 		cfg.AutoCompactionMode, cfg.AutoCompactionRetention = embed.CompactorModePeriodic, "1s"
@@ -58,7 +58,7 @@ func TestTheDoctorAcceptsAnEtcdThatCompacts(t *testing.T) {
 }
 
 // With an election timeout of 5 s, a TTL of 10 s does not outlast an election. Members then choose a longer one.
-func TestTheDoctorFindsALongElectionTimeout(t *testing.T) {
+func TestDoctor_ReportsLongElectionTimeout(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.TickMs, cfg.ElectionMs = 1000, 5000 })
 	short := examine(t, etcd, "--ttl", "10s")["elections"][0]
@@ -77,7 +77,7 @@ func TestTheDoctorFindsALongElectionTimeout(t *testing.T) {
 	require.Regexp(t, `using the default lease TTL.*35`, member.stderr.String())
 }
 
-func TestTheDoctorNamesTheTTLForARestartOfOneMember(t *testing.T) {
+func TestDoctor_AdvisesTTLForSingleNodeRestart(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, etcdtest.Defaults)
 	found := examine(t, etcd)["restarts"][0]
@@ -87,7 +87,7 @@ func TestTheDoctorNamesTheTTLForARestartOfOneMember(t *testing.T) {
 	require.Empty(t, examine(t, etcdtest.StartCluster(t, 3))["restarts"])
 }
 
-func TestKeysOfOtherProgramsAreNotGroups(t *testing.T) {
+func TestCommands_IgnoreForeignKeys(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client := etcd.Client(t)

@@ -29,7 +29,7 @@ func findings(t *testing.T, r result) map[string][]inspect.Finding {
 }
 
 // A healthy fleet has only good findings.
-func TestTheDoctorFindsNothing(t *testing.T) {
+func TestDoctor_HealthyFleet(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -56,7 +56,7 @@ func TestTheDoctorFindsNothing(t *testing.T) {
 }
 
 // The doctor reports each kind of problem in a group.
-func TestTheDoctorFindsWhatIsWrongWithGroups(t *testing.T) {
+func TestDoctor_ReportsGroupProblems(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/Orders/billing/checkpoint/0", `{"sequence_number":1}`)
@@ -124,7 +124,7 @@ func TestTheDoctorFindsWhatIsWrongWithGroups(t *testing.T) {
 }
 
 // The doctor reports low limits of transactions and missing permissions.
-func TestTheDoctorFindsLimitsAndPermissions(t *testing.T) {
+func TestDoctor_ReportsLimitsAndPermissions(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, etcdtest.Defaults, func(cfg *embed.Config) { cfg.MaxTxnOps = 40 })
 	etcdtest.EnableAuth(t, etcd.Client(t), password, etcdtest.Grant{

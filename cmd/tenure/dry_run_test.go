@@ -12,8 +12,8 @@ import (
 )
 
 // No command with --dry-run writes to etcd or a container, grants a lease, or creates the folder of --dev. For links to
-// Event Hubs, see TestOnlyForceTakesLinks in package integration.
-func TestDryRunsHaveNoEffect(t *testing.T) {
+// Event Hubs, see TestForce_RequiredToStealLinks in package integration.
+func TestCommands_DryRunHasNoEffect(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/orders/stopped/checkpoint/0", `{"sequence_number":7,"offset":70}`)

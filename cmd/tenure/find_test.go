@@ -8,7 +8,7 @@ import (
 )
 
 // For a mistyped name, commands list the names that exist, write nothing, and exit with a distinct status.
-func TestWhatIsNotThereIsNamed(t *testing.T) {
+func TestCommands_ReportUnknownNames(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	before, err := s.client.Get(t.Context(), "x")
@@ -49,7 +49,7 @@ func TestWhatIsNotThereIsNamed(t *testing.T) {
 }
 
 // The name of an event hub's group can omit the namespace if it is unique. Groups in the namespace local come first.
-func TestShortNamesFindHubsGroups(t *testing.T) {
+func TestGroupNames_UniqueNameMayOmitNamespace(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	r := s.command("partition", "list", "Orders/$Default")

@@ -7,7 +7,7 @@ import (
 )
 
 // A group can be deleted when it has no members. --dry-run shows what would be deleted.
-func TestAGroupIsDeletedByHand(t *testing.T) {
+func TestGroupDelete_RequiresNoMembers(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.command("group", "delete", "orders/billing", "--dry-run").

@@ -11,7 +11,7 @@ import (
 )
 
 // A fleet whose checkpoints etcd refuses does not fill its log.
-func TestTheLogDoesNotRepeat(t *testing.T) {
+func TestNewLogger_LimitsRepeatedMessages(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	logger, err := newLogger(&log, formatJSON, "info", redact.Text)

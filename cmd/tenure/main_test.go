@@ -81,7 +81,7 @@ func (r result) require(t *testing.T, status int, words ...string) {
 	}
 }
 
-func TestHelpAndVersion(t *testing.T) {
+func TestHelp_UsageAndVersion(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{{}, {"--help"}, {"help"}, {"consume", "--help"}} {
 		r := command(t, nil, args...)
@@ -101,7 +101,7 @@ func TestHelpAndVersion(t *testing.T) {
 }
 
 // All examples in help texts have existing commands and flags, and the right arguments.
-func TestExamplesAreValid(t *testing.T) {
+func TestHelp_ExamplesAreValid(t *testing.T) {
 	t.Parallel()
 	var examples []string
 	var collect func(*cobra.Command)
@@ -128,7 +128,7 @@ func TestExamplesAreValid(t *testing.T) {
 	}
 }
 
-func TestWrongUse(t *testing.T) {
+func TestCommands_UsageErrors(t *testing.T) {
 	t.Parallel()
 	hub := map[string]string{"EVENTHUB_CONNECTION_STRING": connectionString}
 	file := filepath.Join(t.TempDir(), "connection")
@@ -203,7 +203,7 @@ func prepared(t *testing.T, environment map[string]string, args ...string) (*app
 	return a, stderr.String(), err
 }
 
-func TestWorkersGetNoPasswords(t *testing.T) {
+func TestSecrets_WorkersGetNoPasswords(t *testing.T) {
 	t.Parallel()
 	kept := []string{"PATH=/bin", "TENURE_USER=ann", "EVENTHUB_CONNECTION_STRING=x"}
 	require.Equal(t, kept, withoutPasswords(append([]string{
@@ -211,7 +211,7 @@ func TestWorkersGetNoPasswords(t *testing.T) {
 	}, kept...)))
 }
 
-func TestFlagsAndEnvironment(t *testing.T) {
+func TestFlags_EnvironmentPrecedence(t *testing.T) {
 	t.Parallel()
 	password := filepath.Join(t.TempDir(), "password")
 	environment := map[string]string{
@@ -285,7 +285,7 @@ func TestFlagsAndEnvironment(t *testing.T) {
 }
 
 // Files, Secrets and manifests leave line breaks, spaces and quotation marks around values.
-func TestUntidyValues(t *testing.T) {
+func TestFlags_StrayWhitespaceAndQuotes(t *testing.T) {
 	a, _, err := prepared(t, map[string]string{
 		"TENURE_PREFIX": "/mine/\n", "TENURE_ENDPOINTS": "a:1\n b:2,\r\nc:3\n", "TENURE_DIAL_TIMEOUT": " 3s",
 		"TENURE_USER": "ann\n", "TENURE_PASSWORD": " open-sesame\n",
@@ -311,7 +311,7 @@ func TestUntidyValues(t *testing.T) {
 	command(t, quoted, "consume", "--group", "orders/billing").require(t, exitUsage, "without quotation marks")
 }
 
-func TestEtcdThatCannotBeReached(t *testing.T) {
+func TestCommands_ReportUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	environment := map[string]string{"EVENTHUB_CONNECTION_STRING": connectionString, "TENURE_ENDPOINTS": "127.0.0.1:1"}
 	command(t, environment, "consume", "--group", "orders/billing", "--dial-timeout", "300ms").
@@ -320,7 +320,7 @@ func TestEtcdThatCannotBeReached(t *testing.T) {
 
 // A proxy in the environment is for the Internet. Go never uses one for localhost, so the test names another address of
 // this machine.
-func TestEtcdIsReachedWithoutTheProxy(t *testing.T) {
+func TestCommands_BypassProxyForEtcd(t *testing.T) {
 	etcd := etcdtest.Start(t).Member(0).Address()
 	_, port, err := net.SplitHostPort(etcd)
 	require.NoError(t, err)
@@ -332,7 +332,7 @@ func TestEtcdIsReachedWithoutTheProxy(t *testing.T) {
 
 // "tenure consume" logs why it cannot reach Event Hubs, and tries again. If the namespace does not exist, the command
 // fails.
-func TestHubThatCannotBeReached(t *testing.T) {
+func TestConsume_ReportsUnreachableHub(t *testing.T) {
 	t.Parallel()
 	f, file := newFleet(t, 0), filepath.Join(t.TempDir(), "connection-string")
 	consume := func(from string) *runner {
@@ -352,7 +352,7 @@ func TestHubThatCannotBeReached(t *testing.T) {
 }
 
 // While the command waits for an event hub, it has no work to finish, so a signal makes it exit with status 0.
-func TestSignals(t *testing.T) {
+func TestSignals_ExitZeroWhileWaitingForHub(t *testing.T) {
 	t.Parallel()
 	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -390,7 +390,7 @@ func TestSignals(t *testing.T) {
 }
 
 // Another process has made the pipe non-blocking, and its reader is slow.
-func TestOutputWaitsForItsReader(t *testing.T) {
+func TestOutput_WaitsOnNonBlockingPipe(t *testing.T) {
 	t.Parallel()
 	var ends [2]int
 	require.NoError(t, syscall.Pipe(ends[:]))
@@ -434,7 +434,7 @@ func waitForSignals() {
 	select {}
 }
 
-func TestSecondSignalEndsAtOnce(t *testing.T) {
+func TestSignals_SecondExitsImmediately(t *testing.T) {
 	t.Parallel()
 	process := testkit.Command(os.Args[0])
 	process.Env = append(os.Environ(), "TENURE_TEST_AS_WAITER=1")

@@ -14,7 +14,7 @@ import (
 )
 
 // The chart sets these flags through environment variables. Workers do not inherit them.
-func TestVariablesSetTheFlagsOfAMember(t *testing.T) {
+func TestFlags_MemberFlagsFromEnvironment(t *testing.T) {
 	t.Setenv("TENURE_OWNER_ID", "pod-1")
 	t.Setenv("TENURE_METRICS_ADDR", "localhost:0")
 	f := newFleet(t, 1)
@@ -34,7 +34,7 @@ func TestVariablesSetTheFlagsOfAMember(t *testing.T) {
 }
 
 // Members report the version of their image, and their random owner ID starts with the host name.
-func TestMemberRecords(t *testing.T) {
+func TestRun_MemberRecordHasVersionAndHost(t *testing.T) {
 	t.Setenv("TENURE_PROGRAM_VERSION", "1.4.2")
 	f := newFleet(t, 1)
 	r := f.run("--", "sh", "-c", beater)

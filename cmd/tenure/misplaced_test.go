@@ -32,7 +32,7 @@ func commandLine(of *cobra.Command, values map[string]string) []string {
 
 // No command reveals a secret that was passed instead of a file or an address, in any flag or variable. The error names
 // the setting that must be a file.
-func TestMisplacedSecretsAreNotShown(t *testing.T) {
+func TestSecrets_NotShownWhenMisplaced(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	_, err := transport.SelfCert(zap.NewNop(), folder, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)

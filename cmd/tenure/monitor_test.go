@@ -17,7 +17,7 @@ import (
 )
 
 // Changes require authentication, and authentication requires TLS. --allowed-hosts accepts only host names.
-func TestTheMonitorIsProtected(t *testing.T) {
+func TestMonitor_RejectsInsecureFlags(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	require.NoError(t, os.WriteFile(tokens, []byte("ann "+strings.Repeat("x", 20)), 0o600))
@@ -41,7 +41,7 @@ func TestTheMonitorIsProtected(t *testing.T) {
 }
 
 // A monitor that has lost its network does not wait for its query of an event hub, nor for etcd.
-func TestTheMonitorStopsWithoutANetwork(t *testing.T) {
+func TestMonitor_StopsWithoutNetwork(t *testing.T) {
 	t.Parallel()
 	testkit.Within(t, 10*time.Second, func(t *testing.T) time.Duration {
 		f, secrets := newFleet(t, 0), t.TempDir()

@@ -42,7 +42,7 @@ func (f *fleet) shares() map[string]int {
 }
 
 // Operators control a fleet of real processes. No event is repeated or lost.
-func TestAFleetIsSteered(t *testing.T) {
+func TestCommands_ControlRunningFleet(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6)
 	var runners []*runner
@@ -122,7 +122,7 @@ func TestAFleetIsSteered(t *testing.T) {
 }
 
 // If they do not wait, commands do not claim that members have acted on a control.
-func TestAnOperatorWhoDoesNotWait(t *testing.T) {
+func TestCommands_ZeroTimeoutDoesNotWait(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	r := s.command("member", "drain", "orders/billing", "pod-2", "--timeout", "0")

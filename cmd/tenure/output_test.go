@@ -102,7 +102,7 @@ func (s *seen) command(args ...string) result {
 var times = regexp.MustCompile(`"20\d\d-\d\d-\d\dT[^"]+"`)
 
 // Commands print human-readable text, and JSON for scripts.
-func TestAFleetIsSeen(t *testing.T) {
+func TestOutput_TextAndJSON(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	for name, args := range map[string]string{
@@ -130,7 +130,7 @@ func TestAFleetIsSeen(t *testing.T) {
 }
 
 // --watch prints a line for each change until a signal stops it.
-func TestChangesAreFollowed(t *testing.T) {
+func TestOutput_WatchPrintsChanges(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	const group = "/tenure/v1/local/orders/billing/"

@@ -10,7 +10,7 @@ import (
 
 // If a worker does not exit, the drain times out and the command reports that. --force still moves the partition, and
 // the next owner resumes from the last checkpoint.
-func TestAStuckPartitionIsTakenAway(t *testing.T) {
+func TestPartitionRelease_ForceMovesStuckPartition(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.run("--owner-id", "a", "--drain-timeout", "10m", "--", "sh", "-c",

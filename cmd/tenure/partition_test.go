@@ -7,7 +7,7 @@ import (
 )
 
 // Partitions that a stream no longer has can be removed when they have no owner.
-func TestPartitionsAreRemoved(t *testing.T) {
+func TestPartitionRemove_RequiresUnownedPartitions(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.command("partition", "remove", "orders/billing", "4", "0").

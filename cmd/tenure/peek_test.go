@@ -23,7 +23,7 @@ func folderWith(t *testing.T, files map[string]string) string {
 }
 
 // The command prints the selected lines and exits. It needs no etcd.
-func TestPeekAtFiles(t *testing.T) {
+func TestPeek_PrintsSelectedLines(t *testing.T) {
 	t.Parallel()
 	dir := folderWith(t, map[string]string{"a": "a0\na1\na2\n", "b": "b0\nincomplete", "empty": ""})
 	for flags, want := range map[string]string{
@@ -65,7 +65,7 @@ func TestPeekAtFiles(t *testing.T) {
 }
 
 // With --follow, the command prints new lines, and new files from their first line, until it is stopped.
-func TestPeekFollowsFiles(t *testing.T) {
+func TestPeek_FollowsFiles(t *testing.T) {
 	t.Parallel()
 	const event = `{"partition":%q,"sequence_number":%d,"offset":"%d","body":"line"}`
 	for name, stop := range map[string]func(*testing.T, *runner){

@@ -166,7 +166,7 @@ func latestOf(resp *clientv3.GetResponse) int64 {
 }
 
 // If pods keep their names, a rolling restart moves no partition.
-func TestARollingRestartOfAStatefulSet(t *testing.T) {
+func TestRollout_StatefulSetMovesNoPartition(t *testing.T) {
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 12)
@@ -190,7 +190,7 @@ func TestARollingRestartOfAStatefulSet(t *testing.T) {
 }
 
 // If pods get new names, a rolling restart moves each partition at most once per pod.
-func TestARollingRestartOfADeployment(t *testing.T) {
+func TestRollout_DeploymentBoundsMoves(t *testing.T) {
 	t.Parallel()
 	manifest := slices.DeleteFunc(manifestArgs(t), func(arg string) bool { return strings.HasPrefix(arg, "--grace") })
 	f := newFleet(t, 12)
@@ -239,7 +239,7 @@ func (f *fleet) endAll(pods []pod) {
 
 // A rollout continues when the new pod is ready. A pod whose program always fails never becomes ready, not even after
 // its partitions have moved back to the old pods.
-func TestARolloutOfAFailingProgramStops(t *testing.T) {
+func TestRollout_FailingPodNeverBecomesReady(t *testing.T) {
 	t.Parallel()
 	manifest := manifestArgs(t)
 	f := newFleet(t, 4)
@@ -255,7 +255,7 @@ func TestARolloutOfAFailingProgramStops(t *testing.T) {
 }
 
 // If the workers of the only member always fail, its partitions cannot move. All commands show the problem.
-func TestFailingWorkersAreShown(t *testing.T) {
+func TestCommands_ShowFailingWorkers(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	r := f.run("--", "sh", "-c", "exit 3")

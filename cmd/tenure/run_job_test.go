@@ -56,7 +56,7 @@ func (r *runner) requireStopped(left string) {
 }
 
 // A rollout waits for a job's worker, and its work is not repeated.
-func TestADeployDoesNotInterruptAJob(t *testing.T) {
+func TestRunJob_DrainWaitsForWorker(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	first := f.runJob(payment)
@@ -71,7 +71,7 @@ func TestADeployDoesNotInterruptAJob(t *testing.T) {
 }
 
 // A process is stopped, but the worker that it waits for finishes the job.
-func TestAStoppedProcessThatFinishesTheJobSucceeds(t *testing.T) {
+func TestRunJob_SucceedsIfFinishedDuringDrain(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	last := f.runJob(payment)
@@ -84,7 +84,7 @@ func TestAStoppedProcessThatFinishesTheJobSucceeds(t *testing.T) {
 }
 
 // A worker that the drain timeout has signaled is not done, even if it exits with status 0.
-func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
+func TestRunJob_RepeatsPartAfterDrainTimeout(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	first := f.runJob("trap 'exit 0' TERM"+payment, "--drain-timeout", "1s")
@@ -97,7 +97,7 @@ func TestAWorkerThatTheDrainTimeoutStopsIsRepeated(t *testing.T) {
 }
 
 // A second signal kills a worker that the drain is waiting for, long before the lease would expire.
-func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
+func TestRunJob_SecondSignalKillsWorker(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.ttl = 10 * time.Minute
@@ -111,7 +111,7 @@ func TestASecondSignalEndsTheWorkerOfAJob(t *testing.T) {
 }
 
 // An interruptible worker gets SIGTERM, and the next one continues from its last checkpoint.
-func TestAnInterruptibleJobContinues(t *testing.T) {
+func TestRunJob_InterruptibleResumesFromCheckpoint(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	first := f.runJob(`trap 'echo "{\"offset\":\"half\"}" >&3; exit 0' TERM`+payment, "--interruptible")
@@ -125,7 +125,7 @@ func TestAnInterruptibleJobContinues(t *testing.T) {
 
 // Without KillMode=mixed, systemd sends SIGTERM to the command, its guard and its workers. Each part is still paid
 // once.
-func TestAServiceManagerSignalsEveryProcess(t *testing.T) {
+func TestRunJob_SIGTERMToAllProcesses(t *testing.T) {
 	t.Parallel()
 	const done = "\n" + `echo '{"done":true}' >&3`
 	for name, test := range map[string]struct {
@@ -155,7 +155,7 @@ func TestAServiceManagerSignalsEveryProcess(t *testing.T) {
 }
 
 // A worker reports that retrying is pointless. An operator fixes the cause, and retries the part while the job runs.
-func TestPartitionRetry_RevivesAPartThatAWorkerHasGivenUp(t *testing.T) {
+func TestPartitionRetry_RerunsPermanentlyFailedPart(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	const login = `

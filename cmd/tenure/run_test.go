@@ -228,7 +228,7 @@ func (f *fleet) requireCountsOn() {
 }
 
 // Partitions move when a process joins and when it exits. No number is repeated or skipped.
-func TestWorkersMoveWithoutRepeating(t *testing.T) {
+func TestRun_HandoverRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
 	first := f.run("--", "sh", "-c", beater)
@@ -245,7 +245,7 @@ func TestWorkersMoveWithoutRepeating(t *testing.T) {
 }
 
 // While "tenure run" is paused, its workers are killed when the lease expires, and another process starts new ones.
-func TestAStoppedSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
+func TestRun_WorkersDieWithLeaseWhenPaused(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	f.ttl = runTTL
@@ -272,7 +272,7 @@ func TestAStoppedSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 }
 
 // When "tenure run" is killed, its workers get SIGTERM immediately, and SIGKILL when the lease expires.
-func TestAKilledSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
+func TestRun_WorkersDieWithLeaseWhenKilled(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	f.ttl = runTTL
@@ -297,7 +297,7 @@ func TestAKilledSupervisorLeavesNoWorkerPastItsLease(t *testing.T) {
 }
 
 // A second signal terminates the command, and even a worker that ignores SIGTERM.
-func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
+func TestRun_SecondSignalKillsWorkers(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	f.ttl = endlessTTL // The worker must not run until the lease ends.
@@ -316,7 +316,7 @@ func TestASecondSignalEndsTheWorkersToo(t *testing.T) {
 }
 
 // A failed worker restarts, a finished one does not, and one that ignores SIGTERM is killed.
-func TestEndsOfWorkers(t *testing.T) {
+func TestRun_WorkerExits(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	r := f.run("--on-exit", "finish", "--capacity", "3", "--drain-timeout", "1s", "--", "sh", "-c", `
@@ -342,7 +342,7 @@ func TestEndsOfWorkers(t *testing.T) {
 }
 
 // Without --on-exit finish, a worker that exits with status 0 has failed. With it, its part of the job is done.
-func TestAJob(t *testing.T) {
+func TestRunJob_RequiresOnExitFinish(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)
 	work := []string{"--", "sh", "-c",
@@ -369,7 +369,7 @@ func TestAJob(t *testing.T) {
 }
 
 // If a part of a job fails permanently, the others are still done. The next run tries only the failed part.
-func TestAJobWithAPartThatFails(t *testing.T) {
+func TestRunJob_RerunRetriesOnlyFailedPart(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	job := f.run("--on-exit", "finish", "--max-attempts", "2", "--", "sh", "-c", `[ "$TENURE_WORKER_PARTITION" != 1 ]`)
@@ -386,7 +386,7 @@ func TestAJobWithAPartThatFails(t *testing.T) {
 }
 
 // When tenure-guard dies, all workers stop and restart from their checkpoints.
-func TestWorkersRestartAfterTheirGuardHasDied(t *testing.T) {
+func TestRun_RestartsWorkersAfterGuardDies(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	r := f.run("--", "sh", "-c", "echo $PPID >\"$BEATS/guard\"\n"+beater)
@@ -404,7 +404,7 @@ func TestWorkersRestartAfterTheirGuardHasDied(t *testing.T) {
 	f.requireOneAtATime()
 }
 
-func TestTooManyWorkersForTheLimitOfOpenFiles(t *testing.T) {
+func TestRun_RejectsWorkersBeyondOpenFileLimit(t *testing.T) {
 	t.Parallel()
 	cmd := testkit.Command("sh", "-c", `ulimit -n 300; exec "$0" "$@"`, os.Args[0], "run", "--dev", "--group", "a/b",
 		"--partitions", "100", "--", "true")
@@ -417,7 +417,7 @@ func TestTooManyWorkersForTheLimitOfOpenFiles(t *testing.T) {
 }
 
 // With --output raw the command does not change the output of a worker.
-func TestRawOutput(t *testing.T) {
+func TestRun_RawOutput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	r := f.run("--output", "raw", "--", "printf", "no end of line")
@@ -430,7 +430,7 @@ func TestRawOutput(t *testing.T) {
 }
 
 // The command exits when the reader of its output closes the pipe.
-func TestRunEndsWithTheReaderOfItsOutput(t *testing.T) {
+func TestRun_ExitsOnBrokenPipe(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	r := f.run("--", "sh", "-c", "while :; do echo on; sleep 0.01; done")
@@ -442,7 +442,7 @@ func TestRunEndsWithTheReaderOfItsOutput(t *testing.T) {
 
 // One member was started with more partitions than the other. Both log it, and the group's summary counts the
 // difference.
-func TestMembersWithOtherPartitions(t *testing.T) {
+func TestRun_ReportsPartitionMismatch(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	fewer := f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -454,7 +454,7 @@ func TestMembersWithOtherPartitions(t *testing.T) {
 }
 
 // --stall-limit restarts a worker that hangs, but not one that writes checkpoints.
-func TestAHangingWorkerRestarts(t *testing.T) {
+func TestRun_StallLimitRestartsHungWorker(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	r := f.run("--stall-limit", "3s", "--", "sh", "-c", `
@@ -473,7 +473,7 @@ func TestAHangingWorkerRestarts(t *testing.T) {
 	require.Contains(t, r.stderr.String(), "stall")
 }
 
-func TestWrongUseOfRun(t *testing.T) {
+func TestRun_UsageErrors(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	file := filepath.Join(folder, "plain")

@@ -81,7 +81,7 @@ func (s *secured) flags(user string) []string {
 
 // The documented permissions are enough for a fleet and its operators, on an etcd with TLS and authentication. A user
 // with another prefix cannot read or change the fleet's records.
-func TestAFleetOnASecuredEtcd(t *testing.T) {
+func TestCommands_WorkOnSecuredEtcd(t *testing.T) {
 	s := secure(t)
 	t.Setenv("TENURE_PASSWORD", password)
 	const checkEnvironment = `[ -z "$TENURE_PASSWORD" ] || exit 1; ` // Workers do not get the password.

@@ -90,7 +90,7 @@ func consumeThrough(t *testing.T, storage string) (store *checkpoints.BlobStore,
 	}
 }
 
-func TestServeRunsAProgram(t *testing.T) {
+func TestServe_RunsProgram(t *testing.T) {
 	t.Parallel()
 	endpoint := etcdtest.Start(t).Endpoints()[0]
 	tenure := func(args ...string) string {
@@ -136,7 +136,7 @@ func TestServeRunsAProgram(t *testing.T) {
 	p.requireExit(t, -1) // The program and its child are killed too.
 }
 
-func TestStorageEnv_SetsOnlyTheNamedVariables(t *testing.T) {
+func TestStorageEnv_SetsOnlyNamedVariables(t *testing.T) {
 	t.Parallel()
 	p := startGateway(t, etcdtest.Start(t).Endpoints()[0], "--storage-env", "NAME=account-name",
 		"--storage-env", "KEY=account-key,URL=endpoint", "--storage-env", "WHOLE=connection-string", "--", "sh", "-c",
@@ -149,7 +149,7 @@ func TestStorageEnv_SetsOnlyTheNamedVariables(t *testing.T) {
 	require.Equal(t, os.Getenv("AZURE_STORAGE_CONNECTION_STRING"), p.line(t))
 }
 
-func TestToolsWorkForAGatewaysGroup(t *testing.T) {
+func TestServe_CommandsWorkOnGatewayGroup(t *testing.T) {
 	t.Parallel()
 	const group = "ns/orders/billing"
 	f, file, monitor := newFleet(t, 0), filepath.Join(t.TempDir(), "checkpoints"), etcdtest.FreeAddress(t)
@@ -177,7 +177,7 @@ func TestToolsWorkForAGatewaysGroup(t *testing.T) {
 	}, time.Minute, 50*time.Millisecond)
 }
 
-func TestServeExitsWithItsProgram(t *testing.T) {
+func TestServe_ExitsWithProgram(t *testing.T) {
 	t.Parallel()
 	endpoint := etcdtest.Start(t).Endpoints()[0]
 	for script, status := range map[string]int{"exit 0": 0, "sleep 600 & exit 42": 42, "kill -9 $$": 137} {
@@ -192,7 +192,7 @@ func TestServeExitsWithItsProgram(t *testing.T) {
 	}
 }
 
-func TestServeAsASidecar(t *testing.T) {
+func TestServe_Sidecar(t *testing.T) {
 	t.Parallel()
 	key, file, address := []byte("0123456789abcdef"), filepath.Join(t.TempDir(), "key"), etcdtest.FreeAddress(t)
 	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600))
@@ -208,7 +208,7 @@ func TestServeAsASidecar(t *testing.T) {
 	command(t, nil, "serve", "--blob-listen", ":0", "--account-key-file", file).require(t, exitUsage, "cannot fence")
 }
 
-func TestWrongUseOfTheGateway(t *testing.T) {
+func TestServe_GatewayUsageErrors(t *testing.T) {
 	t.Parallel()
 	short := filepath.Join(t.TempDir(), "key")
 	require.NoError(t, os.WriteFile(short, []byte("c2VjcmV0"), 0o600))
@@ -231,7 +231,7 @@ func TestWrongUseOfTheGateway(t *testing.T) {
 	command(t, nil, "serve", "--", "no-such-program").require(t, 127, "not found")
 }
 
-func TestTheProgramsEnvironment(t *testing.T) {
+func TestServe_ProgramEnvironment(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

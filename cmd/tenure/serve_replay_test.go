@@ -28,7 +28,7 @@ func (at signedAt) Do(r *policy.Request) (*http.Response, error) {
 	return r.Next()
 }
 
-func TestServe_SidecarRefusesOnlyRequestsFromBeforeItsStart(t *testing.T) {
+func TestServe_SidecarRejectsOnlyRequestsFromBeforeStart(t *testing.T) {
 	t.Parallel()
 	key := []byte("0123456789abcdef")
 	file := filepath.Join(t.TempDir(), "key")

@@ -20,7 +20,7 @@ import (
 
 // With a low open file limit, the service reserves descriptors for itself: new clients wait, and connected ones
 // continue.
-func TestServeWithFewFiles(t *testing.T) {
+func TestServe_LowOpenFileLimit(t *testing.T) {
 	address := etcdtest.FreeAddress(t)
 	service := testkit.Command("sh", "-c", `ulimit -n 100; exec "$0" "$@"`, os.Args[0], "serve", "--listen", address,
 		"--endpoints", strings.Join(etcdtest.Start(t).Endpoints(), ","))
@@ -57,7 +57,7 @@ func TestServeWithFewFiles(t *testing.T) {
 }
 
 // etcd is unavailable. One client's checkpoint has timed out, and another client is waiting to resume.
-func TestServeEndsOnASignalWithoutEtcd(t *testing.T) {
+func TestServe_ExitsOnSignalWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	etcd, address := etcdtest.Start(t), etcdtest.FreeAddress(t)
 	service := testkit.CommandContext(harness.Context(t), os.Args[0], "serve", "--listen", address, "--ttl", "60s",

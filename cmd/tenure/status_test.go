@@ -16,7 +16,7 @@ import (
 )
 
 // Without etcd, a process is not ready, but alive.
-func TestProbesWhileEtcdIsAway(t *testing.T) {
+func TestStatus_LiveButNotReadyWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	f.ttl = runTTL
@@ -64,7 +64,7 @@ func (p pod) partitions() (state string) {
 	return state
 }
 
-func TestTheAddressOfMetricsIsTaken(t *testing.T) {
+func TestStatus_MetricsAddressInUse(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -82,7 +82,7 @@ func TestTheAddressOfMetricsIsTaken(t *testing.T) {
 // A failing worker prints the key of its event hub. The key appears in nothing that others can read: etcd's records,
 // the member's page, its metrics or its probes. The rest of the error is visible to readers of etcd, and on the page if
 // that is enabled.
-func TestOutputsOfFailedWorkers(t *testing.T) {
+func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 	const key = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=" // made up
 	t.Setenv("EVENTHUB_CONNECTION_STRING", "Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
 	f := newFleet(t, 1)

@@ -92,7 +92,7 @@ func (x *terminal) press(keys string) {
 }
 
 // "tenure top" shows changes and responds to keys on a real terminal.
-func TestTopOnATerminal(t *testing.T) {
+func TestTop_ShowsChangesAndHandlesKeys(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	x := onTerminal(t, "top", "orders/billing", "--endpoints", s.endpoints)
@@ -120,7 +120,7 @@ func TestTopOnATerminal(t *testing.T) {
 }
 
 // Without a name, "tenure top" lists the groups, and opens the selected one.
-func TestTopListsTheGroups(t *testing.T) {
+func TestTop_ListsGroups(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	x := onTerminal(t, "top", "--endpoints", s.endpoints)
@@ -142,7 +142,7 @@ func TestTopListsTheGroups(t *testing.T) {
 }
 
 // On a terminal, "tenure consume" shows the events, and no log lines between them unless something is wrong.
-func TestConsumeShowsOnlyEventsOnATerminal(t *testing.T) {
+func TestConsume_ShowsOnlyEventsOnTerminal(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("one\ntwo\n"), 0o600))
@@ -152,7 +152,7 @@ func TestConsumeShowsOnlyEventsOnATerminal(t *testing.T) {
 }
 
 // On a terminal, a job prints only the output of its workers. Afterwards, all screens show it as done.
-func TestAJobOnATerminal(t *testing.T) {
+func TestRunJob_TerminalOutput(t *testing.T) {
 	t.Parallel()
 	endpoints := strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	x := onTerminal(t, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group", "invoices/may",
@@ -168,7 +168,7 @@ func TestAJobOnATerminal(t *testing.T) {
 }
 
 // Names are short on a terminal. Pipes, and the list of members, have the IDs that commands need.
-func TestPodNamesOnATerminal(t *testing.T) {
+func TestOutput_ShortensPodNamesOnTerminal(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	const group, pod = "/tenure/v1/local/orders/pods/", "billing-consumer-7d9f8b6c54-"
@@ -188,7 +188,7 @@ func TestPodNamesOnATerminal(t *testing.T) {
 }
 
 // "tenure top" finds the only group, and exits after a signal.
-func TestTopEndsWithASignal(t *testing.T) {
+func TestTop_ExitsOnSignal(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
 	r := f.run("--owner-id", "a", "--", "sh", "-c", beater)
@@ -203,7 +203,7 @@ func TestTopEndsWithASignal(t *testing.T) {
 }
 
 // With --source, commands show the lag: the lines of a file after its checkpoint.
-func TestLagIsShown(t *testing.T) {
+func TestLag_IsShownWithSource(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	folder := t.TempDir()
@@ -221,7 +221,7 @@ func TestLagIsShown(t *testing.T) {
 		require(t, exitUsage, `--source must be eventhubs or files:DIR, not "kafka"`)
 }
 
-func TestTopNeedsATerminal(t *testing.T) {
+func TestTop_RequiresTerminal(t *testing.T) {
 	t.Parallel()
 	command(t, nil, "top").require(t, exitUsage, "needs a terminal", "--watch")
 }
@@ -238,7 +238,7 @@ func (x *terminal) says(texts ...string) {
 
 // At 80 columns, "tenure top", the lists and the doctor name the cause of each problem and the next step. They all also
 // report when etcd is out of space.
-func TestAllScreensSayWhatIsWrong(t *testing.T) {
+func TestCommands_ReportCauseAndRemedy(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })
 	brokengroups.Put(t, etcd.Client(t))

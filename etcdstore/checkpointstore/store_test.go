@@ -73,8 +73,9 @@ func start(t *testing.T) (*processtest.Process, *checkpointstore.CheckpointStore
 	return p, checkpointstore.On(p.Store, nil)
 }
 
-// TestClaimRounds checks what the SDK's own store tests expect over several rounds of claiming and listing.
-func TestClaimRounds(t *testing.T) {
+// TestClaimOwnership_SeveralRounds checks what the SDK's own store tests expect over several rounds of claiming and
+// listing.
+func TestClaimOwnership_SeveralRounds(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	require.Empty(t, list(t, store))
@@ -114,7 +115,7 @@ func TestClaimRounds(t *testing.T) {
 	require.NotEqual(t, *last, *won[0].ETag)
 }
 
-func TestClaimsWithBadETagsLose(t *testing.T) {
+func TestClaimOwnership_LosesWithBadETag(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	won := claim(t, store, claimOf("ann", "owned"))
@@ -130,7 +131,7 @@ func TestClaimsWithBadETagsLose(t *testing.T) {
 	require.Equal(t, *won[0].ETag, *list(t, store)[0].ETag)
 }
 
-func TestClaimsLeaveTheirInputAlone(t *testing.T) {
+func TestClaimOwnership_DoesNotModifyInput(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	etag := azcore.ETag("")
@@ -145,8 +146,8 @@ func TestClaimsLeaveTheirInputAlone(t *testing.T) {
 	require.NotSame(t, won[0].ETag, won[1].ETag)
 }
 
-// TestRelinquish relinquishes the latest granted ownerships, as a Processor does when it closes.
-func TestRelinquish(t *testing.T) {
+// TestClaimOwnership_Relinquishes relinquishes the latest granted ownerships, as a Processor does when it closes.
+func TestClaimOwnership_Relinquishes(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
@@ -170,7 +171,7 @@ func TestRelinquish(t *testing.T) {
 	require.Equal(t, "new owner!", won[0].OwnerID)
 }
 
-func TestCheckpointsKeepNilAndZeroApart(t *testing.T) {
+func TestSetCheckpoint_DistinguishesNilFromZero(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	none := azeventhubs.Checkpoint{
@@ -191,7 +192,7 @@ func TestCheckpointsKeepNilAndZeroApart(t *testing.T) {
 	}
 }
 
-func TestEmptyNamesAreRefused(t *testing.T) {
+func TestStore_RejectsEmptyNames(t *testing.T) {
 	t.Parallel()
 	_, store := start(t)
 	for i := range 4 {
@@ -218,9 +219,9 @@ func TestEmptyNamesAreRefused(t *testing.T) {
 	require.Empty(t, list(t, store))
 }
 
-// TestListingIsDatedAfterTheAnswer delays a listing, and requires that this does not age the records of others.
+// TestListOwnership_DelayDoesNotAgeRecords delays a listing, and requires that this does not age the records of others.
 // Otherwise the SDK would treat them as expired.
-func TestListingIsDatedAfterTheAnswer(t *testing.T) {
+func TestListOwnership_DelayDoesNotAgeRecords(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
@@ -256,7 +257,7 @@ func requireUnanswered(t *testing.T, store azeventhubs.CheckpointStore) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-func TestOutageIsWaitedOut(t *testing.T) {
+func TestStore_WaitsDuringOutage(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
@@ -282,7 +283,7 @@ func TestOutageIsWaitedOut(t *testing.T) {
 	require.Equal(t, []azeventhubs.Checkpoint{checkpointOf("1", 7)}, listCheckpoints(t, store))
 }
 
-func TestClosedStoreSaysSo(t *testing.T) {
+func TestStore_ReturnsErrClosed(t *testing.T) {
 	t.Parallel()
 	p, store := start(t)
 	owned := claim(t, store, claimOf("ann", "0"))
@@ -296,7 +297,7 @@ func TestClosedStoreSaysSo(t *testing.T) {
 	require.ErrorIs(t, store.SetCheckpoint(t.Context(), checkpointOf("0", 7), nil), tenure.ErrClosed)
 }
 
-func TestUnfencedCheckpoints(t *testing.T) {
+func TestSetCheckpoint_Unfenced(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
 	owner := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
@@ -331,8 +332,8 @@ func TestListOwnership_AgesWithoutRenewals(t *testing.T) {
 	require.WithinRange(t, list(t, other)[0].LastModifiedTime, renewed.Add(-2*time.Second), time.Now())
 }
 
-// TestCorruptRecordsAreNoErrors mixes good and bad records in one group.
-func TestCorruptRecordsAreNoErrors(t *testing.T) {
+// TestStore_ToleratesCorruptRecords mixes good and bad records in one group.
+func TestStore_ToleratesCorruptRecords(t *testing.T) {
 	t.Parallel()
 	core, logged := observer.New(zapcore.ErrorLevel)
 	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), &etcdstore.Options{Logger: zap.New(core)})
@@ -372,7 +373,7 @@ func TestCorruptRecordsAreNoErrors(t *testing.T) {
 	require.Len(t, list(t, store), 3)
 }
 
-func TestNamesMeetInAnyCase(t *testing.T) {
+func TestStore_GroupNamesAreCaseInsensitive(t *testing.T) {
 	t.Parallel()
 	endpoints := etcdtest.Start(t).Endpoints()
 	ann := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)

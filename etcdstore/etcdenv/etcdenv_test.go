@@ -105,7 +105,7 @@ func requireOwner(t *testing.T, etcd *clientv3.Client, prefix string, ttl int64,
 }
 
 // A program that passes no options runs with what its deployment has set. An option overrides its variable.
-func TestVariablesAreTheDefaultsOfOptions(t *testing.T) {
+func TestConnect_VariablesAreOptionDefaults(t *testing.T) {
 	t.Parallel()
 	etcd := env{
 		"TENURE_ENDPOINTS": etcdtest.Shared()[0], "TENURE_PREFIX": "/team/\n", "TENURE_OWNER_ID": "pod-1",
@@ -153,13 +153,13 @@ func TestVariablesAreTheDefaultsOfOptions(t *testing.T) {
 	}, nil))
 }
 
-func TestUnsetVariablesStayZero(t *testing.T) {
+func TestConnect_UnsetVariablesStayZero(t *testing.T) {
 	t.Parallel()
 	etcd := env{"ETCDCTL_ENDPOINTS": etcdtest.Shared()[0], "TENURE_TTL": "", "TENURE_ADDRESS": "[::1]:80"}.mustConnect(t)
 	require.Equal(t, etcdenv.Settings{Prefix: "/tenure/v1", Address: "[::1]:80"}, etcdenv.SettingsOf(etcd))
 }
 
-func TestInvalidVariables(t *testing.T) {
+func TestConnect_RejectsInvalidVariables(t *testing.T) {
 	t.Parallel()
 	all := env{
 		"TENURE_TTL": "1500ms", "TENURE_DRAIN_TIMEOUT": "25", "TENURE_PREFIX": "/", "TENURE_OWNER_ID": `"pod"`,
@@ -188,7 +188,7 @@ func TestInvalidVariables(t *testing.T) {
 }
 
 // The variables are those that the chart sets for an etcd with client certificates and passwords.
-func TestSecureEtcd(t *testing.T) {
+func TestConnect_TLSAndPassword(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	info, err := transport.SelfCert(zap.NewNop(), dir, []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
@@ -224,7 +224,7 @@ func TestSecureEtcd(t *testing.T) {
 	require.NoError(t, keeper.Close(t.Context()))
 }
 
-func TestConnectWaitsForEtcd(t *testing.T) {
+func TestConnect_WaitsForEtcd(t *testing.T) {
 	t.Parallel()
 	server := etcdtest.Start(t)
 	server.Member(0).Stop()
@@ -261,7 +261,7 @@ func TestConnectWaitsForEtcd(t *testing.T) {
 }
 
 // If etcd rejects the client's certificate, a member's requests merely time out. The client's monitor knows the reason.
-func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
+func TestConnect_AuthFailuresFailMemberLiveness(t *testing.T) {
 	t.Parallel()
 	etcd := env{"TENURE_ENDPOINTS": etcdtest.Shared()[0]}.mustConnect(t)
 	member, err := balancer.New(etcd, tenure.NewGroup("refused", "member"), balancer.Fixed("0"),
@@ -280,7 +280,7 @@ func TestAMemberIsNotAliveIfItsConnectionIsRefused(t *testing.T) {
 }
 
 // This test is not parallel, because it inspects all goroutines.
-func TestCloseStopsTheMonitor(t *testing.T) {
+func TestClose_StopsMonitor(t *testing.T) {
 	isMonitored := func() bool {
 		var stacks bytes.Buffer
 		require.NoError(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))

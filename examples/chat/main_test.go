@@ -237,7 +237,7 @@ func (s *service) numbersOf(messages *[]message) map[string][]int {
 	return numbers
 }
 
-func TestChat_KeepsItsGuaranteesThroughHandoversAndCrashes(t *testing.T) {
+func TestChat_KeepsGuaranteesThroughHandoversAndCrashes(t *testing.T) {
 	s := &service{
 		t: t, processes: make(map[string]*child.Process), changed: make(chan struct{}), addresses: make(map[string]string),
 		prefix: fmt.Sprint("/chat/", rand.Uint64()),

@@ -203,7 +203,7 @@ func (f *fleet) migrate(sql string) {
 	}, timeout, pollInterval)
 }
 
-func TestOutbox_WaitsForTheOperatorAfterARestore(t *testing.T) {
+func TestOutbox_WaitsForOperatorAfterRestore(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
 

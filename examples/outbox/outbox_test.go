@@ -79,7 +79,7 @@ func beginWith(pool *pgxpool.Pool, statement string) func(context.Context) (stri
 
 func identify(body string) string { return body }
 
-func TestOutbox_KeepsTheContractOfAStream(t *testing.T) {
+func TestOutbox_SatisfiesStreamContract(t *testing.T) {
 	t.Parallel()
 	_, pool := newDatabase(t)
 
@@ -95,7 +95,7 @@ func TestOutbox_KeepsTheContractOfAStream(t *testing.T) {
 	require.NoError(t, balancertest.CheckStream(t.Context(), newOutbox(pool), "0", want, identify, options))
 }
 
-func TestSerialIDs_LoseALateCommit(t *testing.T) {
+func TestSerialIDs_LoseLateCommit(t *testing.T) {
 	t.Parallel()
 	_, pool := newDatabase(t)
 	execute(t, pool, `create table obvious (id bigserial, body text); insert into obvious (body) values ('a'), ('b')`)

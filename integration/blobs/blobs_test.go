@@ -164,7 +164,7 @@ func (s *blobContainer) positions() map[string]string {
 }
 
 // An import preserves the checkpoints of all clients, and the clients can read an export.
-func TestCheckpointsComeFromBlobStorageAndGoBack(t *testing.T) {
+func TestImport_RoundTripsWithExport(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
 	s := w.newContainer()
@@ -294,7 +294,7 @@ func (s *blobContainer) putText(name, text string) {
 
 // Old versions of Azure Functions and EventProcessorHost wrote JSON. After an update, a container may contain both
 // formats. An import lists the partitions that exist only in the old one.
-func TestOlderLayout(t *testing.T) {
+func TestImport_LegacyLayout(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
 	s := w.newContainer()
@@ -310,7 +310,7 @@ func TestOlderLayout(t *testing.T) {
 }
 
 // An export writes names in every spelling found in the container, so that a Go client finds its checkpoints.
-func TestEverySpellingIsWritten(t *testing.T) {
+func TestExport_WritesEverySpelling(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
 	s := w.newContainer()
@@ -326,7 +326,7 @@ func TestEverySpellingIsWritten(t *testing.T) {
 }
 
 // If blobs are invalid, an import names them and changes nothing.
-func TestWrongBlobsAreNamed(t *testing.T) {
+func TestImport_ReportsInvalidBlobs(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
 	s := w.newContainer()
@@ -359,7 +359,7 @@ func TestWrongBlobsAreNamed(t *testing.T) {
 }
 
 // A SAS token is sufficient within its permissions, and the output never contains it.
-func TestASASTokenIsEnough(t *testing.T) {
+func TestSASToken_SufficesAndIsRedacted(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
 	s := w.newContainer()

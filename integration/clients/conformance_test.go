@@ -65,7 +65,7 @@ func TestConformance(t *testing.T) {
 }
 
 // Clients share a running service through a socket and through TLS.
-func TestAddresses(t *testing.T) {
+func TestAddress_SocketAndTLS(t *testing.T) {
 	t.Parallel()
 	endpoints := strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	program, folder := tenuretest.Command(t), t.TempDir()
@@ -109,7 +109,7 @@ func TestAddresses(t *testing.T) {
 
 // The stores reject abstract sockets, on which any local user could listen. The error does not reveal a secret that was
 // passed as the address.
-func TestInvalidAddresses(t *testing.T) {
+func TestAddress_RejectedIfInvalid(t *testing.T) {
 	t.Parallel()
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
 		b := startBridge(t, "no program", program, arguments...)

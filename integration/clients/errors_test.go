@@ -151,7 +151,7 @@ func (r *errorProxy) errorFor(line []byte) []byte {
 // The SDKs lose no event if calls to their store fail. Each error is injected into the checkpoints of two partitions:
 // one handler raises it, and the other ignores it. The synchronous Python client polls its partitions one at a time,
 // which is slow, so it gets only four.
-func TestFailedCallsLoseNoEvent(t *testing.T) {
+func TestClients_LoseNoEventOnFailedCalls(t *testing.T) {
 	t.Parallel()
 	endpoints := strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	for language, partitions := range map[string]int{

@@ -49,7 +49,7 @@ func (s *hubTest) awaitShares(want map[string]int) {
 }
 
 // Consumers in three languages share a group. They are killed, paused and stopped, and no event is lost.
-func TestLanguagesShareAGroup(t *testing.T) {
+func TestClients_ShareGroupAcrossLanguages(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
@@ -87,7 +87,7 @@ func TestLanguagesShareAGroup(t *testing.T) {
 
 // Clients recover on their own after their service was killed, and after etcd was unavailable for longer than their
 // TTL.
-func TestOutages(t *testing.T) {
+func TestClients_RecoverFromOutages(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)

@@ -18,7 +18,7 @@ import (
 
 // A partition moves while the handler from the JavaScript README is running. Its rejected checkpoint stops the reader,
 // so the link is stolen only once.
-func TestTheREADMEHandlerStopsAfterAMove(t *testing.T) {
+func TestJavaScript_ReadmeHandlerStopsAfterMove(t *testing.T) {
 	t.Parallel()
 	s, former, moved := moveDuringHandler(t, readmeProgram(t))
 	s.awaitMessage(former, "that its checkpoint was rejected", func(m message) bool { return m.Error == "ownership_lost" })
@@ -30,7 +30,7 @@ func TestTheREADMEHandlerStopsAfterAMove(t *testing.T) {
 }
 
 // The README's warning is still true: a handler that catches the error steals the link back from the new owner.
-func TestAHandlerThatCatchesTheErrorStealsTheLinkBack(t *testing.T) {
+func TestJavaScript_CaughtErrorStealsLinkBack(t *testing.T) {
 	t.Parallel()
 	const checkpoint = "updateCheckpoint(events.at(-1))"
 	s, _, moved := moveDuringHandler(t, replace(t, readmeProgram(t), checkpoint, checkpoint+".catch(() => {})"))

@@ -25,7 +25,7 @@ import (
 )
 
 // If the tenure command is missing, opening a store fails immediately. The SDKs would otherwise retry forever.
-func TestAMissingCommandIsReported(t *testing.T) {
+func TestClients_ReportMissingCommand(t *testing.T) {
 	t.Parallel()
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
 		for _, missing := range []string{"/nowhere/tenure", "tenure-nowhere"} {
@@ -37,7 +37,7 @@ func TestAMissingCommandIsReported(t *testing.T) {
 }
 
 // A shared service may start later than its clients, and may be killed and restarted.
-func TestASharedServiceRestarts(t *testing.T) {
+func TestReconnect_AfterSharedServiceRestarts(t *testing.T) {
 	t.Parallel()
 	tenure, endpoints := tenuretest.Command(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {
@@ -67,7 +67,7 @@ func TestASharedServiceRestarts(t *testing.T) {
 }
 
 // TypeScript finds the package's types if npm has linked it from a directory, and they match the SDK's.
-func TestThePackageHasTypes(t *testing.T) {
+func TestJavaScript_PackageHasTypes(t *testing.T) {
 	t.Parallel()
 	javascript(t)
 	check := testkit.Command(filepath.Join("node_modules", ".bin", "tsc"), "--noEmit", "--strict", "--target", "es2022",
@@ -77,7 +77,7 @@ func TestThePackageHasTypes(t *testing.T) {
 }
 
 // A program that is bundled into one file can use the store. Only that file is deployed.
-func TestTheStoreWorksInABundle(t *testing.T) {
+func TestJavaScript_StoreWorksInBundle(t *testing.T) {
 	t.Parallel()
 	program, tool, endpoints := javascript(t), tenuretest.Command(t), etcdtest.Start(t).Endpoints()
 	for format, name := range map[string]string{"esm": "bundle.mjs", "cjs": "bundle.cjs"} {
@@ -99,7 +99,7 @@ func TestTheStoreWorksInABundle(t *testing.T) {
 }
 
 // The version that each package reports to the service matches its manifest.
-func TestPackagesKnowTheirVersions(t *testing.T) {
+func TestClients_ReportManifestVersion(t *testing.T) {
 	t.Parallel()
 	for _, files := range [][2]string{
 		{"javascript/package.json", "javascript/session.js"},
@@ -125,7 +125,7 @@ var programs = regexp.MustCompile("(?s)```(js|python)\n(.*?)```")
 
 // The programs of docs/first-consumer.md and of the packages' READMEs handle all events, including those from before
 // they started, and exit on a signal. Each uses its own etcd.
-func TestTheFirstConsumersWork(t *testing.T) {
+func TestDocs_FirstConsumersHandleAllEvents(t *testing.T) {
 	t.Parallel()
 	for _, page := range []struct {
 		name     string

@@ -19,7 +19,7 @@ import (
 )
 
 // After a reset or an import, clients in each language start at the position that the operator has set.
-func TestClientsStartAtTheNewPosition(t *testing.T) {
+func TestClients_StartAtResetOrImportedPosition(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)
@@ -76,7 +76,7 @@ func TestClientsStartAtTheNewPosition(t *testing.T) {
 
 // A JavaScript client stops reading a partition when its handler fails, and when another reader steals its link. It
 // still owns the partition, and resumes it long before its ownership would expire.
-func TestAnOwnedPartitionIsReadAgain(t *testing.T) {
+func TestJavaScript_ResumesOwnedPartition(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	records, err := groupstest.New(cluster.Client(t), nil, nil)

@@ -24,7 +24,7 @@ import (
 
 // A forked process cannot use a store that its parent has used, and closing it there leaves the parent's session
 // intact. An unused store works, and starts its own service.
-func TestForksOfAPythonProcess(t *testing.T) {
+func TestPython_ForkRequiresUnusedStore(t *testing.T) {
 	t.Parallel()
 	cmd := testkit.Command(python(t), "fork.py")
 	cmd.Env = append(os.Environ(), "TENURE_COMMAND="+tenuretest.Command(t),
@@ -34,7 +34,7 @@ func TestForksOfAPythonProcess(t *testing.T) {
 }
 
 // A Python program calls asyncio.run twice with one store, which keeps its session alive in the second event loop too.
-func TestAStoreOutlivesAnEventLoop(t *testing.T) {
+func TestPython_StoreOutlivesEventLoop(t *testing.T) {
 	t.Parallel()
 	program, endpoints := python(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	p := &errorProxy{service: serve(t, tenuretest.Command(t), endpoints), calls: map[string]int{
@@ -62,7 +62,7 @@ func TestAStoreOutlivesAnEventLoop(t *testing.T) {
 
 // If the service hangs, calls fail within the timeout, even if the service does not read them. Later calls use a new
 // service. The command is a script that does not forward signals, and that first prints an invalid line.
-func TestAServiceHangs(t *testing.T) {
+func TestReconnect_AfterServiceHangs(t *testing.T) {
 	t.Parallel()
 	tool, endpoints := tenuretest.Command(t), etcdtest.Start(t).Endpoints()
 	forEachPackage(t, func(t *testing.T, program string, arguments ...string) {

@@ -22,7 +22,7 @@ const scalePartitions = 32
 
 // Python's client stops stealing at the smallest fair share, so on its own it would stay at 10, 2, 2, and so on. The
 // store lists the excess as expired, which the client claims up to the largest fair share.
-func TestPythonConsumersScaleOutEvenly(t *testing.T) {
+func TestScaleOut_BalancesPythonConsumers(t *testing.T) {
 	s := newScaleTest(t)
 	s.pythonAsyncio("first")
 	s.awaitEven(1)
@@ -34,7 +34,7 @@ func TestPythonConsumersScaleOutEvenly(t *testing.T) {
 
 // A member and a Python consumer both own far more than their share when others join. Only the Python consumer's excess
 // is listed as expired.
-func TestAMembersPartitionsAreNeverListedAsExpired(t *testing.T) {
+func TestScaleOut_NeverListsMemberPartitionsAsExpired(t *testing.T) {
 	const member = "member"
 	s := newScaleTest(t)
 	s.tenureConsume(member)

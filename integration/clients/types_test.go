@@ -13,7 +13,7 @@ import (
 
 // The Python stores implement the SDK's abstract CheckpointStore classes with matching signatures, and a program that
 // uses the installed package gets its mistakes reported.
-func TestThePythonPackageHasTypes(t *testing.T) {
+func TestPython_PackageHasTypes(t *testing.T) {
 	t.Parallel()
 	mypy, err := venv.Install("mypy", "requirements-mypy.txt")
 	require.NoError(t, err)

@@ -148,9 +148,9 @@ func benchRest(t *testing.T, m mode) figures {
 	}
 }
 
-// TestClientsAtRest measures the clients that TENURE_AT_REST describes in JSON, and prints a line of results for "make
+// TestGroup_IdleCost measures the clients that TENURE_AT_REST describes in JSON, and prints a line of results for "make
 // bench-before". An idle group must lose no lease and write nothing, however long it runs.
-func TestClientsAtRest(t *testing.T) {
+func TestGroup_IdleCost(t *testing.T) {
 	text := os.Getenv("TENURE_AT_REST")
 	if text == "" {
 		t.Skip("run make at-rest or make bench-before")

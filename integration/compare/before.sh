@@ -42,6 +42,7 @@ the numbers are medians. Lower is better, and a ratio above 1 favors this build.
 END
 
 run() { # build, test, title; adds a line to the results
+	[[ $("$folder/$1.test" -test.list "^$2\$") ]] || { echo "build \"$1\" has no $2: choose a later baseline" >&2; exit 2; }
 	{ TENURE_COMMAND="$folder/$1.tenure" timeout 300 "$folder/$1.test" -test.run "^$2\$" 2>&1 || true; } |
 		sed -n 's/^.*FIGURES //p' >>"$folder/$1.$3"
 }
@@ -84,41 +85,41 @@ names=("CPU time, µs")
 rounds=${ROUNDS:-5} measure "load: an event of Each with an empty handler" TestLoad_EmptyHandler
 
 names=("CPU time, µs" "time, µs")
-rounds=${ROUNDS:-9} measure "a line of a file with tenure consume" TestLinesOfFiles
+rounds=${ROUNDS:-9} measure "a line of a file with tenure consume" TestConsume_FileLines
 names=("time, µs")
-rounds=${ROUNDS:-5} measure "an event from a hub, in batches" TestEventsOfAHub
-rounds=${ROUNDS:-5} measure "a 10 ms event, 64 keys at a time" TestKeysAtATime
-rounds=${ROUNDS:-5} measure "an event, exactly once in Postgres" TestEventsExactlyOnce
-rounds=${ROUNDS:-5} measure "an event, exactly once, 16 calls at a time" TestConcurrentEventsExactlyOnce
-rounds=${ROUNDS:-5} measure "an event, exactly once, 16 batches at a time" TestConcurrentBatchesExactlyOnce
+rounds=${ROUNDS:-5} measure "an event from a hub, in batches" TestConsumer_HubBatches
+rounds=${ROUNDS:-5} measure "a 10 ms event, 64 keys at a time" TestConsumer_ConcurrentKeys
+rounds=${ROUNDS:-5} measure "an event, exactly once in Postgres" TestExactlyOnce_Batches
+rounds=${ROUNDS:-5} measure "an event, exactly once, 16 calls at a time" TestExactlyOnce_ConcurrentEvents
+rounds=${ROUNDS:-5} measure "an event, exactly once, 16 batches at a time" TestExactlyOnce_ConcurrentBatches
 names=("time, ms")
-rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestPoisonEvents # Dominated by timers.
+rounds=${ROUNDS:-1} measure "an event, with one poison event in 100" TestConsumer_PoisonEvents # Dominated by timers.
 names=("etcd's CPU time, %" "Raft entries per second")
-measure "500 plain handlers with a position every 5 s" TestPositionsOfPlainHandlers
+measure "500 plain handlers with a position every 5 s" TestGroup_PlainHandlerPositions
 names=("partition spread, pods started together" "partition spread, pods started one by one")
-measure "4 pods with 3 streams of 2 partitions" TestSharesOfSeveralStreams
+measure "4 pods with 3 streams of 2 partitions" TestGroup_SpreadAcrossStreams
 names=("moves")
-rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestMovesOfARollout # It takes two minutes.
+rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestGroup_RolloutMoves # It takes two minutes.
 names=("time, s" "time relative to fork and exec")
-rounds=${ROUNDS:-5} measure "starting 1,000 workers with tenure run" TestStartOfWorkers
+rounds=${ROUNDS:-5} measure "starting 1,000 workers with tenure run" TestRun_WorkerStartup
 
 names=("extra CPU time compared with a bare transaction, µs" "time relative to a bare transaction")
-rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestCheckpointsOfOneCaller
+rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestStore_CheckpointsOfOneCaller
 names=("CPU time, µs" "time, µs")
-rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestCheckpointsOfOnePartition
+rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestStore_CheckpointsOfOnePartition
 names+=("time relative to the Go store")
-rounds=${ROUNDS:-9} measure "a checkpoint through tenure serve, 64 callers" TestCallsOfServe
+rounds=${ROUNDS:-9} measure "a checkpoint through tenure serve, 64 callers" TestServe_ConcurrentCheckpoints
 names=("CPU time, ms" "time, ms")
-rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestListOfOwnerships
+rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestStore_ListOwnership
 
 names=("etcd's CPU time, %" "members' CPU time, %" "requests per member per second")
 title="400 members at rest"
 rounds=${ROUNDS:-5} # Their CPU times vary by 10%.
 if isWanted "$title"; then
 	for ((i = 0; i < rounds; i++)); do
-		TENURE_AT_REST='{"Members":400,"For":"20s"}' run before TestClientsAtRest "$title"
-		TENURE_AT_REST='{"Bare":400,"For":"20s"}' run "bare clients" TestClientsAtRest "$title"
-		TENURE_AT_REST='{"Members":400,"For":"20s"}' run now TestClientsAtRest "$title"
+		TENURE_AT_REST='{"Members":400,"For":"20s"}' run before TestGroup_IdleCost "$title"
+		TENURE_AT_REST='{"Bare":400,"For":"20s"}' run "bare clients" TestGroup_IdleCost "$title"
+		TENURE_AT_REST='{"Members":400,"For":"20s"}' run now TestGroup_IdleCost "$title"
 	done
 	compare "$title" before
 	compare "$title" "bare clients"
@@ -126,10 +127,10 @@ fi
 
 rounds=${ROUNDS:-3}
 names=("cold start, s" "members' CPU time, s" "etcd's CPU time, s" "sent by etcd, MB" "heap per member, MiB" "until balanced after more join, s")
-TENURE_SIZE='{"Partitions":128,"Members":8,"TTL":10}' measure "128 partitions, 8 members" TestOneSize
-TENURE_SIZE='{"Partitions":10000,"Members":200,"TTL":10}' measure "10,000 partitions, 200 members" TestOneSize
-TENURE_SIZE='{"Partitions":10000,"Members":100,"More":100,"TTL":10}' measure "10,000 partitions, 100 members, and 100 more" TestOneSize
-TENURE_SIZE='{"Partitions":100000,"Members":1000,"TTL":60}' measure "100,000 partitions, 1,000 members" TestOneSize
+TENURE_SIZE='{"Partitions":128,"Members":8,"TTL":10}' measure "128 partitions, 8 members" TestGroup_ConfiguredSize
+TENURE_SIZE='{"Partitions":10000,"Members":200,"TTL":10}' measure "10,000 partitions, 200 members" TestGroup_ConfiguredSize
+TENURE_SIZE='{"Partitions":10000,"Members":100,"More":100,"TTL":10}' measure "10,000 partitions, 100 members, and 100 more" TestGroup_ConfiguredSize
+TENURE_SIZE='{"Partitions":100000,"Members":1000,"TTL":60}' measure "100,000 partitions, 1,000 members" TestGroup_ConfiguredSize
 
 cat <<END
 

@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestOneSize measures a group whose size TENURE_SIZE specifies in JSON, and prints a line of results.
-func TestOneSize(t *testing.T) {
+// TestGroup_ConfiguredSize measures a group whose size TENURE_SIZE specifies in JSON, and prints a line of results.
+func TestGroup_ConfiguredSize(t *testing.T) {
 	text := os.Getenv("TENURE_SIZE")
 	if text == "" {
 		t.Skip("run make bench-before")

@@ -70,7 +70,7 @@ func printTimeOfEvents(t *testing.T, events int, run func(ctx context.Context, c
 	fmt.Printf("FIGURES %.2f\n", 1e6/counted.rate(t)[rate])
 }
 
-func TestEventsOfAHub(t *testing.T) {
+func TestConsumer_HubBatches(t *testing.T) {
 	const events = 100_000
 	p := newProgram(t, hubsim.Options{Partitions: readPartitions, Events: events}, 300)
 	printTimeOfEvents(t, events, func(ctx context.Context, count func()) error {
@@ -81,8 +81,8 @@ func TestEventsOfAHub(t *testing.T) {
 	})
 }
 
-// TestKeysAtATime uses 1,000 keys in one partition, and a handler that takes 10 ms.
-func TestKeysAtATime(t *testing.T) {
+// TestConsumer_ConcurrentKeys uses 1,000 keys in one partition, and a handler that takes 10 ms.
+func TestConsumer_ConcurrentKeys(t *testing.T) {
 	const events = 20_000
 	p := newProgram(t, hubsim.Options{Partitions: 1, Events: events}, 1)
 	p.concurrency, p.key = 64, func(e hubEvent) string { return strconv.FormatInt(e.SequenceNumber*7919%1000, 10) }
@@ -95,17 +95,17 @@ func TestKeysAtATime(t *testing.T) {
 	})
 }
 
-// TestEventsExactlyOnce inserts a row for each event, in transactions of up to 100.
-func TestEventsExactlyOnce(t *testing.T) {
+// TestExactlyOnce_Batches inserts a row for each event, in transactions of up to 100.
+func TestExactlyOnce_Batches(t *testing.T) {
 	const events = 30_000
 	applyEvents(t, newProgram(t, hubsim.Options{Partitions: readPartitions, Events: events}, 100), events)
 }
 
-// TestConcurrentEventsExactlyOnce uses 1,000 keys in one partition, and 16 concurrent transactions of one event each.
-func TestConcurrentEventsExactlyOnce(t *testing.T) { applyConcurrently(t, 15_000, 1) }
+// TestExactlyOnce_ConcurrentEvents uses 1,000 keys in one partition, and 16 concurrent transactions of one event each.
+func TestExactlyOnce_ConcurrentEvents(t *testing.T) { applyConcurrently(t, 15_000, 1) }
 
-// TestConcurrentBatchesExactlyOnce is the same with transactions of up to 100 events.
-func TestConcurrentBatchesExactlyOnce(t *testing.T) { applyConcurrently(t, 30_000, 100) }
+// TestExactlyOnce_ConcurrentBatches is the same with transactions of up to 100 events.
+func TestExactlyOnce_ConcurrentBatches(t *testing.T) { applyConcurrently(t, 30_000, 100) }
 
 func applyConcurrently(t *testing.T, events, batch int) {
 	t.Helper()
@@ -133,9 +133,9 @@ func applyEvents(t *testing.T, p program, events int) {
 	})
 }
 
-// TestPoisonEvents consumes 8 partitions for a minute and prints the milliseconds per event. One event in 100 always
-// fails, and is skipped after three attempts.
-func TestPoisonEvents(t *testing.T) {
+// TestConsumer_PoisonEvents consumes 8 partitions for a minute and prints the milliseconds per event. One event in 100
+// always fails, and is skipped after three attempts.
+func TestConsumer_PoisonEvents(t *testing.T) {
 	const partitions, length = 8, time.Minute
 	p := newProgram(t, hubsim.Options{Partitions: partitions, Events: 40_000}, 1)
 	p.skipAfter = 3
@@ -153,9 +153,9 @@ func TestPoisonEvents(t *testing.T) {
 	fmt.Printf("FIGURES %.2f\n", length.Seconds()*1e3/float64(processed.Load()))
 }
 
-// TestPositionsOfPlainHandlers prints etcd's CPU usage in percent and its Raft entries per second. 10 members run 50
+// TestGroup_PlainHandlerPositions prints etcd's CPU usage in percent and its Raft entries per second. 10 members run 50
 // handlers each. Each handler records a new position every 5 s, at a random phase.
-func TestPositionsOfPlainHandlers(t *testing.T) {
+func TestGroup_PlainHandlerPositions(t *testing.T) {
 	commandToMeasure(t) // skips
 	const members, interval, length = 10, 5 * time.Second, 20 * time.Second
 	partitions := make([]string, 50*members)

@@ -39,8 +39,8 @@ func commandToMeasure(t *testing.T) string {
 	return path
 }
 
-// TestLinesOfFiles measures the CPU time and wall time per line that tenure consume prints to a pipe.
-func TestLinesOfFiles(t *testing.T) {
+// TestConsume_FileLines measures the CPU time and wall time per line that tenure consume prints to a pipe.
+func TestConsume_FileLines(t *testing.T) {
 	command, folder := commandToMeasure(t), t.TempDir()
 	const files, each = 4, 400_000
 	for i := range files {
@@ -79,8 +79,8 @@ func cpuTimeOf(t *testing.T, pid int) time.Duration {
 	return time.Duration(used.Nano())
 }
 
-// TestStartOfWorkers measures how long tenure run takes to start 1,000 shells, compared with a fork and exec loop.
-func TestStartOfWorkers(t *testing.T) {
+// TestRun_WorkerStartup measures how long tenure run takes to start 1,000 shells, compared with a fork and exec loop.
+func TestRun_WorkerStartup(t *testing.T) {
 	command := commandToMeasure(t)
 	took := newEnvironmentWithProcess(t).runWorkers(t, command, 1000)[duration]
 	fmt.Printf("FIGURES %.2f %.2f\n", took, took/forkWorkers(t, 1000)[duration])
@@ -148,10 +148,10 @@ func timeWrites(t *testing.T, callers, times int, write writeCheckpoint) time.Du
 	return time.Since(began) / time.Duration(callers*times)
 }
 
-// TestCheckpointsOfOneCaller compares a checkpoint with a bare transaction that has the same two compares and put. It
-// prints the checkpoint's extra CPU time, measured with writes answered in-process, and the ratio of their latencies
-// against etcd.
-func TestCheckpointsOfOneCaller(t *testing.T) {
+// TestStore_CheckpointsOfOneCaller compares a checkpoint with a bare transaction that has the same two compares and
+// put. It prints the checkpoint's extra CPU time, measured with writes answered in-process, and the ratio of their
+// latencies against etcd.
+func TestStore_CheckpointsOfOneCaller(t *testing.T) {
 	commandToMeasure(t) // skips the test unless builds are compared
 	var answers atomic.Bool
 	etcd, err := clientv3.New(clientv3.Config{
@@ -213,9 +213,9 @@ func answerWrites(answers *atomic.Bool) grpc.UnaryClientInterceptor {
 	}
 }
 
-// TestCheckpointsOfOnePartition measures the CPU time and wall time per checkpoint when 64 callers write to the same
-// partition.
-func TestCheckpointsOfOnePartition(t *testing.T) {
+// TestStore_CheckpointsOfOnePartition measures the CPU time and wall time per checkpoint when 64 callers write to the
+// same partition.
+func TestStore_CheckpointsOfOnePartition(t *testing.T) {
 	commandToMeasure(t) // as above
 	checkpoint := startStore(t, newApart(t).client, 1)
 	const callers, times = 64, 1000
@@ -225,9 +225,9 @@ func TestCheckpointsOfOnePartition(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
 }
 
-// TestListOfOwnerships measures the CPU time and wall time to list the owners of 1,024 partitions, which every SDK
+// TestStore_ListOwnership measures the CPU time and wall time to list the owners of 1,024 partitions, which every SDK
 // Processor does in each round.
-func TestListOfOwnerships(t *testing.T) {
+func TestStore_ListOwnership(t *testing.T) {
 	commandToMeasure(t) // as above
 	const partitions, times = 1024, 200
 	_, list := startListedStore(t, newApart(t).client, partitions)
@@ -239,9 +239,9 @@ func TestListOfOwnerships(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e3/times, time.Since(began).Seconds()*1e3/times)
 }
 
-// TestCallsOfServe measures the CPU time of tenure serve and the wall time per checkpoint when 64 callers share one
-// client. It compares the wall time with the in-process Go store.
-func TestCallsOfServe(t *testing.T) {
+// TestServe_ConcurrentCheckpoints measures the CPU time of tenure serve and the wall time per checkpoint when 64
+// callers share one client. It compares the wall time with the in-process Go store.
+func TestServe_ConcurrentCheckpoints(t *testing.T) {
 	const callers, times, turns = 64, 125, 4
 	a := newApart(t)
 	service := testkit.CommandContext(t.Context(), commandToMeasure(t), "serve", "--log-level", "error",

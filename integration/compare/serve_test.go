@@ -196,8 +196,8 @@ func (w *environment) served(t *testing.T, callers, sessions int, turn time.Dura
 	return []candidate{writing(callers, turn, through), writing(callers, turn, direct)}
 }
 
-// TestServedCheckpoints checks that the comparison works.
-func TestServedCheckpoints(t *testing.T) {
+// TestServe_ComparisonRuns checks that the comparison works.
+func TestServe_ComparisonRuns(t *testing.T) {
 	w := newEnvironmentWithProcess(t)
 	t.Log(interleaveWarm(t, 1, w.served(t, 8, 2, 20*time.Millisecond)...))
 }

@@ -82,9 +82,9 @@ func (r *runners) countStarts() int {
 	return len(lines)
 }
 
-// TestSharesOfSeveralStreams measures the difference in partitions between the most and the least loaded pod. Four pods
-// consume three streams of two partitions. One fleet starts simultaneously, and a second one pod by pod.
-func TestSharesOfSeveralStreams(t *testing.T) {
+// TestGroup_SpreadAcrossStreams measures the difference in partitions between the most and the least loaded pod. Four
+// pods consume three streams of two partitions. One fleet starts simultaneously, and a second one pod by pod.
+func TestGroup_SpreadAcrossStreams(t *testing.T) {
 	commandToMeasure(t)
 	const pods, streams, partitions = 4, 3, 2
 	figures := "FIGURES"
@@ -114,9 +114,9 @@ func TestSharesOfSeveralStreams(t *testing.T) {
 	}
 }
 
-// TestMovesOfARollout counts worker starts while eight members with 32 partitions are replaced as the Helm chart does
-// it: start a new member, then stop the oldest.
-func TestMovesOfARollout(t *testing.T) {
+// TestGroup_RolloutMoves counts worker starts while eight members with 32 partitions are replaced as the Helm chart
+// does it: start a new member, then stop the oldest.
+func TestGroup_RolloutMoves(t *testing.T) {
 	const members, partitions = 8, 32
 	r := newRunners(t)
 	stops := make([]func(), members)

@@ -27,7 +27,7 @@ func All() []Defect {
 	return slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), directories(), gateway(), []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{
 			edit("lease", "renew.go", `r.term.confirm(result.renewed)`, `r.term.confirm(r.k.now())`),
-		}, Finder{"lease", "TestTrustNeverOutlivesTheLease"}},
+		}, Finder{"lease", "TestTrust_NeverOutlivesLease"}},
 		{"Trust has no margin for clocks that run at different rates", []build.Edit{
 			edit("lease", "term.go", `return sent + t.ttl - t.margin`, `return sent + t.ttl`),
 		}, simulation},
@@ -57,28 +57,28 @@ func All() []Defect {
 	_ = txn.Unchanged("", c.revision)
 	return clientv3.Compare(clientv3.CreateRevision(c.key), ">", 0)
 }`),
-		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
+		}, Finder{"etcdstore", "TestRules_SimulatedEtcd"}},
 		{"A checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
 			edit("etcdstore", "checkpoint.go", `txn.Unchanged(claim.checkpointKey, w.expected)`,
 				`clientv3.Compare(clientv3.ModRevision(claim.checkpointKey), ">", -1)`),
-		}, Finder{"etcdstore", "TestLateCheckpoints"}},
+		}, Finder{"etcdstore", "TestCheckpoint_LateCopiesAreRejected"}},
 		{"A tool's checkpoint does not compare the ModRevision of the checkpoint that it replaces", []build.Edit{
 			edit("etcdstore", "checkpoint_unfenced.go", `unchanged := txn.Unchanged(key, found.GetModRevision())`,
 				`unchanged := clientv3.Compare(clientv3.ModRevision(key), ">", -1)`),
-		}, Finder{"etcdstore", "TestSetCheckpointIsAppliedOnce"}},
+		}, Finder{"etcdstore", "TestSetCheckpoint_AppliedOnce"}},
 		{"An owner mistakes its own late checkpoint for another client's", []build.Edit{
 			edit("etcdstore", "checkpoint_outcome.go", `isOwner && slices.Contains(`, `false && slices.Contains(`),
-		}, Finder{"etcdstore", "TestALateCopyIsNoConflictForItsOwner"}},
+		}, Finder{"etcdstore", "TestCheckpoint_OwnLateCopyIsNoConflict"}},
 		{"A claim replaces a record whose last checkpoint is in flight", []build.Edit{
 			edit("etcdstore", "claim_plan.go", ` && previous.lastWrites == 0`, ``),
-		}, Finder{"etcdstore", "TestNothingOvertakesTheLastCheckpoint"}},
+		}, Finder{"etcdstore", "TestRelease_FinalCheckpointIsNotOvertaken"}},
 		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
 			edit("etcdstore", "processor_resume.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
-		}, Finder{"cmd/tenure/internal/serve", "TestAResumedReaderDoesNotOverwriteOthers"}},
+		}, Finder{"cmd/tenure/internal/serve", "TestResume_DoesNotOverwriteOtherWriters"}},
 		{"A claim with an unknown outcome is not checked for having replaced a record", []build.Edit{
 			edit("etcdstore", "claim_outcome.go", `result.Err != nil || acceptsNoRecord`,
 				`result.Err == nil && acceptsNoRecord`),
-		}, Finder{"etcdstore", "TestUnansweredRestartIsReleased"}},
+		}, Finder{"etcdstore", "TestAudit_ReleasesUnacknowledgedRestart"}},
 		{"The record of a claim with an unknown outcome is never deleted", []build.Edit{
 			edit("etcdstore", "audit.go", `s.isOrphan(d.key, found[i], term) {`,
 				`s.isOrphan(d.key, found[i], term) && false {`),
@@ -92,7 +92,7 @@ func All() []Defect {
 		}, simulation},
 		{"A member does not add new partitions of the stream to the group's list", []build.Edit{
 			edit("balancer", "source.go", `	if !l.isStale || l.syncTask.inFlight {`, `	if l.env != nil {`),
-		}, Finder{"balancer", "TestPartitionsGrow"}},
+		}, Finder{"balancer", "TestSource_AddsPartitions"}},
 		{"A claim does not detect that the owner has lost the partition", []build.Edit{
 			edit("etcdstore", "claim.go", `	if a.plan.createsIfDeleted() {
 `, `	if a.plan.continues != nil {
@@ -100,10 +100,10 @@ func All() []Defect {
 	}
 	if a.plan.createsIfDeleted() {
 `),
-		}, Finder{"etcdstore", "TestRulesOfTheSimulation"}},
+		}, Finder{"etcdstore", "TestRules_SimulatedEtcd"}},
 		{"A claim trusts an isolated etcd node", []build.Edit{
 			edit("internal/txn", "client.go", `	if len(then)+len(otherwise) == 0 && `, `	if false && `),
-		}, Finder{"etcdstore", "TestAnOutdatedMemberConfirmsNoClaim"}},
+		}, Finder{"etcdstore", "TestClaim_NotConfirmedByStaleEtcdNode"}},
 		{"A member claims an assigned partition without checking that it is unowned", []build.Edit{
 			edit("etcdstore", "claim.go", `	if a.plan.createsIfDeleted() {
 `, `	if a.plan.kind == claimCreate {
@@ -129,21 +129,21 @@ func All() []Defect {
 			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Acquire(r.owned, 1)`,
 				`r.writing.Acquire(r.owned, 0)`),
 			edit("balancer/internal/runstate", "checkpoint.go", `r.writing.Release(1)`, `r.writing.Release(0)`),
-		}, Finder{"balancer/balancertest", "TestAMarkNeverOvertakesACheckpoint"}},
+		}, Finder{"balancer/balancertest", "TestMark_NeverOvertakesCheckpoint"}},
 		{"A mark follows a checkpoint with an unknown outcome", []build.Edit{
 			edit("balancer/internal/runstate", "checkpoint.go", `r.marked <= r.covered || r.sealed`, `r.marked <= r.covered`),
-		}, Finder{"balancer/balancertest", "TestNoMarkFollowsAnUnknownOutcome"}},
+		}, Finder{"balancer/balancertest", "TestMark_IsNotStoredAfterUnknownOutcome"}},
 		{"After a lost lease, ownerships are not reclaimed on the new one", []build.Edit{
 			edit("etcdstore", "reclaim.go", `attempts := s.newReclaims(term)`, `attempts := s.newReclaims(term)[:0]`),
-		}, Finder{"etcdstore", "TestReclaimedPartitionsAreClaimedOrReleased"}},
+		}, Finder{"etcdstore", "TestReclaim_PartitionsAreClaimedOrReleased"}},
 		{"After a lost lease, the member record is not put on the new one", []build.Edit{
 			edit("etcdstore", "reclaim.go", `	for _, r := range s.session.Leased() {`,
 				`	for _, r := range s.session.Leased()[:0] {`),
-		}, Finder{"internal/groups", "TestAPresenceIsMovedBeforeThePartitions"}},
+		}, Finder{"internal/groups", "TestPresence_MovesToNewLeaseBeforePartitions"}},
 		{"A watch does not restart after a compaction", []build.Edit{
 			edit("internal/session", "watch.go", `			s.Log.Warn("watch lost (will list again)"`, `			<-ctx.Done()
 			s.Log.Warn("watch lost (will list again)"`),
-		}, Finder{"internal/groups", "TestMirrorAfterCompaction"}},
+		}, Finder{"internal/groups", "TestMirror_RecoversFromCompaction"}},
 		{"Handlers have no time to stop before trust ends", []build.Edit{
 			edit("balancer", "trust.go",
 				`t := &trust{term: term, remaining: term.Remaining, stopTimeout: timeout, termCtx: termCtx}`,
@@ -160,7 +160,7 @@ func All() []Defect {
 		{"A delayed copy of an operator's change is applied", []build.Edit{
 			edit("internal/groups", "set_control.go", `				If:   []clientv3.Cmp{txn.Unchanged(key, revision)},
 `, ``),
-		}, Finder{"internal/groups", "TestALateControlDoesNotComeBack"}},
+		}, Finder{"internal/groups", "TestControl_LateRequestDoesNotUndoRemoval"}},
 		{"A member does not wait for an assigned partition that still has another owner", []build.Edit{
 			edit("balancer", "claim.go", `	rc.awaitRelease(lost, retryAt)`, `	for _, s := range lost {
 		s.enter(awaiting)
@@ -169,28 +169,28 @@ func All() []Defect {
 		{"A member does not compare its partitions with the keys on its lease", []build.Edit{
 			edit("balancer", "reconciler.go", `	rc.auditor.step(ctx, now, &rc.slots)
 `, ``),
-		}, Finder{"balancer", "TestDeletedRecordsAreRestored"}},
+		}, Finder{"balancer", "TestRecords_AreRestoredAfterDeletion"}},
 		{"A planner that has been replaced still writes assignments", []build.Edit{
 			edit("internal/groups", "planner.go", `			If:   []clientv3.Cmp{txn.Unchanged(p.key, p.fence)},
 `, ``),
-		}, Finder{"internal/groups", "TestOnlyThePlannerAssigns"}},
+		}, Finder{"internal/groups", "TestPlanner_CannotAssignAfterReplacement"}},
 		{"A delayed copy of an assignment is applied", []build.Edit{
 			edit("internal/groups", "planner.go", `append(p.store.Txn.Limits.Nest(ops[:n]), p.put())`,
 				`p.store.Txn.Limits.Nest(ops[:n])`),
 			edit("internal/groups", "planner.go", `		p.fence = response.Revision`, ``),
-		}, Finder{"internal/groups", "TestALateAssignmentIsRefused"}},
+		}, Finder{"internal/groups", "TestPlanner_RejectsLateAssignment"}},
 		{"A planner that hangs keeps its lease", []build.Edit{
 			edit("internal/groups", "planner.go", `time.AfterFunc(maxPlannerPause, p.stop)`,
 				`time.AfterFunc(time.Hour, p.stop)`),
 			edit("internal/groups", "planner.go", `p.pause.Reset(maxPlannerPause)`, `_ = p.pause`),
-		}, Finder{"internal/groups", "TestAPlannerThatHangsIsReplaced"}},
+		}, Finder{"internal/groups", "TestPlanner_IsReplacedWhenHung"}},
 		{"A blocked log blocks its callers", []build.Edit{
 			edit("internal/loglimit", "loglimit.go", `	c.calls.Do(func() {`, `	func(write func()) { write() }(func() {`),
-		}, Finder{"internal/loglimit", "TestABlockedLogHoldsUpNobody"}},
+		}, Finder{"internal/loglimit", "TestLogger_BlockedOutputDoesNotBlockCallers"}},
 		{"The planner relies on its watch alone to learn of changes", []build.Edit{
 			edit("balancer/internal/planner", "planner.go", `	planEvery    = time.Second`,
 				`	planEvery    = time.Hour`),
-		}, Finder{"integration/simulation", "TestThePlannerIsReplacedQuickly"}},
+		}, Finder{"integration/simulation", "TestPlanner_IsReplacedQuickly"}},
 		{"A member relies on its watch alone to learn of its assignment", []build.Edit{
 			edit("internal/groups", "assignment.go", `		if found != nil {
 			s.Go(`, `		if found != nil && found.ModRevision < 0 {
@@ -208,26 +208,26 @@ func All() []Defect {
 			}, simulation},
 		{"A consumer releases a partition without flushing what the handler has collected", []build.Edit{
 			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.progress.unflushed() > 0:`, `	case false:`),
-		}, Finder{"balancer/consumer", "TestSinksAreFlushedBeforeAPartitionMoves"}},
+		}, Finder{"balancer/consumer", "TestSink_IsFlushedBeforeMove"}},
 		{"A process that reuses an owner id does not check that its holder is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!identity.IsDead(stored.Lock)`, `!identity.IsDead("") && false`),
-		}, Finder{"internal/groups", "TestALiveDuplicateIsRefused"}},
+		}, Finder{"internal/groups", "TestJoin_RejectsLiveDuplicate"}},
 		{"Any unlocked file with the lock's name counts as proof that its holder is dead", []build.Edit{
 			edit("internal/identity", "lock_linux.go", `nameOf(nonce, boot, info) != name`, `nameOf(nonce, boot, info) == ""`),
-		}, Finder{"internal/identity", "TestOtherFilesProveNothingAndStay"}},
+		}, Finder{"internal/identity", "TestLock_IgnoresAndPreservesForeignFiles"}},
 		{"The planner deletes a foreign key as a stale assignment", []build.Edit{
 			edit("internal/groups", "planner.go", `		case err == nil:
 			all[owner] = a`, `		case true:
 			all[owner] = a`),
-		}, Finder{"balancer", "TestForeignKeysOutliveAFleet"}},
+		}, Finder{"balancer", "TestRecords_ForeignKeysArePreserved"}},
 		{"The reason for a move quotes the handler's error", []build.Edit{
 			edit("balancer", "statements.go", `Reason:    reason,`, `Reason: reason + ": " + firstLine,`),
-		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
+		}, Finder{"cmd/tenure", "TestSecrets_FailuresHiddenFromAnonymousClients"}},
 		{"Anonymous clients get the whole history of a partition", []build.Edit{
 			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),
-		}, Finder{"cmd/tenure", "TestFailuresAreConfidential"}},
+		}, Finder{"cmd/tenure", "TestSecrets_FailuresHiddenFromAnonymousClients"}},
 		{"A process of tenure run counts as dead while its workers still run", []build.Edit{
 			edit("cmd/tenure/internal/supervise/guard", "guard.go", `inherited = append(inherited, g.lock)`, `_ = inherited`),
-		}, Finder{"cmd/tenure", "TestNobodyTakesOverFromWorkersThatRun"}},
+		}, Finder{"cmd/tenure", "TestRun_NoTakeoverFromRunningWorkers"}},
 	})
 }

@@ -23,7 +23,7 @@ import (
 // Every edit matches the code. If you change a quoted line, update its defect too.
 //
 // Only "make defects" and "make ci" check this, so that a correct change in progress does not fail "go test ./...".
-func TestDefectsFitTheCode(t *testing.T) {
+func TestDefects_MatchSource(t *testing.T) {
 	t.Parallel()
 	testkit.SkipUnlessIntegration(t) // Otherwise each refactoring would fail the default tests.
 
@@ -32,12 +32,12 @@ func TestDefectsFitTheCode(t *testing.T) {
 	}
 }
 
-// budgetEnv is the environment variable that enables TestDefectsAreFound. It sets how long a test may look for a
+// budgetEnv is the environment variable that enables TestDefects_AreDetected. It sets how long a test may look for a
 // defect.
 const budgetEnv = "TENURE_DEFECTS"
 
 // The named test finds each defect. The output says which check found it, and how fast.
-func TestDefectsAreFound(t *testing.T) {
+func TestDefects_AreDetected(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(budgetEnv) == "" {
 		t.Skip("run make defects: this builds a test for each defect")

@@ -8,13 +8,13 @@ func directories() []Defect {
 	return []Defect{
 		{"A directory trusts a silent watch", []build.Edit{
 			edit(groups, "owners_verify.go", `o.store.Resync(errSilent)`, `_ = errSilent`),
-		}, Finder{"balancer", "TestADirectoryNoticesASilentWatch"}},
+		}, Finder{"balancer", "TestDirectory_DetectsSilentWatch"}},
 		{"A directory keeps owners that a new listing lacks", []build.Edit{
 			edit(groups, "owners.go", `o.owners = make(map[string]Owner, len(kvs))
 		o.listed = nil`,
 				`if o.owners == nil {
 	o.owners = make(map[string]Owner)
 }`),
-		}, Finder{"balancer", "TestADirectoryCatchesUpAfterACompaction"}},
+		}, Finder{"balancer", "TestDirectory_CatchesUpAfterCompaction"}},
 	}
 }

@@ -1,5 +1,5 @@
 // Package defects contains seeded defects: source edits that break a guarantee, to show that the tests would catch it.
-// The edits are applied when a test is built, so production code needs no switches. TestDefectsFitTheCode fails if an
+// The edits are applied when a test is built, so production code needs no switches. TestDefects_MatchSource fails if an
 // edit no longer matches the code.
 //
 // That failure is intentional, because a change to the code may call for a different defect. The go command gets an

@@ -32,32 +32,32 @@ func gateway() []Defect {
 		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
 			edit(serve, "gateway.go", `response = blobRejected("%s", response.Message)`, ``),
-		}, Finder{serve, "TestGatewayResponses"}},
+		}, Finder{serve, "TestGateway_Responses"}},
 		{"The gateway answers a fenced checkpoint with a status that the SDKs retry", []build.Edit{
 			edit(serve, "blob_error.go", `errors.Is(err, tenure.ErrOwnershipLost), `, ``),
-		}, Finder{serve, "TestGatewayFencesCheckpoints"}},
+		}, Finder{serve, "TestCheckpoint_IsFenced"}},
 		{"The gateway takes Java's existence check for the start of a reader", []build.Edit{
 			edit(serve, "sdk.go", `probesCheckpoints: true`, `probesCheckpoints: false`),
-		}, Finder{serve, "TestGatewayReportsAResetOnce"}},
+		}, Finder{serve, "TestCheckpoint_ResetIsReportedOnce"}},
 		{"The first gateway back after an outage takes the partitions of the others", []build.Edit{
 			edit(serve, "blob_client.go", `time.Now().Add(c.process.keeper.TTL())`, `time.Now()`),
-		}, Finder{serve, "TestGatewayOutlastsAnOutage"}},
+		}, Finder{serve, "TestGateway_SurvivesOutage"}},
 		{"The claim that reopens a partition keeps its etag", []build.Edit{
 			edit(store, "processor_ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
 		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && isOfProcessor(o) {`, `excess > 0 {`),
-		}, Finder{serve, "TestOnlyTheExcessOfOtherSDKClientsExpires"}},
+		}, Finder{serve, "TestExpireExcess_OnlyOfOtherSDKClients"}},
 		{"A sidecar serves a request that was recorded in the second of its start", []build.Edit{
 			edit(serve, "gateway.go", `Truncate(time.Second).Add(time.Second)`, `Truncate(time.Second)`),
-		}, Finder{serve, "TestGateway_RefusesRequestsSignedBeforeItsStart"}},
+		}, Finder{serve, "TestGateway_RejectsRequestsSignedBeforeStart"}},
 		{"Strangers evict a request that has already arrived", []build.Edit{
 			edit("cmd/tenure/internal/limits", "gate.go", `socket, ok := a.conn.(syscall.Conn)`,
 				`socket, ok := any(nil).(syscall.Conn)`),
-		}, Finder{"cmd/tenure/internal/limits", "TestGate_NeverEvictsARequestThatHasArrived"}},
+		}, Finder{"cmd/tenure/internal/limits", "TestGate_NeverEvictsCompleteRequest"}},
 		{"The signature does not cover a request's metadata", []build.Edit{
 			edit(serve, "blob_auth.go", `strings.HasPrefix(name, "x-ms-") {`,
 				`strings.HasPrefix(name, "x-ms-") && !strings.HasPrefix(name, "x-ms-meta-") {`),
-		}, Finder{serve, "TestRequestsOfTheGoSDK"}},
+		}, Finder{serve, "TestParseBlobRequest_GoSDKRequests"}},
 	}
 }

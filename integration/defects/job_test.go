@@ -8,31 +8,31 @@ func jobs() []Defect {
 	return []Defect{
 		{"A part is done although its handler has failed", []build.Edit{
 			edit(job, "part.go", `		case err != nil:`, `		case err != nil && !done:`),
-		}, Finder{job, "TestPartFailsPermanently"}},
+		}, Finder{job, "TestFailedPart_IsReportedAndRetriedByNextRun"}},
 		{"A part is done when a drain comes between two of its steps", []build.Edit{
 			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
-		}, Finder{job, "TestStepsContinueAfterEachShutdown"}},
+		}, Finder{job, "TestSteps_ResumesAfterEachShutdown"}},
 		{"A part is abandoned although only its machine is broken", []build.Edit{
 			edit("balancer/internal/planner", "failures.go", `in.Barred = append(in.Barred, pair)`,
 				`in.Excluded = append(in.Excluded, pair)`),
-		}, Finder{job, "TestBrokenMachines_FailNoPart"}},
+		}, Finder{job, "TestBrokenMachine_FailsNoPart"}},
 		{"A part uses up its attempts before the planner can move it", []build.Edit{
 			edit(job, "retry.go", `		r.offerToOthers(ctx, attempts)`, ``),
-		}, Finder{job, "TestBrokenMachines_FailNoPart"}},
+		}, Finder{job, "TestBrokenMachine_FailsNoPart"}},
 		{"A call that fails during a shutdown is not counted", []build.Edit{
 			edit(job, "part.go", `errors.Is(err, driver.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
-		}, Finder{job, "TestMaxAttempts_HoldsForTheGroup"}},
+		}, Finder{job, "TestMaxAttempts_HoldsForGroup"}},
 		{"Each restart retries the failed parts", []build.Edit{
 			edit(job, "job.go", `err != nil || len(found.open) > 0`, `err != nil`),
-		}, Finder{job, "TestRun_EndsAlthoughPartsCrashTheProcess"}},
+		}, Finder{job, "TestRun_EndsAlthoughPartsCrashProcess"}},
 		{"A job ends although its ledger lacks parts", []build.Edit{
 			edit(job, "ledger.go", `		if !isDone {`, `		if !isDone && false {`),
-		}, Finder{job, "TestPartsThatTheLedgerLacksAreReopened"}},
+		}, Finder{job, "TestLedger_MissingPartsAreReopened"}},
 		{"A drain interrupts the worker of a job", []build.Edit{
 			edit(supervise, "worker.go", `w.process.Drain()`, `w.process.Terminate()`),
-		}, Finder{supervise, "TestDrainWaitsForTheWorkerOfAJob"}},
+		}, Finder{supervise, "TestDrain_WaitsForJobWorker"}},
 		{"A worker that stops midway with status 0 has done its part", []build.Edit{
 			edit(supervise, "worker.go", `w.uninterruptible && exitErr == nil`, `w.finishes && exitErr == nil`),
-		}, Finder{supervise, "TestInterruptibleWorkersReportCompletion"}},
+		}, Finder{supervise, "TestHandle_InterruptibleWorkerMustReportDone"}},
 	}
 }

@@ -9,16 +9,16 @@ func planning() []Defect {
 		{"Unowned partitions wait for the planner's turn", []build.Edit{
 			edit(planner, "planner.go", `Tally: p.tally(in, owners)}`,
 				`Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
-		}, Finder{simulated, "TestUnownedPartitionsDoNotWaitForATurn"}},
+		}, Finder{simulated, "TestStreams_UnownedPartitionsDoNotWaitForTurn"}},
 		{"The first pod of a rollout is a standby", []build.Edit{
 			edit(planner, "rollout.go", `len(in.consumers) > 0 || !p.isReplacing()`, `len(in.consumers) > 0`),
-		}, Finder{simulated, "TestABadReleaseStopsAtItsFirstPod"}},
+		}, Finder{simulated, "TestRollout_BadReleaseStopsAtFirstPod"}},
 		{"A standby waits although partitions are unowned", []build.Edit{
 			edit("internal/plan", "standby.go", `return !in.lacksMember(Assign(in))`, `return true`),
-		}, Finder{simulated, "TestWhichNewcomersWait"}},
+		}, Finder{simulated, "TestRollout_StandbyConditions"}},
 		{"A partition's failures are forgotten although it still fails", []build.Edit{
 			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
-		}, Finder{"balancer", "TestAPoisonPartitionMovesNoOtherOne"}},
+		}, Finder{"balancer", "TestPoisonPartition_MovesNoOtherPartition"}},
 		{"The first member that recovers from an outage gets all partitions", []build.Edit{
 			edit(planner, "failures.go", `standing.recovering && !in.job && !keeps`, `false`),
 		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
@@ -27,7 +27,7 @@ func planning() []Defect {
 		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
 		{"A poison partition keeps healthy ones away from each member that tries it", []build.Edit{
 			edit("balancer", "statements.go", `len(st.known[s.id].On) == 0`, `true`),
-		}, Finder{"balancer", "TestPoisonPartitions_IdleNoMember"}},
+		}, Finder{"balancer", "TestPoisonPartition_IdlesNoMember"}},
 		{"A member is assigned a partition that it cannot claim", []build.Edit{
 			edit(planner, "input.go", `in.Barred = append(in.Barred, pair)`, `in.Excluded = append(in.Excluded, pair)`),
 		}, Finder{planner, "TestPlan_LeavesNoPartitionUnowned"}},

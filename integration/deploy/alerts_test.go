@@ -23,7 +23,7 @@ import (
 
 // Each alert fires for its series in alerts_test.yaml, and for no others. That file is in promtool's format. Building
 // promtool takes minutes, so the test uses its packages.
-func TestAlertsFireWhenTheyShould(t *testing.T) {
+func TestAlerts_FireOnlyForExpectedSeries(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/files/alerts_test.yaml")
 	require.NoError(t, err)
 	var file struct {
@@ -63,7 +63,7 @@ func TestAlertsFireWhenTheyShould(t *testing.T) {
 }
 
 // A job that is done raises no alert, although its group has no members any more.
-func TestAFinishedJobIsQuiet(t *testing.T) {
+func TestAlerts_IgnoreFinishedJob(t *testing.T) {
 	program, endpoints := build(t), strings.Join(etcdtest.Start(t).Endpoints(), ",")
 	out, err := testkit.Command(program, "run", "--endpoints", endpoints, "--on-exit", "finish", "--group",
 		"invoices/2026-05", "--partition-ids", "eu,us", "--", "true").CombinedOutput()

@@ -115,7 +115,7 @@ func monitorUser(t *testing.T) []object {
 
 // The commands in the documentation and in the manifests enable authentication, and limit each fleet to its own prefix.
 // A reader, such as the monitor, cannot write there.
-func TestFleetsAreKeptApart(t *testing.T) {
+func TestAuth_IsolatesFleets(t *testing.T) {
 	tool, tenure := program(t, "deploy/etcdctl", ".", "go.etcd.io/etcd/etcdctl/v3"), build(t)
 
 	var documented [][]string

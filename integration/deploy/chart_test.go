@@ -61,18 +61,18 @@ func helm(t *testing.T, args ...string) string {
 }
 
 // The default TTL depends on etcd, so the chart must not override it with its own default.
-func TestTheChartPassesATTLOnlyIfItIsGiven(t *testing.T) {
+func TestChart_PassesTTLOnlyIfSet(t *testing.T) {
 	const name = "TENURE_TTL"
 	require.NotContains(t, helm(t, "template", "../../deploy/chart"), name)
 	require.Contains(t, helm(t, "template", "../../deploy/chart", "--set=fleet.ttlSeconds=15"), name)
 }
 
-func TestTheChartIsWellFormed(t *testing.T) {
+func TestChart_PassesLint(t *testing.T) {
 	t.Log(helm(t, "lint", "--strict", "../../deploy/chart"))
 }
 
 // The schema of the chart's values lists exactly the keys in values.yaml, and rejects all others.
-func TestMisspelledValuesAreRejected(t *testing.T) {
+func TestChart_RejectsUnknownValues(t *testing.T) {
 	type schema struct {
 		Properties           map[string]schema
 		AdditionalProperties any
@@ -110,7 +110,7 @@ func TestMisspelledValuesAreRejected(t *testing.T) {
 }
 
 // A list without entries, such as "page:", is null in YAML, and Helm then removes the default.
-func TestEachListCanBeNull(t *testing.T) {
+func TestChart_AcceptsNullLists(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/chart/values.yaml")
 	require.NoError(t, err)
 	var values map[string]any
@@ -133,7 +133,7 @@ func TestEachListCanBeNull(t *testing.T) {
 }
 
 // Both workloads get exactly the credentials that the etcd requires.
-func TestTheChartFitsEveryEtcd(t *testing.T) {
+func TestChart_PassesRequiredEtcdCredentials(t *testing.T) {
 	const (
 		plain    = "--set=etcd.tlsSecret="
 		password = "--set=etcd.user=fleet,etcd.passwordSecret=login,monitor.etcd.user=monitor"
@@ -168,7 +168,7 @@ func TestTheChartFitsEveryEtcd(t *testing.T) {
 }
 
 // The monitor never gets the fleet's credentials, which allow writes. The chart requires separate ones.
-func TestTheMonitorHasItsOwnLogin(t *testing.T) {
+func TestChart_RequiresSeparateMonitorCredentials(t *testing.T) {
 	program, err := installHelm()
 	require.NoError(t, err)
 	for _, c := range []struct{ fleet, monitor, volume, want string }{
@@ -198,7 +198,7 @@ func TestTheMonitorHasItsOwnLogin(t *testing.T) {
 }
 
 // The monitor serves the host names of its ingress and any that the values add. It rejects all others.
-func TestTheMonitorKnowsItsNames(t *testing.T) {
+func TestChart_SetsMonitorAllowedHosts(t *testing.T) {
 	for _, c := range []struct{ settings, want string }{
 		{"monitor.ingress.hosts={unused.example}", ""},
 		{"monitor.allowedHosts={gateway.example}", "--allowed-hosts=gateway.example"},
@@ -221,7 +221,7 @@ func TestTheMonitorKnowsItsNames(t *testing.T) {
 
 // With the chart's arguments and environment, the monitor can authenticate to an etcd that uses passwords. It also
 // serves the request that KEDA sends.
-func TestTheChartsMonitorServes(t *testing.T) {
+func TestChart_RunsMonitor(t *testing.T) {
 	const password = "pass:word"
 	etcd := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, etcd.Client(t), password, etcdtest.Grant{

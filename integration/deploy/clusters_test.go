@@ -174,7 +174,7 @@ func requireKept(t *testing.T, path string, want, got any) {
 
 // Clusters accept the chart and the manifests, with the values that deploy/README.md lists for them. There are no
 // nodes.
-func TestClustersAcceptTheManifests(t *testing.T) {
+func TestManifests_AcceptedByClusters(t *testing.T) {
 	c := startControlPlane(t)
 	for module, files := range definitions {
 		for _, file := range files {
@@ -238,7 +238,7 @@ func TestClustersAcceptTheManifests(t *testing.T) {
 }
 
 // Helm installs the chart that "make snapshot" has packaged, and the cluster creates its pods.
-func TestTheReleasedChartInstalls(t *testing.T) {
+func TestChart_InstallsFromRelease(t *testing.T) {
 	dist := os.Getenv("TENURE_SNAPSHOT")
 	if dist == "" {
 		t.Skip("run make snapshot")

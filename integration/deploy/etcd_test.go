@@ -175,7 +175,7 @@ func (m *etcdNodes) requirePeersOnly(i int) {
 
 // The manifest's three etcd nodes form a cluster with TLS, respond to the probes, and come back after a restart. Only
 // etcd nodes can connect to the peer port, which accepts writes without authentication.
-func TestTheEtcdOfTheManifestRuns(t *testing.T) {
+func TestEtcd_FormsClusterWithTLS(t *testing.T) {
 	for name, create := range certificates {
 		t.Run(name, func(t *testing.T) {
 			m := newEtcdNodes(t, create(t))
@@ -201,7 +201,7 @@ func TestTheEtcdOfTheManifestRuns(t *testing.T) {
 
 // An etcd node that is killed while it waits for gRPC streams or transfers leadership causes an election
 // (docs/operations.md).
-func TestEtcdHasTimeToShutDown(t *testing.T) {
+func TestEtcd_HasTimeToShutDown(t *testing.T) {
 	all := manifests(t)
 	at := slices.IndexFunc(all, func(o object) bool { return o.Kind == "StatefulSet" && o.Metadata.Name == "etcd" })
 	pod := decode[apps.StatefulSet](t, all[at]).Spec.Template.Spec
@@ -244,7 +244,7 @@ func certify(t *testing.T) (folder string) {
 }
 
 // The etcd nodes' certificate covers every name that the manifests and the instructions use to reach them.
-func TestTheCertificateHasAllNames(t *testing.T) {
+func TestEtcd_CertificateCoversAllNames(t *testing.T) {
 	names := []string{"localhost", "etcd-1.etcd.default.svc.cluster.local"}
 	for _, file := range []string{"README.md", "chart/values.yaml", "kubernetes/statefulset.yaml"} {
 		text, err := os.ReadFile("../../deploy/" + file)

@@ -66,7 +66,7 @@ func buildImage(t *testing.T, dockerfile string, args ...string) (binary, path s
 }
 
 // The image contains the command at the path that the manifests and the chart expect.
-func TestTheImageIsBuilt(t *testing.T) {
+func TestImage_ContainsCommand(t *testing.T) {
 	binary, path := buildImage(t, "deploy/Dockerfile")
 	all, _, _ := workloads(t)
 	for _, w := range all {
@@ -78,7 +78,7 @@ func TestTheImageIsBuilt(t *testing.T) {
 }
 
 // The chart, the manifests and the instructions name the same image.
-func TestTheImageHasOneName(t *testing.T) {
+func TestImage_NameIsConsistent(t *testing.T) {
 	all, _, _ := workloads(t)
 	at := slices.IndexFunc(all, func(w workload) bool { return w.Metadata.Name == "shop-monitor" })
 	image := all[at].template.Spec.Containers[0].Image

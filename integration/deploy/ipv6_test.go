@@ -16,7 +16,7 @@ import (
 )
 
 // In an IPv6-only cluster, probes and Services use a pod's IPv6 address. Only the ports here differ from the manifests.
-func TestPodsAnswerOverIPv6(t *testing.T) {
+func TestManifests_ServeOverIPv6(t *testing.T) {
 	loopback, err := net.Listen("tcp6", "[::1]:0")
 	if err != nil {
 		t.Skip("this machine has no IPv6: ", err) // Even in CI, because containers often have none.

@@ -19,7 +19,7 @@ import (
 )
 
 // The pods of the example job handle each part once, and exit with the codes in the Job's failure policy.
-func TestTheJobIsDoneByItsPods(t *testing.T) {
+func TestManifests_JobHandlesEachPartOnce(t *testing.T) {
 	all := manifests(t)
 	at := slices.IndexFunc(all, func(o object) bool { return o.Kind == "Job" && o.Metadata.Name == "invoices" })
 	require.GreaterOrEqual(t, at, 0)

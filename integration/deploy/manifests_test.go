@@ -112,7 +112,7 @@ func decodeStrictly(text []byte, into any) error {
 }
 
 // The API server would accept each manifest: there are no unknown or missing fields and no invalid values.
-func TestManifestsAreValid(t *testing.T) {
+func TestManifests_AreValid(t *testing.T) {
 	known := map[string]struct {
 		document, definition string
 		strict               func(*testing.T, object)
@@ -215,7 +215,7 @@ func triggerOf(t *testing.T, o object) trigger {
 }
 
 // The generated manifests match the chart.
-func TestManifestsAreCurrent(t *testing.T) {
+func TestManifests_MatchChart(t *testing.T) {
 	program, err := installHelm()
 	require.NoError(t, err)
 	folder := t.TempDir()
@@ -236,7 +236,7 @@ func TestManifestsAreCurrent(t *testing.T) {
 }
 
 // The kustomization lists only existing manifests, and mentions all of them.
-func TestTheKustomizationKnowsTheManifests(t *testing.T) {
+func TestManifests_MatchKustomization(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/kubernetes/" + kustomization)
 	require.NoError(t, err)
 	var listed struct{ Resources []string }
@@ -260,7 +260,7 @@ func decodeAs[T any](t *testing.T, o object) {
 }
 
 // The checks find errors in manifests.
-func TestWrongManifestsAreFound(t *testing.T) {
+func TestManifests_ValidationDetectsErrors(t *testing.T) {
 	folder := schemaFolder(t)
 	schema := compile(t, filepath.Join(folder, "apis/apps/v1.json"), "api.apps.v1.StatefulSet")
 	for _, o := range manifests(t) {
@@ -350,7 +350,7 @@ func (w workload) isFleet() bool {
 }
 
 // The manifests are consistent with each other. The API server does not check this.
-func TestManifestsFitTogether(t *testing.T) {
+func TestManifests_AreConsistent(t *testing.T) {
 	all, services, budgets := workloads(t)
 	for _, w := range all {
 		labels, spec := w.template.Labels, w.template.Spec
@@ -435,7 +435,7 @@ func (f flags) ttl(t *testing.T) time.Duration {
 }
 
 // The command accepts the arguments and the environment of the manifests. The only error is that there is no etcd.
-func TestTheCommandTakesTheArguments(t *testing.T) {
+func TestManifests_PassValidArguments(t *testing.T) {
 	tenure, certificates := build(t), certify(t)
 	all, _, _ := workloads(t)
 	for _, w := range all {

@@ -157,7 +157,7 @@ func metricOf(expression parser.Expr) (name string) {
 
 // The dashboard's large numbers are green for healthy values. Without thresholds, Grafana shows all values above 80 in
 // red. Series with another unit have their own axis.
-func TestTheDashboardShowsHealthyAsHealthy(t *testing.T) {
+func TestDashboard_ShowsHealthyValuesInGreen(t *testing.T) {
 	type override struct{ Matcher struct{ ID, Options string } }
 	var dashboard struct {
 		Panels []struct {
@@ -210,7 +210,7 @@ func TestTheDashboardShowsHealthyAsHealthy(t *testing.T) {
 var documented = regexp.MustCompile("(?m)^\\| `(tenure_[a-z_]+)` \\| ([^|]*) \\|([^|]*)\\|")
 
 // The dashboard, the alerts and the documentation use exactly the metrics that exist.
-func TestMetricsAreKnownByTheirNames(t *testing.T) {
+func TestMetrics_MatchDashboardAlertsAndDocs(t *testing.T) {
 	s := serve(t)
 
 	var dashboard struct {

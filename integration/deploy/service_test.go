@@ -43,7 +43,7 @@ func variablesOf(c core.Container) map[string]string {
 	return variables
 }
 
-func TestTheChartAddsNoArguments(t *testing.T) {
+func TestChart_AddsNoArguments(t *testing.T) {
 	require.Empty(t, fleetOf(t, serviceValues).Args)
 	c := fleetOf(t, serviceValues, "--set=fleet.args={--config=billing.yaml}", "--set-json=fleet.command=[]")
 	require.Equal(t, []string{"--config=billing.yaml"}, c.Args)
@@ -51,7 +51,7 @@ func TestTheChartAddsNoArguments(t *testing.T) {
 }
 
 // With a port, the pods get an address, and the network policy allows them to reach each other on it.
-func TestPodsWithAPortHaveAnAddress(t *testing.T) {
+func TestChart_SetsAddressForPodsWithPort(t *testing.T) {
 	require.NotContains(t, variablesOf(fleetOf(t, serviceValues)), "TENURE_ADDRESS")
 	settings := []string{serviceValues, "--set=fleet.port=8080,networkPolicy.enabled=true,networkPolicy.metrics=null"}
 	c := fleetOf(t, settings...)
@@ -72,7 +72,7 @@ func TestPodsWithAPortHaveAnAddress(t *testing.T) {
 
 // The example service runs as its Dockerfile builds it, with the chart's environment and probes. All settings take
 // effect, even though the service forwards none of them explicitly.
-func TestTheChartRunsAGoProgram(t *testing.T) {
+func TestChart_RunsGoProgram(t *testing.T) {
 	const password = "pass:word"
 	etcd := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, etcd.Client(t), password, etcdtest.Grant{
@@ -152,7 +152,7 @@ func TestTheChartRunsAGoProgram(t *testing.T) {
 
 // With the chart's arguments, environment and probes, a program runs behind the Blob gateway. The pod becomes ready
 // once the program has used the store.
-func TestTheChartRunsTheBlobGateway(t *testing.T) {
+func TestChart_RunsBlobGateway(t *testing.T) {
 	c := fleetOf(t, "--set=etcd.tlsSecret=,etcd.endpoints={"+etcdtest.Start(t).Endpoints()[0]+"}",
 		"--set=fleet.connectionStringSecret=,fleet.args={serve,--storage-env=STORAGE=connection-string}",
 		`--set-json=fleet.program=["sh", "-c", "echo $STORAGE; exec sleep 600"]`)

@@ -173,7 +173,7 @@ func (d *database) migrate() error {
 // restored, in three ways. Each event has its effects once, and each row of a job is there once.
 //
 //nolint:gocognit // The faults read best as one script.
-func TestEffectsHappenOnce(t *testing.T) {
+func TestExactlyOnce_HoldsUnderChaos(t *testing.T) {
 	var duration time.Duration
 	if given := os.Getenv(durationEnv); given != "" {
 		var err error

@@ -33,7 +33,7 @@ func python(t *testing.T) string {
 // The documented worker recipe inserts each line once, even though one worker is killed and another is replaced while
 // paused. The workers receive no checkpoint, as if they had died before reporting one. They also read a table outside a
 // transaction, which is a common addition to the recipe.
-func TestTheWorkerInsertsEachLineOnce(t *testing.T) {
+func TestWorker_InsertsEachLineOnce(t *testing.T) {
 	t.Parallel()
 	server := pgtest.Shared(t)
 	for name, connect := range map[string]func(t *testing.T) (addr string){
@@ -137,7 +137,7 @@ func insertLines(t *testing.T, server *pgtest.Server, addr string) {
 
 // A backup from the worker's own run is restored while it keeps running. The worker exits without a write, so that
 // "tenure run" starts another one, which inserts the missing lines.
-func TestTheWorkerFillsTheGapAfterARestore(t *testing.T) {
+func TestWorker_FillsGapAfterRestore(t *testing.T) {
 	t.Parallel()
 	server := pgtest.Shared(t)
 	for name, moreLines := range map[string]bool{"lines follow": true, "no line follows": false} {

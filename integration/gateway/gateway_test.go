@@ -33,7 +33,7 @@ func forEachClient(t *testing.T, test func(*testing.T, client)) {
 	}
 }
 
-func TestStartJoinKillOutageAndStop(t *testing.T) {
+func TestFleet_StartJoinKillOutageAndStop(t *testing.T) {
 	t.Parallel()
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
@@ -70,7 +70,7 @@ const reopenExpiration = 45 * time.Second
 
 // A process is paused between an event and its checkpoint, and another one takes over. The late checkpoint is rejected,
 // even if the first process owns the partition again by then.
-func TestPausedProcessNeverMovesCheckpointBack(t *testing.T) {
+func TestTakeover_PausedProcessNeverRewindsCheckpoint(t *testing.T) {
 	t.Parallel()
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
@@ -107,7 +107,7 @@ func TestPausedProcessNeverMovesCheckpointBack(t *testing.T) {
 	})
 }
 
-func TestFourLanguagesShareGroup(t *testing.T) {
+func TestFleet_FourLanguagesShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 10)
 	f.expiration = reopenExpiration
@@ -125,7 +125,7 @@ func TestFourLanguagesShareGroup(t *testing.T) {
 	f.verify()
 }
 
-func TestMemberAndClientsShareGroup(t *testing.T) {
+func TestFleet_MemberAndClientsShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6)
 	f.expiration = reopenExpiration
@@ -142,7 +142,7 @@ func TestMemberAndClientsShareGroup(t *testing.T) {
 }
 
 // A member crashes before it has handled an event. The clients that take over would start at the latest event.
-func TestClientsContinueAtMembersStart(t *testing.T) {
+func TestTakeover_ResumesAtMemberStartPosition(t *testing.T) {
 	t.Parallel()
 	forEachClient(t, func(t *testing.T, client client) {
 		t.Helper()
@@ -160,7 +160,7 @@ func TestClientsContinueAtMembersStart(t *testing.T) {
 
 // Java's handler of single events writes checkpoints without an offset. Java continues at them. Go could not, and must
 // leave the partition alone instead of starting at the latest event.
-func TestCheckpointWithoutOffsetSkipsNoEvents(t *testing.T) {
+func TestTakeover_CheckpointWithoutOffsetSkipsNoEvents(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
 	first := f.serve("java", java)
@@ -176,7 +176,7 @@ func TestCheckpointWithoutOffsetSkipsNoEvents(t *testing.T) {
 	f.verify()
 }
 
-func TestJavaAndItsSidecarRestart(t *testing.T) {
+func TestFleet_JavaAndSidecarRestart(t *testing.T) {
 	t.Parallel()
 	program := java.command(t)
 	f := newFleet(t, 2)

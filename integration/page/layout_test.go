@@ -9,7 +9,7 @@ import (
 )
 
 // A job shows how many parts are done, running, waiting and failed. No part is called unowned.
-func TestAJobShowsItsProgress(t *testing.T) {
+func TestPage_ShowsJobProgress(t *testing.T) {
 	f, b, _, _ := start(t, 1)
 	job := newFakeGroup(t, f.client, "local/invoices/may")
 	job.put("control/partitions", map[string]any{"partitions": []string{"asia", "eu", "uk", "us"}})
@@ -30,7 +30,7 @@ func TestAJobShowsItsProgress(t *testing.T) {
 
 // Names of pods fit on one line of a phone, tables have no empty columns, and commands break only between arguments.
 // The timeline marks a failure, even for a page that is opened afterwards.
-func TestAFleetOfPodsIsLegible(t *testing.T) {
+func TestPage_LaysOutFleetOfPods(t *testing.T) {
 	f, b, _, _ := start(t, 1)
 	pods := newFakeGroup(t, f.client, "local/orders/pods")
 	const first, second = "billing-consumer-7d9f8b6c54-x2k4p", "billing-consumer-7d9f8b6c54-q8wzt"

@@ -25,7 +25,7 @@ import (
 
 // A monitor of 200 idle groups uses less than 100 MiB and 2 % of a CPU, with one open page. It has one watch in
 // etcd.
-func TestTheMonitorIsLight(t *testing.T) {
+func TestMonitor_IdleResourceUsage(t *testing.T) {
 	const groups, partitions = 200, 32
 	etcd := etcdtest.Start(t)
 	client := etcd.Client(t)

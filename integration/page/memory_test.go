@@ -35,7 +35,7 @@ func number(t *testing.T, file, pattern string) int {
 
 // Clients that do not read their responses cannot push the monitor past the chart's memory limit. Other clients are
 // still served.
-func TestUnreadPagesFitIntoTheContainer(t *testing.T) {
+func TestMonitor_BoundsMemoryOfUnreadResponses(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux tells how much memory another process has used")
 	}

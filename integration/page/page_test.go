@@ -148,7 +148,7 @@ func start(t *testing.T, partitions int) (f *fakeGroup, b *browserPage, etcd *et
 
 // The page shows a move within 200 ms of its commit. The fastest of ten attempts counts, because a busy machine slows
 // the others down.
-func TestMovesAreShownAtOnce(t *testing.T) {
+func TestPage_ShowsMovesPromptly(t *testing.T) {
 	f, b, _, _ := start(t, 8)
 	b.Run(`location.hash = "#/`+group+`"`, nil)
 	b.Shows("#partitions", "billing-3")
@@ -168,7 +168,7 @@ func TestMovesAreShownAtOnce(t *testing.T) {
 }
 
 // The page shows the planner, and the partitions that are moving.
-func TestThePlannerIsShown(t *testing.T) {
+func TestPage_ShowsPlanner(t *testing.T) {
 	f, b, _, _ := start(t, 8)
 	b.Look(1280, 860, false) // On a small screen, the page hides the states of partitions.
 	b.Run(`location.hash = "#/`+group+`"`, nil)
@@ -183,7 +183,7 @@ func TestThePlannerIsShown(t *testing.T) {
 
 // Failing groups come first. Groups without members come last, without an alarm. Names wrap only after punctuation, and
 // a long version does not push a member's state out of view.
-func TestTheListOfGroups(t *testing.T) {
+func TestPage_OrdersAndWrapsGroupList(t *testing.T) {
 	f, b, _, _ := start(t, 8)
 	idle := newFakeGroup(t, f.client, "shop.servicebus.windows.net/archive/nightly")
 	idle.checkpoint("0", 7)
@@ -211,7 +211,7 @@ func TestTheListOfGroups(t *testing.T) {
 }
 
 // The page shows the age of the oldest checkpoint. Partitions that the hub no longer has do not count.
-func TestTheOldestCheckpoint(t *testing.T) {
+func TestPage_ShowsOldestCheckpoint(t *testing.T) {
 	f, b, _, _ := start(t, 8)
 	f.put("checkpoint/99", map[string]any{"sequence_number": 1, "last_modified_time": time.Now().Add(-5 * time.Hour)})
 	b.Run(`location.hash = "#/`+group+`"`, nil)
@@ -222,7 +222,7 @@ func TestTheOldestCheckpoint(t *testing.T) {
 }
 
 // A user can open a partition's history with the keyboard alone.
-func TestThePageIsUsedByKeys(t *testing.T) {
+func TestPage_KeyboardNavigation(t *testing.T) {
 	f, b, _, _ := start(t, 12)
 	f.own("7", "billing-2", "billing-3", "released by an operator")
 	b.Press("/")
@@ -259,7 +259,7 @@ func TestThePageIsUsedByKeys(t *testing.T) {
 }
 
 // A large group fits on a phone in both color schemes, with its problems first.
-func TestALargeGroupFitsAPhone(t *testing.T) {
+func TestPage_LargeGroupFitsPhone(t *testing.T) {
 	f, b, _, _ := start(t, 1000)
 	f.put("condition/999", map[string]any{"owner_id": owner(3), "count": 3})
 	b.Shows("#groups .problem", "1 failing")
@@ -286,7 +286,7 @@ func TestALargeGroupFitsAPhone(t *testing.T) {
 }
 
 // The page warns that its data may be stale if it lost its connection to the monitor, or the monitor lost etcd.
-func TestThePageSaysThatItIsCutOff(t *testing.T) {
+func TestPage_WarnsWhenDisconnected(t *testing.T) {
 	_, b, etcd, process := start(t, 4)
 	etcd.Member(0).Stop()
 	b.Shows("#cut", "etcd has not answered for ")
@@ -299,7 +299,7 @@ func TestThePageSaysThatItIsCutOff(t *testing.T) {
 }
 
 // The page escapes names.
-func TestNamesAreNoHTML(t *testing.T) {
+func TestPage_EscapesNames(t *testing.T) {
 	f, b, _, _ := start(t, 2)
 	const evil = `<img src=x onerror="window.bad=1"><b>x`
 	f.own("0", evil, evil, evil)
@@ -353,7 +353,7 @@ func (f *fakeGroup) control(name string) string {
 
 // The page shows handler errors only to logged-in operators, even read-only ones. When their token is removed, the
 // errors are hidden again.
-func TestErrorsAreForOperators(t *testing.T) {
+func TestPage_ShowsErrorsOnlyToOperators(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
 	f.fill(4, 2)
@@ -419,7 +419,7 @@ func TestErrorsAreForOperators(t *testing.T) {
 
 // An operator pauses a partition, and the record contains the operator's name. When the token is removed, changes fail.
 // The page is open in six tabs, which is the browser's limit on connections per host.
-func TestAnOperatorPausesAPartition(t *testing.T) {
+func TestPage_OperatorPausesPartition(t *testing.T) {
 	f, b, url, tokens, _ := startForOperators(t)
 	another := b
 	for range 5 {
@@ -445,7 +445,7 @@ func TestAnOperatorPausesAPartition(t *testing.T) {
 }
 
 // The page reports that a change has timed out. A change that was canceled or timed out never takes effect.
-func TestACanceledChangeNeverHappens(t *testing.T) {
+func TestPage_CanceledChangeHasNoEffect(t *testing.T) {
 	f, b, _, _, etcd := startForOperators(t)
 	drain := func() {
 		b.Run(`document.querySelector("[aria-label='Drain billing-0']").click()`, nil)

@@ -17,7 +17,7 @@ import (
 
 // The page shows the cause of each problem and the next step, even on a phone. With TENURE_PICTURES=FOLDER, the test
 // saves screenshots there.
-func TestThePageSaysWhatIsWrong(t *testing.T) {
+func TestPage_ExplainsProblems(t *testing.T) {
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 512 << 10 })
 	brokengroups.Put(t, etcd.Client(t))
 	url, _ := monitor(t, etcd.Endpoints(), "--public-errors")

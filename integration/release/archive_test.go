@@ -73,7 +73,7 @@ func (u *user) installCommand() string {
 }
 
 // The archive for this system is complete, and its command works.
-func TestTheArchiveIsUsed(t *testing.T) {
+func TestArchive_IsCompleteAndRuns(t *testing.T) {
 	u := newUser(t)
 	dist, folder, run, inside := u.dist, u.dir, u.run, u.installCommand()
 	for _, file := range []string{"LICENSE", "README.md", "CHANGELOG.md", "man/tenure.1", "man/tenure-monitor.1",

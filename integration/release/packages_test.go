@@ -47,7 +47,7 @@ func (u *user) requireCheckpoint(program string, args ...string) {
 	require.Contains(u.t, u.run(tenure, "checkpoint", "export", "orders/billing"), `"4096"`)
 }
 
-func TestTheWheelIsUsed(t *testing.T) {
+func TestWheel_InstallsAndCheckpoints(t *testing.T) {
 	u := newUser(t)
 	u.run("python3", "-m", "venv", "venv")
 	python := filepath.Join(u.dir, "venv", "bin", "python")
@@ -55,15 +55,15 @@ func TestTheWheelIsUsed(t *testing.T) {
 	u.requireCheckpoint(python, "-c", pythonProgram)
 }
 
-func TestTheNPMPackageIsUsed(t *testing.T) {
+func TestNPMPackage_InstallsAndCheckpoints(t *testing.T) {
 	u := newUser(t)
 	u.run("npm", "init", "--yes")
 	u.run("npm", "install", "--no-audit", "--no-fund", u.download("eventhubs-checkpointstore-tenure-*.tgz"))
 	u.requireCheckpoint("node", "--input-type=module", "--eval", javaScriptProgram)
 }
 
-// TestTheReleasedChartInstalls in integration/deploy also installs it in a cluster.
-func TestTheChartIsUsed(t *testing.T) {
+// TestChart_InstallsFromRelease in integration/deploy also installs it in a cluster.
+func TestChart_LintsAndRenders(t *testing.T) {
 	u := newUser(t)
 	helm, chart := cmp.Or(os.Getenv("HELM"), "helm"), u.download("tenure-*.tgz")
 	u.run(helm, "lint", "--strict", chart)

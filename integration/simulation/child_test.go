@@ -45,8 +45,8 @@ const processTimeout = time.Minute
 // dumpTimeout is how long printing the goroutines may take.
 const dumpTimeout = 10 * time.Second
 
-// TestOneSeed simulates the groups of a seed in a separate process.
-func TestOneSeed(t *testing.T) {
+// TestChild_SimulatesSeed simulates the groups of a seed in a separate process.
+func TestChild_SimulatesSeed(t *testing.T) {
 	path := os.Getenv(resultEnv)
 	if path == "" {
 		t.Skip("TestSimulatedGroups runs this in separate processes")
@@ -75,7 +75,7 @@ func simulateInProcess(parent context.Context, folder string, seed uint64) (resu
 	}
 	ctx, cancel := context.WithTimeout(parent, processTimeout)
 	defer cancel()
-	run := command(ctx, folder, "TestOneSeed", seed)
+	run := command(ctx, folder, "TestChild_SimulatesSeed", seed)
 	var output bytes.Buffer
 	run.Stdout, run.Stderr = &output, &output
 	if log := os.Getenv(logEnv); log != "" {
@@ -129,10 +129,10 @@ func blockingGoroutines(printed string) string {
 	}), "\n\n")
 }
 
-// TestHangs never returns.
-func TestHangs(t *testing.T) {
+// TestChild_Hangs never returns.
+func TestChild_Hangs(t *testing.T) {
 	if os.Getenv(resultEnv) == "" {
-		t.Skip("TestAHangIsReported runs this in a separate process")
+		t.Skip("TestChild_HangIsReported runs this in a separate process")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		go func() { <-t.Context().Done() }()
@@ -147,11 +147,11 @@ func TestHangs(t *testing.T) {
 const hangMessage = "this test hangs now"
 
 // A process that hangs is stopped, and its output shows only the goroutines that block it.
-func TestAHangIsReported(t *testing.T) {
+func TestChild_HangIsReported(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	run := command(ctx, t.TempDir(), "TestHangs", 1)
+	run := command(ctx, t.TempDir(), "TestChild_Hangs", 1)
 	out, err := run.StdoutPipe()
 	require.NoError(t, err)
 	var printed bytes.Buffer
@@ -164,6 +164,6 @@ func TestAHangIsReported(t *testing.T) {
 	}
 	require.Error(t, run.Wait())
 	require.Contains(t, printed.String(), "(durable")
-	require.Contains(t, blockingGoroutines(printed.String()), "simulation.TestHangs.func1(")
+	require.Contains(t, blockingGoroutines(printed.String()), "simulation.TestChild_Hangs.func1(")
 	require.NotContains(t, blockingGoroutines(printed.String()), "(durable")
 }

@@ -15,7 +15,7 @@ import (
 
 // Whatever happens to the planner, a member that joins afterwards has a partition within 3 s, although the TTL is a
 // minute.
-func TestThePlannerIsReplacedQuickly(t *testing.T) {
+func TestPlanner_IsReplacedQuickly(t *testing.T) {
 	for name, inject := range map[string]func(*simulation, *actor){
 		"works":              func(*simulation, *actor) {},
 		"is killed":          (*simulation).kill,

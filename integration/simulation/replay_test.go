@@ -17,7 +17,7 @@ import (
 
 // The same seed has exactly the same result, down to the nanosecond and to the last change in etcd, independent of the
 // machine's load and the working directory.
-func TestASeedReplays(t *testing.T) {
+func TestSeed_ReplaysExactly(t *testing.T) {
 	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {
 		t.Skip("runs cannot be repeated exactly with this version of Go: ", err)
 	}

@@ -12,7 +12,7 @@ import (
 
 // Each partition moves once, except that the first new pod's partitions move twice. The rollout also replaces the
 // planners.
-func TestARolloutMovesMostPartitionsOnce(t *testing.T) {
+func TestRollout_MovesMostPartitionsOnce(t *testing.T) {
 	for name, size := range map[string]struct {
 		pods    int
 		streams []int
@@ -41,7 +41,7 @@ func TestARolloutMovesMostPartitionsOnce(t *testing.T) {
 }
 
 // The first pod of a rollout gets partitions, so it is not ready if its handlers fail.
-func TestABadReleaseStopsAtItsFirstPod(t *testing.T) {
+func TestRollout_BadReleaseStopsAtFirstPod(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {
 		f.startAll(3, 0, release{})
 		f.wait(established)
@@ -60,7 +60,7 @@ func (f *fleet) replaceOne(r release) {
 }
 
 // Only after a replacement does a newcomer wait, and only if nothing else needs it.
-func TestWhichNewcomersWait(t *testing.T) {
+func TestRollout_StandbyConditions(t *testing.T) {
 	replace := func(f *fleet) { f.replaceOne(release{}) }
 	for name, test := range map[string]struct {
 		old, next balancer.Options
@@ -108,7 +108,7 @@ func TestWhichNewcomersWait(t *testing.T) {
 }
 
 // Members with a grace period keep their partitions when they restart, even while others are being replaced.
-func TestAMemberWithAGraceDoesNotWait(t *testing.T) {
+func TestRollout_MemberWithGraceDoesNotWait(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), []int{12}, func(t *testing.T, f *fleet) {
 		static := release{Options: balancer.Options{OwnerID: "static", Grace: time.Minute}}
 		f.startAll(3, 0, release{})

@@ -20,7 +20,7 @@ import (
 )
 
 // Summed over all streams, the pods' partition counts differ by at most one.
-func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
+func TestStreams_BalanceAcrossPods(t *testing.T) {
 	lag := func(context.Context, string, tenure.Position) (int64, error) { return 0, nil }
 	byLoad := balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}
 	for name, size := range map[string]struct {
@@ -62,7 +62,7 @@ func TestPodsShareSeveralStreamsEvenly(t *testing.T) {
 }
 
 // A pod that joins gets only its share, and the moves have a distinct reason.
-func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
+func TestStreams_MovesHaveDistinctReason(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), streamsOf(6, 1), func(t *testing.T, f *fleet) {
 		first := f.start(release{})
 		f.wait(settled)
@@ -78,7 +78,7 @@ func TestAMoveForOtherStreamsHasItsReason(t *testing.T) {
 }
 
 // Another planner writes its tally all the time, so that no turn succeeds. Unowned partitions do not wait for one.
-func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
+func TestStreams_UnownedPartitionsDoNotWaitForTurn(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 6), func(t *testing.T, f *fleet) {
 		f.startAll(3, time.Second, release{})
 		f.wait(settled)
@@ -102,7 +102,7 @@ func TestUnownedPartitionsDoNotWaitForATurn(t *testing.T) {
 }
 
 // Tallies expire with their planners, so a stream that the pods no longer consume does not count.
-func TestTheTallyOfADeadGroupIsGone(t *testing.T) {
+func TestStreams_TallyExpiresWithPlanner(t *testing.T) {
 	simulateFleet(t, rand.Uint64(), streamsOf(2, 1), func(t *testing.T, f *fleet) {
 		tallies := func() int64 {
 			found, err := f.client.Get(t.Context(), "/tenure/v1/*/*/billing/tally/", clientv3.WithPrefix())

@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/authfail"
 )
 
-func TestOnlyRefusalsCount(t *testing.T) {
+func TestLog_ReportsOnlyPersistentRejections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log authfail.Log

@@ -77,7 +77,7 @@ func requireDiagnosis(t *testing.T, settings connect.Settings, words ...string) 
 	requireProblem(t, err, tenure.ErrPermissionDenied, words...)
 }
 
-func TestInvalidSettings(t *testing.T) {
+func TestOpen_RejectsInvalidSettings(t *testing.T) {
 	t.Parallel()
 	_, err := open(t, connect.Settings{})
 	requireProblem(t, err, tenure.ErrInvalidArgument, "--endpoints", "TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS", "--dev")
@@ -111,7 +111,7 @@ func TestInvalidSettings(t *testing.T) {
 	require.ErrorContains(t, err, "contains no PEM certificate")
 }
 
-func TestPlainEtcd(t *testing.T) {
+func TestOpen_WithoutTLS(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	endpoint := etcd.Member(0).Endpoint()
@@ -153,7 +153,7 @@ func TestPlainEtcd(t *testing.T) {
 	})
 }
 
-func TestLearners(t *testing.T) {
+func TestOpen_Learners(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	learner := etcd.AddLearner().Endpoint()
@@ -177,7 +177,7 @@ func deadEndpoint(t *testing.T) string {
 	return etcd.Member(0).Endpoint()
 }
 
-func TestUnreachable(t *testing.T) {
+func TestOpen_ReportsUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	_, err := open(t, connect.Settings{Endpoints: []string{deadEndpoint(t)}, DialTimeout: 500 * time.Millisecond})
 	requireProblem(t, err, tenure.ErrUnreachable, "cannot be reached", "nothing listens at", "that etcd runs")
@@ -198,7 +198,7 @@ func TestUnreachable(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-func TestConnectLogsWhyItWaits(t *testing.T) {
+func TestOpen_LogsReasonForWaiting(t *testing.T) {
 	t.Parallel()
 	dead := deadEndpoint(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -219,7 +219,7 @@ func TestConnectLogsWhyItWaits(t *testing.T) {
 }
 
 // With Wait, Open tries again until etcd answers, but not if etcd rejects the client.
-func TestConnectWaits(t *testing.T) {
+func TestOpen_WaitRetriesUnlessRejected(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	etcd.Member(0).Stop()
@@ -237,7 +237,7 @@ func TestConnectWaits(t *testing.T) {
 	requireProblem(t, err, tenure.ErrPermissionDenied, "does not speak TLS")
 }
 
-func TestQuorumLost(t *testing.T) {
+func TestOpen_ReportsLostQuorum(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.StartCluster(t, 3)
 	etcd.Member(0).Stop()
@@ -268,7 +268,7 @@ func certificateIn(t *testing.T, dir string) (cert, key string) {
 	return filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 }
 
-func TestTLS(t *testing.T) {
+func TestOpen_TLS(t *testing.T) {
 	t.Parallel()
 	dir, other := t.TempDir(), t.TempDir()
 	etcd := etcdtest.Start(t, speakTLS(t, dir, false))
@@ -315,7 +315,7 @@ func expire(t *testing.T, dir string) {
 }
 
 // The certificate of etcd and the one in --cacert are replaced while a connection is open. Then the connection is lost.
-func TestReplacedCertificates(t *testing.T) {
+func TestOpen_ReloadsRotatedCertificates(t *testing.T) {
 	t.Parallel()
 	dir, other := t.TempDir(), t.TempDir()
 	etcd := etcdtest.Start(t, speakTLS(t, dir, false))
@@ -345,7 +345,7 @@ func TestReplacedCertificates(t *testing.T) {
 	}, 20*time.Second, 10*time.Millisecond)
 }
 
-func TestClientCertificate(t *testing.T) {
+func TestOpen_ClientCertificate(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	etcd := etcdtest.Start(t, speakTLS(t, dir, true))
@@ -357,7 +357,7 @@ func TestClientCertificate(t *testing.T) {
 	requireDiagnosis(t, connect.Settings{Endpoints: endpoints, CACert: cert}, "certificate", "--cert and --key")
 }
 
-func TestUsersAndPermissions(t *testing.T) {
+func TestOpen_UsersAndPermissions(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	admin := etcd.Client(t)
@@ -407,7 +407,7 @@ func TestUsersAndPermissions(t *testing.T) {
 }
 
 // A user's password changes first in the file and then in etcd, and the other way round.
-func TestPasswordChanges(t *testing.T) {
+func TestOpen_ReloadsRotatedPassword(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	etcdtest.EnableAuth(t, etcd.Client(t), "first", etcdtest.Grant{
@@ -448,7 +448,7 @@ func TestPasswordChanges(t *testing.T) {
 
 // The only configured endpoint stops. The other etcd nodes advertise their addresses, one of which belongs to another
 // cluster.
-func TestClientUsesAdvertisedEndpoints(t *testing.T) {
+func TestOpen_UsesAdvertisedEndpoints(t *testing.T) {
 	t.Parallel()
 	foreign := etcdtest.Start(t).Member(0).Endpoint()
 	etcd := etcdtest.StartCluster(t, 3, func(cfg *embed.Config) {

@@ -16,7 +16,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-func TestErrors(t *testing.T) {
+func TestClassify(t *testing.T) {
 	tests := map[string]struct {
 		err        error
 		sentinel   error

@@ -21,9 +21,9 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/network"
 )
 
-// TestControlsAreSetAndTakenBack sets each kind of control, on more names than fit in one transaction, and removes
+// TestControl_SetAndRemove sets each kind of control, on more names than fit in one transaction, and removes
 // them.
-func TestControlsAreSetAndTakenBack(t *testing.T) {
+func TestControl_SetAndRemove(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
@@ -72,9 +72,9 @@ func TestControlsAreSetAndTakenBack(t *testing.T) {
 	}
 }
 
-// TestALateControlDoesNotComeBack removes a control while the network still holds the first copy of the request that
-// set it, and then delivers that copy.
-func TestALateControlDoesNotComeBack(t *testing.T) {
+// TestControl_LateRequestDoesNotUndoRemoval removes a control while the network still holds the first copy of the
+// request that set it, and then delivers that copy.
+func TestControl_LateRequestDoesNotUndoRemoval(t *testing.T) {
 	t.Parallel()
 	const reason = "late word"
 	for _, test := range []struct {
@@ -134,7 +134,7 @@ func TestALateControlDoesNotComeBack(t *testing.T) {
 	}
 }
 
-func TestAControlExpires(t *testing.T) {
+func TestControl_Expires(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
@@ -151,7 +151,7 @@ func TestAControlExpires(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(began), 2500*time.Millisecond)
 }
 
-func TestControlsThatNoRecordCanHoldAreRefused(t *testing.T) {
+func TestControl_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
@@ -177,8 +177,8 @@ func TestControlsThatNoRecordCanHoldAreRefused(t *testing.T) {
 	require.Equal(t, before, revisionNow(t, client))
 }
 
-// TestGroupsAreListed lists groups with corrupt and foreign records among them.
-func TestGroupsAreListed(t *testing.T) {
+// TestListGroups_ToleratesCorruptAndForeignRecords lists groups with corrupt and foreign records among them.
+func TestListGroups_ToleratesCorruptAndForeignRecords(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
@@ -214,8 +214,8 @@ func TestGroupsAreListed(t *testing.T) {
 	}
 }
 
-// TestGroupsAreFollowed watches groups while they are created, changed and deleted.
-func TestGroupsAreFollowed(t *testing.T) {
+// TestWatchGroups_ReportsChanges watches groups while they are created, changed and deleted.
+func TestWatchGroups_ReportsChanges(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)

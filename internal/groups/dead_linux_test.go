@@ -51,7 +51,7 @@ func requireRevoked(t *testing.T, client *clientv3.Client, id clientv3.LeaseID) 
 }
 
 // The member's record is never missing, so the planner keeps the assignment.
-func TestADeadProcessIsReplaced(t *testing.T) {
+func TestJoin_ReplacesDeadProcess(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -68,7 +68,7 @@ func TestADeadProcessIsReplaced(t *testing.T) {
 }
 
 // A joining process revokes the planner's lease only if the planner is its own dead predecessor.
-func TestOnlyTheSuccessorReplacesADeadPlanner(t *testing.T) {
+func TestJoin_OnlySuccessorReplacesDeadPlanner(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	for name, test := range map[string]struct {
@@ -104,7 +104,7 @@ func TestOnlyTheSuccessorReplacesADeadPlanner(t *testing.T) {
 	}
 }
 
-func TestTwoSuccessorsAtOnce(t *testing.T) {
+func TestJoin_OneConcurrentSuccessorWins(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	lock, err := identity.AcquireLock()

@@ -13,7 +13,7 @@ import (
 )
 
 // A group is deleted atomically, and only if it has no members or owners and has not changed since the snapshot.
-func TestAGroupIsDeleted(t *testing.T) {
+func TestDeleteGroup_RequiresUnusedUnchangedGroup(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)

@@ -23,7 +23,7 @@ func failed(owned []tenure.Ownership) (all []FailedOwnership) {
 	return all
 }
 
-func TestRecordFailedOn_LastsUntilClearedOrTheLeaseEnds(t *testing.T) {
+func TestRecordFailedOn_LastsUntilClearedOrLeaseLost(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	keeper := harness.StartKeeper(t, client, 10*time.Second)
@@ -66,7 +66,7 @@ func TestRecordFailedOn_LastsUntilClearedOrTheLeaseEnds(t *testing.T) {
 	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
-func TestRecordFailedOn_RefusesWhatNoRecordCanHold(t *testing.T) {
+func TestRecordFailedOn_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -87,7 +87,7 @@ func TestRecordFailedOn_RefusesWhatNoRecordCanHold(t *testing.T) {
 }
 
 // The lease is gone, but the keeper has not noticed yet.
-func TestRecordFailedOn_UnderALostLease(t *testing.T) {
+func TestRecordFailedOn_UnderLostLease(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 3*time.Second)
@@ -102,7 +102,7 @@ func TestRecordFailedOn_UnderALostLease(t *testing.T) {
 }
 
 // Two operators retry a part. The slower one must not reset the attempts that the part has used in between.
-func TestRetryParts_IgnoresAnOutdatedSnapshot(t *testing.T) {
+func TestRetryParts_IgnoresOutdatedSnapshot(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	s := startMember(t, client, 10*time.Second)

@@ -18,7 +18,7 @@ import (
 )
 
 // Each operation that finds the keys to delete in a range deletes its records, and leaves all other keys as they are.
-func TestForeignKeysSurvive(t *testing.T) {
+func TestStore_PreservesForeignKeys(t *testing.T) {
 	t.Parallel()
 	const expiring = `{"set_at":"2026-03-01T12:00:00Z","expires_at":"2026-03-01T13:00:00Z"}`
 	foreign := map[string]string{
@@ -123,7 +123,7 @@ func TestForeignKeysSurvive(t *testing.T) {
 }
 
 // A member needs the keys of its own records, and those of its partitions.
-func TestReplacedCorruptRecordsAreLogged(t *testing.T) {
+func TestStore_LogsReplacedCorruptRecords(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	core, logs := observer.New(zap.WarnLevel)

@@ -29,7 +29,7 @@ func copyWithoutLeases(t *testing.T, from, to *clientv3.Client) {
 
 // A group is copied to another etcd without its leases. There, readers ignore the records that describe its processes,
 // and the planner deletes them. Operators' controls stay, with their intended lifetimes.
-func TestACopiedGroupHasNoProcesses(t *testing.T) {
+func TestRepairLeases_CopiedGroup(t *testing.T) {
 	t.Parallel()
 	from, to, group := etcdtest.Start(t).Client(t), etcdtest.Start(t).Client(t), harness.Group(t)
 	ctx := harness.Context(t)

@@ -149,9 +149,9 @@ func requireSame(t *testing.T, want, got *Snapshot) {
 		cmp.Comparer(func(a, b error) bool { return a.Error() == b.Error() })))
 }
 
-// TestMirrorEqualsAListing makes random changes, and compares the mirror with a listing at each revision that it
+// TestMirror_EqualsListing makes random changes, and compares the mirror with a listing at each revision that it
 // happens to show, and at the last one.
-func TestMirrorEqualsAListing(t *testing.T) {
+func TestMirror_EqualsListing(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
 	client := etcdtest.Start(t).Client(t)
@@ -204,7 +204,7 @@ func TestMirrorEqualsAListing(t *testing.T) {
 	}
 }
 
-func TestSnapshotsDoNotChange(t *testing.T) {
+func TestMirror_SnapshotsAreImmutable(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
 	client := etcdtest.Start(t).Client(t)
@@ -243,8 +243,8 @@ func startRemote(t *testing.T) (*stores, *faultproxy.Proxy, *randomWrites) {
 	return s, proxy, newRandomWrites(t, random, cluster.Client(t))
 }
 
-// TestMirrorAfterCompaction cuts a mirror off, changes the group and compacts the history that it would need.
-func TestMirrorAfterCompaction(t *testing.T) {
+// TestMirror_RecoversFromCompaction cuts a mirror off, changes the group and compacts the history that it would need.
+func TestMirror_RecoversFromCompaction(t *testing.T) {
 	t.Parallel()
 	s, proxy, w := startRemote(t)
 	m, err := s.Watch(harness.Context(t), w.group, &WatchOptions{Checkpoints: true})
@@ -265,9 +265,9 @@ func TestMirrorAfterCompaction(t *testing.T) {
 	require.GreaterOrEqual(t, testkit.ReadMetrics(t, s.Metrics())[`tenure_watch_resyncs_total{reason="lost"}`], 5)
 }
 
-// TestMirrorOnAMemberWithoutLeader leaves a mirror on an etcd node that has lost its quorum. The mirror must not stay
+// TestMirror_LeavesNodeWithoutLeader leaves a mirror on an etcd node that has lost its quorum. The mirror must not stay
 // there forever while the other nodes make progress.
-func TestMirrorOnAMemberWithoutLeader(t *testing.T) {
+func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
 	t.Parallel()
 	random := harness.Random(t)
 	cluster := etcdtest.StartCluster(t, 3)
@@ -311,7 +311,7 @@ func (c lineChannel) Write(line []byte) (int, error) {
 
 func (c lineChannel) Sync() error { return nil }
 
-func TestMirrorEnds(t *testing.T) {
+func TestMirror_Close(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	s := startStore(t, client, nil, nil)
@@ -334,8 +334,8 @@ func TestMirrorEnds(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrClosed)
 }
 
-// TestWatchGivesUpWithItsContext watches an etcd that does not answer.
-func TestWatchGivesUpWithItsContext(t *testing.T) {
+// TestMirror_WatchRespectsDeadline watches an etcd that does not answer.
+func TestMirror_WatchRespectsDeadline(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	d.road.Proxy.Silence()
@@ -346,8 +346,8 @@ func TestWatchGivesUpWithItsContext(t *testing.T) {
 	d.road.Deliver()
 }
 
-// TestMirrorDenied temporarily revokes the read permission of a mirror's user.
-func TestMirrorDenied(t *testing.T) {
+// TestMirror_PermissionDenied temporarily revokes the read permission of a mirror's user.
+func TestMirror_PermissionDenied(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	root := cluster.Client(t)

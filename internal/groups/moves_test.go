@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
-// TestMovesAreToldAsFarBackAsEtcdRemembers claims, steals and releases a partition, and reads its history.
-func TestMovesAreToldAsFarBackAsEtcdRemembers(t *testing.T) {
+// TestListMoves_ReturnsRetainedHistory claims, steals and releases a partition, and reads its history.
+func TestListMoves_ReturnsRetainedHistory(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	a, b := startMember(t, client, 10*time.Second), startMember(t, client, 10*time.Second)
@@ -82,7 +82,7 @@ func TestMovesAreToldAsFarBackAsEtcdRemembers(t *testing.T) {
 }
 
 // An operator takes a partition away twice and pauses it, and then the owner loses its lease.
-func TestTheHistorySaysWhoEndedAnOwnership(t *testing.T) {
+func TestListMoves_ReportsWhoEndedOwnership(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 1)
 	latest := func() Move {

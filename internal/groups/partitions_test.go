@@ -30,9 +30,9 @@ func revisionNow(t *testing.T, client *clientv3.Client) int64 {
 	return resp.Header.Revision
 }
 
-// TestPartitionsAddedByManyAtOnceAreAllThere adds partitions from many stores concurrently, over a network that drops
+// TestAddPartitions_ConcurrentCallsLoseNothing adds partitions from many stores concurrently, over a network that drops
 // responses and connections at random. No revision of the list may lose a partition.
-func TestPartitionsAddedByManyAtOnceAreAllThere(t *testing.T) {
+func TestAddPartitions_ConcurrentCallsLoseNothing(t *testing.T) {
 	t.Parallel()
 	const stores, rounds = 5, 8
 	random := harness.Random(t)
@@ -103,8 +103,8 @@ func TestPartitionsAddedByManyAtOnceAreAllThere(t *testing.T) {
 	require.Equal(t, last.ModRevision, revisionNow(t, direct), "nothing was new, nothing is written")
 }
 
-// TestTooManyPartitions exceeds the server's limit for a request, or the client's.
-func TestTooManyPartitions(t *testing.T) {
+// TestAddPartitions_RejectsOversizedList exceeds the server's limit for a request, or the client's.
+func TestAddPartitions_RejectsOversizedList(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name  string
@@ -130,8 +130,8 @@ func TestTooManyPartitions(t *testing.T) {
 	}
 }
 
-// TestAnUnreadableListIsNotReplaced adds to a list that cannot be decoded.
-func TestAnUnreadableListIsNotReplaced(t *testing.T) {
+// TestAddPartitions_PreservesCorruptList adds to a list that cannot be decoded.
+func TestAddPartitions_PreservesCorruptList(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startStore(t, client, nil, nil)
@@ -147,8 +147,8 @@ func TestAnUnreadableListIsNotReplaced(t *testing.T) {
 	require.Equal(t, before, recordAt(t, client, key))
 }
 
-// TestPartitionsAreRemovedThatNobodyOwns removes partitions that the stream no longer has from the list.
-func TestPartitionsAreRemovedThatNobodyOwns(t *testing.T) {
+// TestRemovePartitions_RemovesOnlyUnowned removes partitions that the stream no longer has from the list.
+func TestRemovePartitions_RemovesOnlyUnowned(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	group := harness.Group(t)

@@ -8,7 +8,7 @@ import (
 )
 
 // A snapshot knows a revision from a minute ago, by the clock of the process that follows the group.
-func TestThePastIsAMinuteAgo(t *testing.T) {
+func TestPastTracker_ReturnsMinuteOldRevision(t *testing.T) {
 	t.Parallel()
 	var s pastTracker
 	now := time.Now()

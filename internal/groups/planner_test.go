@@ -39,9 +39,9 @@ func planOf(assignments byOwner) Plan { return Plan{Assignments: assignments} }
 
 func assignTo(ids ...string) *Assignment { return &Assignment{Partitions: ids} }
 
-// TestOnlyThePlannerAssigns deletes the planner's record, so that the group elects another planner without the first
-// one noticing.
-func TestOnlyThePlannerAssigns(t *testing.T) {
+// TestPlanner_CannotAssignAfterReplacement deletes the planner's record, so that the group elects another planner
+// without the first one noticing.
+func TestPlanner_CannotAssignAfterReplacement(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
@@ -72,8 +72,8 @@ func TestOnlyThePlannerAssigns(t *testing.T) {
 	})
 }
 
-// TestAPlannerThatHangsIsReplaced has a process renew its leases while its planner does nothing.
-func TestAPlannerThatHangsIsReplaced(t *testing.T) {
+// TestPlanner_IsReplacedWhenHung has a process renew its leases while its planner does nothing.
+func TestPlanner_IsReplacedWhenHung(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
@@ -100,7 +100,7 @@ func TestAPlannerThatHangsIsReplaced(t *testing.T) {
 
 // A planner that was elected while etcd was slow has a long lease. It resigns while it cannot reach etcd, and is
 // replaced as soon as it can.
-func TestAPlannerResignsDuringAnOutage(t *testing.T) {
+func TestPlanner_ResignsDuringOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		etcd, group := etcdsim.New(t, 1), tenure.NewGroup("orders", "billing")
@@ -118,7 +118,7 @@ func TestAPlannerResignsDuringAnOutage(t *testing.T) {
 }
 
 // Otherwise the partitions of a planner that dies would be unowned for longer than those of other members.
-func TestThePlannersLeaseIsNoLongerThanItsMembers(t *testing.T) {
+func TestPlanner_TTLDoesNotExceedMemberTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 4 * time.Second
@@ -133,9 +133,9 @@ func TestThePlannersLeaseIsNoLongerThanItsMembers(t *testing.T) {
 	})
 }
 
-// TestMembersAskOnceForThePlanner has a member join a group that has a planner, as nearly all members of a large fleet
+// TestPlanner_CandidateReadsOnce has a member join a group that has a planner, as nearly all members of a large fleet
 // do when it starts.
-func TestMembersAskOnceForThePlanner(t *testing.T) {
+func TestPlanner_CandidateReadsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		etcd := etcdsim.New(t, 1)
@@ -179,7 +179,7 @@ func (c eventCounter) RecvMsg(message any) error {
 }
 
 // A member that waits to become the planner gets an event when the planner resigns, and none for its writes.
-func TestPlansCostWaitingMembersNothing(t *testing.T) {
+func TestPlanner_WritesDoNotWakeCandidates(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		etcd := etcdsim.New(t, 1)
@@ -210,8 +210,8 @@ func TestPlansCostWaitingMembersNothing(t *testing.T) {
 	})
 }
 
-// TestALateAssignmentIsRefused sends a copy of a planner's first write after its second one.
-func TestALateAssignmentIsRefused(t *testing.T) {
+// TestPlanner_RejectsLateAssignment sends a copy of a planner's first write after its second one.
+func TestPlanner_RejectsLateAssignment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		txns := network.NewTxnCounter()
@@ -236,9 +236,9 @@ func TestALateAssignmentIsRefused(t *testing.T) {
 	})
 }
 
-// TestAssignmentsOfManyPartitionsAreSpread counts the transactions of a plan for so many partitions that etcd would be
+// TestPlanner_SplitsLargePlans counts the transactions of a plan for so many partitions that etcd would be
 // busy for long if they were all claimed at once.
-func TestAssignmentsOfManyPartitionsAreSpread(t *testing.T) {
+func TestPlanner_SplitsLargePlans(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		txns := network.NewTxnCounter()
@@ -262,8 +262,8 @@ func TestAssignmentsOfManyPartitionsAreSpread(t *testing.T) {
 	})
 }
 
-// TestAReaderFollowsItsGroup compares a reader with a new one after each of many changes.
-func TestAReaderFollowsItsGroup(t *testing.T) {
+// TestReader_FollowsChanges compares a reader with a new one after each of many changes.
+func TestReader_FollowsChanges(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	client := cluster.Client(t)

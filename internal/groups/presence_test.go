@@ -91,7 +91,7 @@ func leaseOf(t *testing.T, s *stores) clientv3.LeaseID {
 	return term.ID()
 }
 
-func TestMembersAreSeenWhileTheyAreJoined(t *testing.T) {
+func TestPresence_VisibleWhileJoined(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -124,7 +124,7 @@ func TestMembersAreSeenWhileTheyAreJoined(t *testing.T) {
 	require.NotNil(t, recordAt(t, client, key), "who comes after is not removed")
 }
 
-func TestJoinRefusesWhatNoRecordCanHold(t *testing.T) {
+func TestJoin_RejectsInvalidMember(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -148,9 +148,9 @@ func TestJoinRefusesWhatNoRecordCanHold(t *testing.T) {
 	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
 }
 
-// TestALiveDuplicateIsRefused joins with the owner id of a live process. Renewals of its lease show that it is alive.
+// TestJoin_RejectsLiveDuplicate joins with the owner id of a live process. Renewals of its lease show that it is alive.
 // etcd reports the TTL only in whole seconds, which hardly ever change for a short lease.
-func TestALiveDuplicateIsRefused(t *testing.T) {
+func TestJoin_RejectsLiveDuplicate(t *testing.T) {
 	t.Parallel()
 	fast, usual := etcdtest.Start(t), etcdtest.Start(t, etcdtest.Defaults)
 	for _, test := range []struct {
@@ -211,7 +211,7 @@ func leftBehind(t *testing.T, client *clientv3.Client, key string, ttl int64) cl
 	return granted.ID
 }
 
-func TestADeadDuplicateIsWaitedFor(t *testing.T) {
+func TestJoin_WaitsForDeadDuplicate(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -227,9 +227,9 @@ func TestADeadDuplicateIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestANewLeaderDoesNotBringTheDeadBack makes etcd reset a dead process's lease to its full TTL, as every new leader
-// does, while another process waits for it to expire.
-func TestANewLeaderDoesNotBringTheDeadBack(t *testing.T) {
+// TestJoin_DoesNotMistakeElectionForRenewal makes etcd reset a dead process's lease to its full TTL, as every new
+// leader does, while another process waits for it to expire.
+func TestJoin_DoesNotMistakeElectionForRenewal(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	client := cluster.Client(t, network.FastReconnect)
@@ -263,7 +263,7 @@ func awaitTTL(t *testing.T, client *clientv3.Client, id clientv3.LeaseID, done f
 	}, harness.Timeout, 20*time.Millisecond)
 }
 
-func TestWhatNobodyStandsBehindIsReplacedAtOnce(t *testing.T) {
+func TestJoin_ReplacesCorruptOrUnleasedRecord(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -287,7 +287,7 @@ func TestWhatNobodyStandsBehindIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-func TestUpdateAfterDeletionPutsTheRecordAgain(t *testing.T) {
+func TestPresence_UpdateRecreatesDeletedRecord(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -312,9 +312,10 @@ func TestUpdateAfterDeletionPutsTheRecordAgain(t *testing.T) {
 	require.Equal(t, int64(leaseOf(t, other)), recordAt(t, client, key).Lease, "another's record is not touched")
 }
 
-// TestAPresenceIsMovedBeforeThePartitions stops etcd for longer than the lease TTL and restarts it. The member's record
-// must exist at every revision. Otherwise the others would attribute its partitions to an owner that is not a member.
-func TestAPresenceIsMovedBeforeThePartitions(t *testing.T) {
+// TestPresence_MovesToNewLeaseBeforePartitions stops etcd for longer than the lease TTL and restarts it. The member's
+// record must exist at every revision. Otherwise the others would attribute its partitions to an owner that is not a
+// member.
+func TestPresence_MovesToNewLeaseBeforePartitions(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	client := cluster.Client(t)
@@ -357,9 +358,9 @@ func TestAPresenceIsMovedBeforeThePartitions(t *testing.T) {
 	require.Nil(t, recordAt(t, client, moved[0]))
 }
 
-// TestAnotherHasTakenThePlaceMeanwhile disconnects a member until its lease has expired and another process has joined
-// with its owner id.
-func TestAnotherHasTakenThePlaceMeanwhile(t *testing.T) {
+// TestPresence_YieldsToSuccessorAfterExpiry disconnects a member until its lease has expired and another process has
+// joined with its owner id.
+func TestPresence_YieldsToSuccessorAfterExpiry(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
@@ -380,8 +381,8 @@ func TestAnotherHasTakenThePlaceMeanwhile(t *testing.T) {
 	require.Equal(t, before, recordAt(t, direct, key))
 }
 
-// TestALeaseLostInBetweenIsWaitedOut revokes the lease of a store whose keeper has not noticed yet.
-func TestALeaseLostInBetweenIsWaitedOut(t *testing.T) {
+// TestPresence_WaitsForNewLease revokes the lease of a store whose keeper has not noticed yet.
+func TestPresence_WaitsForNewLease(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 3*time.Second)
@@ -420,7 +421,7 @@ func (d *distant) unansweredPut(t *testing.T, key string, call func()) (returned
 	return returned
 }
 
-func TestAnUnansweredJoinIsSettledByTheSameTransaction(t *testing.T) {
+func TestJoin_RetriesAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	key := d.Keys.Key(d.group, record.KindMember, "a")
@@ -435,9 +436,9 @@ func TestAnUnansweredJoinIsSettledByTheSameTransaction(t *testing.T) {
 	require.Nil(t, recordAt(t, d.direct, key))
 }
 
-// TestOnesOwnLeftoverIsNoDuplicate abandons a join that etcd has applied. Its record is on a lease that the same
-// process renews.
-func TestOnesOwnLeftoverIsNoDuplicate(t *testing.T) {
+// TestJoin_OwnAbandonedRecordIsNotDuplicate abandons a join that etcd has applied. Its record is on a lease that the
+// same process renews.
+func TestJoin_OwnAbandonedRecordIsNotDuplicate(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	key := d.Keys.Key(d.group, record.KindMember, "a")
@@ -453,8 +454,8 @@ func TestOnesOwnLeftoverIsNoDuplicate(t *testing.T) {
 	require.Equal(t, int64(2), recordAt(t, d.direct, key).Version)
 }
 
-// TestLeaveAfterAnUnknownUpdate leaves when the record is newer than the member knows.
-func TestLeaveAfterAnUnknownUpdate(t *testing.T) {
+// TestPresence_LeaveAfterUnknownUpdateOutcome leaves when the record is newer than the member knows.
+func TestPresence_LeaveAfterUnknownUpdateOutcome(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	key := d.Keys.Key(d.group, record.KindMember, "a")
@@ -471,8 +472,8 @@ func TestLeaveAfterAnUnknownUpdate(t *testing.T) {
 	require.Nil(t, recordAt(t, d.direct, key))
 }
 
-// TestJoinEndsWithItsStore closes a store that is waiting for another process's lease to expire.
-func TestJoinEndsWithItsStore(t *testing.T) {
+// TestJoin_ReturnsWhenStoreCloses closes a store that is waiting for another process's lease to expire.
+func TestJoin_ReturnsWhenStoreCloses(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
@@ -491,7 +492,7 @@ func TestJoinEndsWithItsStore(t *testing.T) {
 }
 
 // A member leaves while its record is being restored and etcd does not respond. Leave still returns in time.
-func TestALeaveWaitsNoLongerThanItMay(t *testing.T) {
+func TestPresence_LeaveRespectsDeadline(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	p := join(t, d.stores, d.group, MemberRecord{OwnerID: "owner", Instance: "instance"})

@@ -163,7 +163,7 @@ func changeRecord(
 }
 
 // etcd is restored to a revision that the view has reached, but an event from after it is still waiting to be applied.
-func TestReader_DropsEventsFromBeforeARestore(t *testing.T) {
+func TestReader_DropsEventsFromBeforeRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
 		s := startStore(t, client, nil)

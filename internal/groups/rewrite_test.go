@@ -65,8 +65,8 @@ func (r *rewriting) stored() map[string]int64 {
 	return stored
 }
 
-// TestCheckpointsAreRewritten rewinds many checkpoints and deletes some, while one partition is owned.
-func TestCheckpointsAreRewritten(t *testing.T) {
+// TestRewriteCheckpoints_RewindsAndDeletes rewinds many checkpoints and deletes some, while one partition is owned.
+func TestRewriteCheckpoints_RewindsAndDeletes(t *testing.T) {
 	t.Parallel()
 	const partitions = 150
 	r := newRewriting(t, partitions)
@@ -105,8 +105,8 @@ func TestCheckpointsAreRewritten(t *testing.T) {
 	require.Equal(t, int64(5), *start.Arrivals, "the arrival rate is unchanged")
 }
 
-// TestARewriteOfWhatHasChangedSinceIsRefused claims a partition and writes a checkpoint after the snapshot.
-func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
+// TestRewriteCheckpoints_RejectsOutdatedSnapshot claims a partition and writes a checkpoint after the snapshot.
+func TestRewriteCheckpoints_RejectsOutdatedSnapshot(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
 	looked := r.mirror.Snapshot()
@@ -137,9 +137,9 @@ func TestARewriteOfWhatHasChangedSinceIsRefused(t *testing.T) {
 		"that it was claimed and is free again does no harm")
 }
 
-// TestAnSDKsPartitionIsNotTakenAway rewrites a partition that an Event Hubs SDK Processor owns. The Processor would
-// claim it again, and continue from the position of its existing reader.
-func TestAnSDKsPartitionIsNotTakenAway(t *testing.T) {
+// TestRewriteCheckpoints_RejectsSDKOwnedPartition rewrites a partition that an Event Hubs SDK Processor owns. The
+// Processor would claim it again, and continue from the position of its existing reader.
+func TestRewriteCheckpoints_RejectsSDKOwnedPartition(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 3)
 	claimAll(t, r.owner, harness.Claims(r.group, "a-processor", []string{"1"}))
@@ -151,8 +151,9 @@ func TestAnSDKsPartitionIsNotTakenAway(t *testing.T) {
 	require.Equal(t, map[string]int64{"0": 100, "1": 100, "2": 100}, r.stored())
 }
 
-// TestARewriteIsSentAgain drops the response to a rewrite that etcd has applied. The retry recognizes the first copy.
-func TestARewriteIsSentAgain(t *testing.T) {
+// TestRewriteCheckpoints_RetriesWrite drops the response to a rewrite that etcd has applied. The retry recognizes the
+// first copy.
+func TestRewriteCheckpoints_RetriesWrite(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	mirror, err := d.Watch(harness.Context(t), d.group, &WatchOptions{Checkpoints: true})
@@ -170,9 +171,9 @@ func TestARewriteIsSentAgain(t *testing.T) {
 	require.ErrorIs(t, d.RewriteCheckpoints(harness.Context(t), looked, batch, nil), tenure.ErrCheckpointConflict)
 }
 
-// TestADeletionIsSentAgain takes a partition away and deletes its checkpoint, which leaves no record with an id. etcd
-// applies that, but the answer is lost.
-func TestADeletionIsSentAgain(t *testing.T) {
+// TestRewriteCheckpoints_RetriesDeletion takes a partition away and deletes its checkpoint, which leaves no record with
+// an id. etcd applies that, but the answer is lost.
+func TestRewriteCheckpoints_RetriesDeletion(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)
 	join(t, d.near, d.group, memberNamed("a", "1"))
@@ -194,8 +195,9 @@ func TestADeletionIsSentAgain(t *testing.T) {
 	require.NoError(t, <-rewritten)
 }
 
-// TestLargeCheckpointsAreRewritten writes more bytes than fit in one request, on a server with a lowered limit.
-func TestLargeCheckpointsAreRewritten(t *testing.T) {
+// TestRewriteCheckpoints_SplitsLargeRequests writes more bytes than fit in one request, on a server with a lowered
+// limit.
+func TestRewriteCheckpoints_SplitsLargeRequests(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t, func(cfg *embed.Config) {
 		cfg.MaxTxnOps, cfg.MaxRequestBytes = 10, 300<<10
@@ -215,7 +217,7 @@ func TestLargeCheckpointsAreRewritten(t *testing.T) {
 	require.Len(t, stored, len(wanted))
 }
 
-func TestRewritesThatCannotBeAreRefused(t *testing.T) {
+func TestRewriteCheckpoints_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	r := newRewriting(t, 1)
 	before := revisionNow(t, r.client)

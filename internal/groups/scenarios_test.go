@@ -86,7 +86,7 @@ func (s *scenario) requireKeys(want string) {
 	require.Equal(s.t, lines, got)
 }
 
-func TestScenarioAPartitionIsHandedOver(t *testing.T) {
+func TestScenario_PartitionHandover(t *testing.T) {
 	s := newScenario(t)
 	a, b := s.process("a"), s.process("b")
 
@@ -116,7 +116,7 @@ func TestScenarioAPartitionIsHandedOver(t *testing.T) {
 	`)
 }
 
-func TestScenarioALateCheckpointIsRefused(t *testing.T) {
+func TestScenario_LateCheckpointIsRejected(t *testing.T) {
 	s := newScenario(t)
 	a, b := s.process("a"), s.process("b")
 
@@ -132,7 +132,7 @@ func TestScenarioALateCheckpointIsRefused(t *testing.T) {
 	`)
 }
 
-func TestScenarioAProcessDies(t *testing.T) {
+func TestScenario_ProcessDies(t *testing.T) {
 	s := newScenario(t)
 	a, b := s.process("a"), s.process("b")
 
@@ -145,7 +145,7 @@ func TestScenarioAProcessDies(t *testing.T) {
 	`)
 }
 
-func TestScenarioAnOperatorDrainsAMember(t *testing.T) {
+func TestScenario_OperatorDrainsMember(t *testing.T) {
 	s := newScenario(t)
 	a := s.process("a")
 	_, err := a.store.Join(harness.Context(t), s.group, MemberRecord{OwnerID: "a", Instance: "1", Weight: 1})

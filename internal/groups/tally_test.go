@@ -16,7 +16,7 @@ import (
 
 // A turn fails if another planner has written its tally since, and then shows that tally even without a watch. Other
 // plans do not depend on tallies.
-func TestPlannersTakeTurns(t *testing.T) {
+func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
@@ -64,7 +64,7 @@ func TestPlannersTakeTurns(t *testing.T) {
 }
 
 // A copy from another etcd has the tally without its lease. It is deleted with the group, and so is the turnover.
-func TestDeletingAGroupDeletesItsTally(t *testing.T) {
+func TestDeleteGroup_DeletesTally(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
 	s := startStore(t, client, nil, nil)

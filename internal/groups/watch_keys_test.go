@@ -14,7 +14,7 @@ import (
 
 // The watches of a client share a watch stream. etcd checks the token with which that was opened, and rejects new
 // watches on it once the token is invalid. So a store's watches use separate watch streams.
-func TestWatchesBeginWhenTheTokenOfTheirStreamIsNoLongerValid(t *testing.T) {
+func TestStore_StartsWatchesAfterTokenInvalidation(t *testing.T) {
 	t.Parallel()
 	cluster, ctx, group := etcdtest.Start(t), harness.Context(t), harness.Group(t)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret", etcdtest.Grant{

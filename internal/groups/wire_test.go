@@ -11,7 +11,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/vectors"
 )
 
-func TestVectorsOfFailures(t *testing.T) {
+func TestVectors_Failures(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	vectors.RequireValues(
@@ -26,7 +26,7 @@ func TestVectorsOfFailures(t *testing.T) {
 	vectors.RequireBadValues(t, all.BadFailures, decodeFailure)
 }
 
-func TestVectorsOfMembers(t *testing.T) {
+func TestVectors_Members(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[MemberRecord],
@@ -41,14 +41,14 @@ func TestVectorsOfMembers(t *testing.T) {
 	vectors.RequireBadValues(t, all.BadMembers, decodeMember)
 }
 
-func TestVectorsOfPartitionLists(t *testing.T) {
+func TestVectors_PartitionLists(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	vectors.RequireValues(t, all.Lists, decodePartitions, encodePartitions, func(ids []string) []string { return ids })
 	vectors.RequireBadValues(t, all.BadLists, decodePartitions)
 }
 
-func TestVectorsOfControls(t *testing.T) {
+func TestVectors_Controls(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	require.NotEmpty(t, all.Controls)

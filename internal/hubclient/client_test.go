@@ -12,7 +12,7 @@ const connectionString = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessK
 	"EntityPath=orders"
 
 // Values from files and environment variables often end with a line break.
-func TestUntidyNames(t *testing.T) {
+func TestClient_TrimsWhitespace(t *testing.T) {
 	t.Parallel()
 	client, err := NewClientFromConnectionString(" "+connectionString+"\n", "", "billing\n", nil)
 	require.NoError(t, err)
@@ -23,7 +23,7 @@ func TestUntidyNames(t *testing.T) {
 }
 
 // Errors never contain the key of a connection string that is malformed, or is passed instead of its file name.
-func TestKeysAreNotInErrors(t *testing.T) {
+func TestClient_OmitsKeysFromErrors(t *testing.T) {
 	t.Parallel()
 	const key = "b3Blbi1zZXNhbWU="
 	broken := "Endpoint=sb://ns.servicebus.windows.net/ SharedAccessKeyName=n " + key + ";SharedAccessKey " + key

@@ -19,7 +19,7 @@ func (unauthorized) Error() string { return "rpc: failed, status code 401" }
 func (unauthorized) RPCCode() int  { return 401 }
 
 // A process whose key is rejected permanently does not stay healthy, and its error names the file to fix.
-func TestRefusedKey(t *testing.T) {
+func TestClient_ReportsRejectedKey(t *testing.T) {
 	t.Parallel()
 	const namespace = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey="
 	file := filepath.Join(t.TempDir(), "connection-string")

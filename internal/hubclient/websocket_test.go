@@ -30,7 +30,7 @@ func TestWantsWebSockets(t *testing.T) {
 }
 
 // A WebSocket connects through a proxy, and transfers messages of any size.
-func TestWebSocketThroughAProxy(t *testing.T) {
+func TestWebSocket_ConnectsThroughProxy(t *testing.T) {
 	t.Parallel()
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		upgrader := websocket.Upgrader{Subprotocols: []string{"amqp"}}

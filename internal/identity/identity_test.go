@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOwnerIDsBeginWithTheHost(t *testing.T) {
+func TestOwnerID_BeginsWithHost(t *testing.T) {
 	t.Parallel()
 	require.Regexp(t, `^node-7-[a-z2-7]{12}$`, ownerID("node-7"))
 	first, second := ownerID("node-7"), ownerID("node-7")
@@ -21,14 +21,14 @@ func TestOwnerIDsBeginWithTheHost(t *testing.T) {
 	require.Regexp(t, `^xü{23}-`, ownerID("x"+strings.Repeat("ü", 40)), "no character is cut in two")
 }
 
-func TestOnlyDefaultOwnerIDsNameTheProcess(t *testing.T) {
+func TestOwnerID_OnlyDefaultIdentifiesProcess(t *testing.T) {
 	t.Parallel()
 	require.True(t, strings.HasPrefix(DefaultOwnerID(), DefaultPrefix()))
 	require.False(t, strings.HasPrefix(NewOwnerID(), DefaultPrefix()))
 	require.Len(t, DefaultOwnerID(), len(NewOwnerID()))
 }
 
-func TestVersionIsThatOfTheModule(t *testing.T) {
+func TestVersion_MatchesModule(t *testing.T) {
 	t.Parallel()
 	own := debug.Module{Path: module, Version: "v1.2.0"}
 	other := debug.Module{Path: "example.com/worker", Version: "v7.0.0"}

@@ -39,7 +39,7 @@ func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
 	return l.Name(), child, input
 }
 
-func TestAProcessIsDeadWhenAllThatHaveItsLockAreDead(t *testing.T) {
+func TestIsDead_TrueAfterAllLockHoldersExit(t *testing.T) {
 	t.Parallel()
 	killed, child, _ := process(t)
 	ended, ending, input := process(t)
@@ -54,7 +54,7 @@ func TestAProcessIsDeadWhenAllThatHaveItsLockAreDead(t *testing.T) {
 	require.True(t, IsDead(ended), "asking changes nothing")
 }
 
-func TestAPausedProcessIsAlive(t *testing.T) {
+func TestIsDead_FalseForPausedProcess(t *testing.T) {
 	t.Parallel()
 	name, child, _ := process(t)
 	require.NoError(t, child.Process.Signal(syscall.SIGSTOP))
@@ -66,7 +66,7 @@ func TestAPausedProcessIsAlive(t *testing.T) {
 }
 
 // Without the file, the process may have run on another machine.
-func TestNothingIsKnownWithoutTheFile(t *testing.T) {
+func TestIsDead_FalseWithoutFile(t *testing.T) {
 	t.Parallel()
 	l := mustAcquire(t)
 	for _, name := range []string{"", "elsewhere", "../shm/" + prefix + l.Name()} {
@@ -78,7 +78,7 @@ func TestNothingIsKnownWithoutTheFile(t *testing.T) {
 
 // A cleaner has deleted the file of a live process, and something else has its name now. That is no proof of death, and
 // neither the cleanup nor the lock's release touches it.
-func TestOtherFilesProveNothingAndStay(t *testing.T) {
+func TestLock_IgnoresAndPreservesForeignFiles(t *testing.T) {
 	t.Parallel()
 	dead := func(t *testing.T) string {
 		t.Helper()
@@ -123,7 +123,7 @@ func TestOtherFilesProveNothingAndStay(t *testing.T) {
 }
 
 // A copy on another machine can have the device and the inode of the original by chance.
-func TestAFileOfAnotherMachineProvesNothing(t *testing.T) {
+func TestIsDead_FalseForFileOfAnotherMachine(t *testing.T) {
 	t.Parallel()
 	l := mustAcquire(t)
 	require.NoError(t, l.File().Close())
@@ -134,7 +134,7 @@ func TestAFileOfAnotherMachineProvesNothing(t *testing.T) {
 	require.False(t, IsDead(elsewhere))
 }
 
-func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
+func TestCleanup_IgnoresSimilarNames(t *testing.T) {
 	t.Parallel()
 	old := time.Now().Add(-2 * staleAge)
 	for _, name := range []string{"etcd-password-" + rand.Text(), rand.Text()} {
@@ -146,7 +146,7 @@ func TestTheCleanupIgnoresFilesWithSimilarNames(t *testing.T) {
 	}
 }
 
-func TestOldFilesOfDeadProcessesAreDeleted(t *testing.T) {
+func TestCleanup_DeletesOldFilesOfDeadProcesses(t *testing.T) {
 	t.Parallel()
 	alive, recent, old := mustAcquire(t), mustAcquire(t), mustAcquire(t)
 	before := time.Now().Add(-2 * staleAge)

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/seqset"
 )
 
-func TestTheTextOfAMark(t *testing.T) {
+func TestSummary_Encoding(t *testing.T) {
 	t.Parallel()
 	const text = "record=a+b name=c%7Cd stream=12%3A00 applied=0,42,0,1,958,3 gap=1000,1010 rewound=1777777777 " +
 		"missing=1777777000 | record=e applied=0,5,0"
@@ -37,7 +37,7 @@ func TestTheTextOfAMark(t *testing.T) {
 }
 
 // Whatever a mark only counts, a record that has grown has lost nothing, and each event that it lacks is found.
-func TestLostFindsAllThatARecordLacks(t *testing.T) {
+func TestLost_FindsAllMissingEvents(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -71,7 +71,7 @@ func TestLostFindsAllThatARecordLacks(t *testing.T) {
 	}
 }
 
-func TestAResetIsListedBeforeSkippedEvents(t *testing.T) {
+func TestSummarize_ListsResetBeforeSkippedEvents(t *testing.T) {
 	t.Parallel()
 	applied := []seqset.Range{{From: 0, To: 9}}
 	for n := range int64(2 * MaxHoles) {
@@ -81,7 +81,7 @@ func TestAResetIsListedBeforeSkippedEvents(t *testing.T) {
 }
 
 // The record of a skipped event stays in etcd when a reset applies the event.
-func TestASkippedEventThatWasAppliedCanBeLost(t *testing.T) {
+func TestLost_IncludesSkippedEventAppliedLater(t *testing.T) {
 	t.Parallel()
 	mark := Summary{Applied: []Segment{{seqset.Range{From: 0, To: 9}, 1}}}
 	both := []seqset.Range{{From: 4, To: 5}}

@@ -13,7 +13,7 @@ import (
 
 // An error repeats for a minute, a hundred times a second. Other messages, and loggers with other names, are not
 // affected.
-func TestRepeatedErrorsAreCounted(t *testing.T) {
+func TestLogger_CountsRepeatedErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		to, written := observer.New(zap.InfoLevel)
@@ -57,7 +57,7 @@ func (b blockedLog) Write(line []byte) (int, error) { <-b; return len(line), nil
 func (b blockedLog) Sync() error { <-b; return nil }
 
 // No caller waits long for a blocked log. Once the log recovers, it reports how many lines are missing.
-func TestABlockedLogHoldsUpNobody(t *testing.T) {
+func TestLogger_BlockedOutputDoesNotBlockCallers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		to, written := observer.New(zap.InfoLevel)
@@ -81,7 +81,7 @@ func TestABlockedLogHoldsUpNobody(t *testing.T) {
 }
 
 // A logger can be passed on, and is then limited once. Off removes the limit.
-func TestOneLimit(t *testing.T) {
+func TestLogger_AppliesLimitOnce(t *testing.T) {
 	t.Parallel()
 	to, written := observer.New(zap.InfoLevel)
 	log := New(New(zap.New(to)).Named("balancer"))

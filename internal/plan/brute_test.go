@@ -41,8 +41,8 @@ func requireBest(t *testing.T, in Input) {
 	}
 }
 
-// TestEverySmallGroup tests all small groups of equal members.
-func TestEverySmallGroup(t *testing.T) {
+// TestAssign_AllSmallGroups tests all small groups of equal members.
+func TestAssign_AllSmallGroups(t *testing.T) {
 	for members := range 4 {
 		for partitions := range 6 {
 			in := uniform(partitions, members)
@@ -53,8 +53,8 @@ func TestEverySmallGroup(t *testing.T) {
 	}
 }
 
-// TestEverySmallExclusion also tests all sets of exclusions.
-func TestEverySmallExclusion(t *testing.T) {
+// TestAssign_AllSmallExclusionSets also tests all sets of exclusions.
+func TestAssign_AllSmallExclusionSets(t *testing.T) {
 	for _, size := range []struct{ partitions, members int32 }{{1, 3}, {2, 2}, {2, 3}, {3, 2}} {
 		in := uniform(int(size.partitions), int(size.members))
 		var pairs [][2]int32
@@ -77,17 +77,17 @@ func TestEverySmallExclusion(t *testing.T) {
 	}
 }
 
-// TestRandomGroups compares the plans of small groups of all kinds with all possible assignments.
-func TestRandomGroups(t *testing.T) {
+// TestAssign_RandomGroups compares the plans of small groups of all kinds with all possible assignments.
+func TestAssign_RandomGroups(t *testing.T) {
 	d := random(t)
 	for range *instances {
 		requireBest(t, d.group(d(0, 5), d(0, 3)))
 	}
 }
 
-// TestRandomUniformGroups tests larger groups of equal members, with every choice of the members that own one partition
-// more.
-func TestRandomUniformGroups(t *testing.T) {
+// TestAssign_RandomUniformGroups tests larger groups of equal members, with every choice of the members that own one
+// partition more.
+func TestAssign_RandomUniformGroups(t *testing.T) {
 	d := random(t)
 	for range *instances {
 		in := d.uniform(d(0, 40), d(1, 8))

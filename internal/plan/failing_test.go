@@ -9,7 +9,7 @@ import (
 )
 
 // No matter which partitions of a balanced group start to fail, and where they move, the others stay.
-func TestHealthyPartitionsDoNotMoveForFailingOnes(t *testing.T) {
+func TestAssign_FailuresDoNotMoveHealthyPartitions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -37,7 +37,7 @@ func TestHealthyPartitionsDoNotMoveForFailingOnes(t *testing.T) {
 }
 
 // With all features, a plan with failing partitions respects the limits of the members.
-func TestPlansWithFailingPartitionsAreValid(t *testing.T) {
+func TestAssign_RespectsLimitsWithFailingPartitions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -58,7 +58,7 @@ func TestPlansWithFailingPartitionsAreValid(t *testing.T) {
 	})
 }
 
-func TestANewcomerGetsItsShareOfTheHealthyPartitions(t *testing.T) {
+func TestAssign_NewMemberSharesHealthyPartitions(t *testing.T) {
 	t.Parallel()
 	in := uniform(6, 2)
 	in.Owner, in.Failing = []int32{0, 0, 0, 0, 0, 0}, []bool{true, true, true, true, false, false}
@@ -67,7 +67,7 @@ func TestANewcomerGetsItsShareOfTheHealthyPartitions(t *testing.T) {
 }
 
 // The failing partitions that stay count when another one needs a new owner.
-func TestFailingPartitionsAreSpread(t *testing.T) {
+func TestAssign_SpreadsFailingPartitions(t *testing.T) {
 	t.Parallel()
 	in := uniform(2, 3)
 	in.Owner, in.Failing, in.Excluded = []int32{0, 1}, []bool{true, true}, [][2]int32{{0, 0}, {1, 0}}

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestLoadIsBalanced compares plans by load with all possible assignments. It uses small groups, which are the hardest
-// to balance.
-func TestLoadIsBalanced(t *testing.T) {
+// TestAssign_BalancesLoad compares plans by load with all possible assignments. It uses small groups, which are the
+// hardest to balance.
+func TestAssign_BalancesLoad(t *testing.T) {
 	d := random(t)
 	const groups = 2_000
 	mean := 0.0

@@ -42,7 +42,7 @@ func requireFair(t require.TestingT, in Input, to []int32) {
 	}
 }
 
-func TestFair(t *testing.T) {
+func TestAssign_IsFair(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -68,8 +68,8 @@ func TestFair(t *testing.T) {
 	})
 }
 
-// TestFairUniform checks that without weights and capacities, counts differ by at most one.
-func TestFairUniform(t *testing.T) {
+// TestAssign_UniformCountsDifferByAtMostOne checks that without weights and capacities, counts differ by at most one.
+func TestAssign_UniformCountsDifferByAtMostOne(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -87,8 +87,8 @@ func (d draw) balanced() Input {
 	return in
 }
 
-// TestPlanIsStable checks that a plan does not change once it has been carried out.
-func TestPlanIsStable(t *testing.T) {
+// TestAssign_IsStable checks that a plan does not change once it has been carried out.
+func TestAssign_IsStable(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -99,7 +99,7 @@ func TestPlanIsStable(t *testing.T) {
 	})
 }
 
-func TestPartitionsMoveOnlyToNewMember(t *testing.T) {
+func TestAssign_MovesOnlyToNewMember(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -121,7 +121,7 @@ func TestPartitionsMoveOnlyToNewMember(t *testing.T) {
 	})
 }
 
-func TestOtherPartitionsStayWhenMemberLeaves(t *testing.T) {
+func TestAssign_LeaveMovesNoOtherPartitions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -140,7 +140,7 @@ func TestOtherPartitionsStayWhenMemberLeaves(t *testing.T) {
 	})
 }
 
-func TestPartitionsStayWhenOthersAreAdded(t *testing.T) {
+func TestAssign_NewPartitionsMoveNoOthers(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -164,9 +164,9 @@ func requireNoMoves(t require.TestingT, in Input) {
 	requireFair(t, in, to)
 }
 
-// TestRules checks for groups of all kinds that members own only partitions that they may have, and that decided
-// partitions are assigned as decided.
-func TestRules(t *testing.T) {
+// TestAssign_RespectsConstraints checks for groups of all kinds that members own only partitions that they may have,
+// and that decided partitions are assigned as decided.
+func TestAssign_RespectsConstraints(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -196,8 +196,8 @@ func TestRules(t *testing.T) {
 	})
 }
 
-// TestPins checks that pins are respected if the member can own all partitions that are pinned to it.
-func TestPins(t *testing.T) {
+// TestAssign_RespectsPins checks that pins are respected if the member can own all partitions that are pinned to it.
+func TestAssign_RespectsPins(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -212,8 +212,9 @@ func TestPins(t *testing.T) {
 	})
 }
 
-// TestExclusions checks that an excluded member is assigned a partition only if no other member can own it.
-func TestExclusions(t *testing.T) {
+// TestAssign_RespectsExclusions checks that an excluded member is assigned a partition only if no other member can own
+// it.
+func TestAssign_RespectsExclusions(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -226,8 +227,8 @@ func TestExclusions(t *testing.T) {
 	})
 }
 
-// TestManyExclusions checks that the load stays roughly balanced if many handlers fail.
-func TestManyExclusions(t *testing.T) {
+// TestAssign_BalancesWithManyExclusions checks that the load stays roughly balanced if many handlers fail.
+func TestAssign_BalancesWithManyExclusions(t *testing.T) {
 	d := random(t)
 	for range 10 {
 		in := d.uniform(1_200, 6)
@@ -278,9 +279,9 @@ func arrange(partitions []found, members []Candidate) Input {
 
 const nobody = "nobody"
 
-// TestOrder checks that the plan does not depend on the order of partitions, members and exclusions, nor on
-// duplicates.
-func TestOrder(t *testing.T) {
+// TestAssign_IgnoresInputOrder checks that the plan does not depend on the order of partitions, members and exclusions,
+// nor on duplicates.
+func TestAssign_IgnoresInputOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -306,8 +307,8 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-// TestMalformed checks that any input results in a plan with valid owners.
-func TestMalformed(t *testing.T) {
+// TestAssign_ToleratesMalformedInput checks that any input results in a plan with valid owners.
+func TestAssign_ToleratesMalformedInput(t *testing.T) {
 	t.Parallel()
 	index := rapid.OneOf(rapid.Int32Range(-5, 12), rapid.Int32())
 	indices := rapid.SliceOfN(index, -1, 15)

@@ -276,9 +276,9 @@ func leastLoad(events []float64, members []Candidate) float64 {
 	return max(sum/weight, slices.Max(events)/float64(heaviest))
 }
 
-// TestStreams simulates fleets that balance by count, by load, and like the Kinesis client. It logs a table. Some of
-// its rows, with -worlds 100, are in docs/decisions/0040-the-planner-balances-arrival-rates.md.
-func TestStreams(t *testing.T) {
+// TestAssign_SimulatedStreams simulates fleets that balance by count, by load, and like the Kinesis client. It logs a
+// table. Some of its rows, with -worlds 100, are in docs/decisions/0040-the-planner-balances-arrival-rates.md.
+func TestAssign_SimulatedStreams(t *testing.T) {
 	t.Log("| | shared by | busiest member by the best division: mean | worst | moves an hour |")
 	for _, kind := range streams {
 		for _, by := range []struct {

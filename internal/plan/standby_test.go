@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhenANewcomerIsAStandby(t *testing.T) {
+func TestIsStandby(t *testing.T) {
 	t.Parallel()
 	type situation struct {
 		Input

@@ -39,7 +39,7 @@ func takeTurns(t *rapid.T, groups []Input, tolerance int) []int {
 }
 
 // Groups that take turns end within one partition. Partitions that begin to fail then move no others.
-func TestGroupsThatTakeTurnsAreEven(t *testing.T) {
+func TestAssign_BalancesAcrossGroups(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := fromRapid(t)
@@ -68,7 +68,7 @@ func TestGroupsThatTakeTurnsAreEven(t *testing.T) {
 	})
 }
 
-func TestOtherGroupsBreakTiesWithoutMoves(t *testing.T) {
+func TestAssign_OtherGroupsBreakTiesWithoutMoves(t *testing.T) {
 	t.Parallel()
 	in := uniform(2, 3)
 	in.Owner, in.Tolerance = []int32{0, None}, AnyDifference

@@ -10,7 +10,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-func TestPlaceholdersAreNoPositions(t *testing.T) {
+func TestCleanCheckpoint_DropsPlaceholders(t *testing.T) {
 	t.Parallel()
 	hub := tenure.Group{Namespace: "ns", Stream: "orders", Name: "billing"}
 	at := func(sequence int64, offset string) tenure.Checkpoint {
@@ -37,7 +37,7 @@ func TestPlaceholdersAreNoPositions(t *testing.T) {
 	}
 }
 
-func TestAnEventHubsNamespaceHasNoPort(t *testing.T) {
+func TestFoldGroup_StripsNamespacePort(t *testing.T) {
 	t.Parallel()
 	for name, folded := range map[string]string{
 		"localhost:5672": "localhost", "Hub.Example:1": "hub.example", "localhost": "localhost",

@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
-func TestKeyspacePrefix(t *testing.T) {
+func TestKeys_Prefix(t *testing.T) {
 	t.Parallel()
 	for given, want := range map[string]string{
 		"":              "/tenure/v1",
@@ -38,7 +38,7 @@ func TestKeyspacePrefix(t *testing.T) {
 	}
 }
 
-func TestUnknownKindIsToldApart(t *testing.T) {
+func TestKeys_ParseDistinguishesUnknownKind(t *testing.T) {
 	t.Parallel()
 	k := Keys{Prefix: DefaultPrefix}
 	_, _, _, err := k.Parse("/tenure/v1/ns/hub/cg/lock/0/1")
@@ -66,7 +66,7 @@ func anyGroup(t *rapid.T, label string) tenure.Group {
 }
 
 // A range over one group's prefix sees that group's keys and no other's, whatever the names are.
-func TestGroupsDoNotListEachOther(t *testing.T) {
+func TestKeys_GroupRangesAreDisjoint(t *testing.T) {
 	t.Parallel()
 	k := Keys{Prefix: DefaultPrefix}
 	rapid.Check(t, func(t *rapid.T) {
@@ -88,7 +88,7 @@ func TestGroupsDoNotListEachOther(t *testing.T) {
 }
 
 // Planning reads one range from control/ to the end of the group, which must hold no checkpoint.
-func TestCheckpointsSortBeforeAllElse(t *testing.T) {
+func TestKeys_CheckpointsSortBeforePlanningRange(t *testing.T) {
 	t.Parallel()
 	k := Keys{Prefix: DefaultPrefix}
 	rapid.Check(t, func(t *rapid.T) {
@@ -184,7 +184,7 @@ func FuzzETag(f *testing.F) {
 	})
 }
 
-func TestVectorsOfKeys(t *testing.T) {
+func TestVectors_Keys(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	k, err := NewKeys(all.Prefix)

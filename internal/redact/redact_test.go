@@ -19,7 +19,7 @@ const (
 )
 
 // Secrets are recognized by their form, and the rest of the text stays.
-func TestSecretsAreRecognized(t *testing.T) {
+func TestText_RedactsSecrets(t *testing.T) {
 	t.Parallel()
 	const begin, end = "-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----\n"
 	for text, want := range map[string]string{ //nolint:gosec // The secrets are made up.
@@ -46,7 +46,7 @@ func TestSecretsAreRecognized(t *testing.T) {
 }
 
 // The environment's secrets are hidden wherever they appear, even in part.
-func TestSecretsOfTheEnvironment(t *testing.T) {
+func TestEnvironment_HidesSecrets(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte("token-of-monday\n"), 0o600))

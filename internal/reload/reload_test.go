@@ -12,7 +12,7 @@ import (
 )
 
 // A new value is used immediately. If it cannot be read, the last one stays in use.
-func TestFilesAreReadAgain(t *testing.T) {
+func TestFiles_ReloadsAndKeepsLastValidValue(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "number")
 	write := func(text string) { require.NoError(t, os.WriteFile(file, []byte(text), 0o600)) }
 	core, logged := observer.New(zap.WarnLevel)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWaitsDoubleUpToTheLongest(t *testing.T) {
+func TestBackoff_DoublesUpToMaximum(t *testing.T) {
 	b := NewBackoff(10*time.Millisecond, 50*time.Millisecond)
 	for _, milliseconds := range []int{10, 20, 40, 50, 50} {
 		wait, full := b.Next(), time.Duration(milliseconds)*time.Millisecond
@@ -20,7 +20,7 @@ func TestWaitsDoubleUpToTheLongest(t *testing.T) {
 	require.LessOrEqual(t, b.Next(), 10*time.Millisecond)
 }
 
-func TestWaitEndsWithTheContext(t *testing.T) {
+func TestBackoff_WaitRespectsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -32,7 +32,7 @@ func TestWaitEndsWithTheContext(t *testing.T) {
 	})
 }
 
-func TestSkewedJitterIsRarelyShort(t *testing.T) {
+func TestSkewedJitter_IsRarelyShort(t *testing.T) {
 	const callers, limit = 100_000, time.Second
 	short, long := 0, 0
 	for range callers {

@@ -10,7 +10,7 @@ import (
 
 // A call blocks. Its caller waits for a while, others do not wait at all, and the number of dropped calls is reported
 // when the first one returns.
-func TestABlockedCallHoldsUpNobody(t *testing.T) {
+func TestCalls_BlockedCallDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		resumed := make(chan int, 1)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestContext(t *testing.T) {
+func TestForCleanup(t *testing.T) {
 	t.Parallel()
 	const s, never = time.Second, time.Hour
 	for _, test := range []struct {

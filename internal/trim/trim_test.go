@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSpaceAndIsClean(t *testing.T) {
+func TestTrim_SpaceAndIsClean(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, "two words", Space("\ufeff two words\r\n"))
 	for value, clean := range map[string]bool{

@@ -16,7 +16,7 @@ import (
 )
 
 // Members are unready while Err returns an error, so it must not outlast an outage. Nor may other requests hide it.
-func TestAFailureLastsUntilTheFailingRequestSucceeds(t *testing.T) {
+func TestErr_LastsUntilFailingRequestSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, began := NewClient(new(clientv3.Client), zap.NewNop()), time.Now()
@@ -59,7 +59,7 @@ func TestRetry_KeepsCauseDuringLongFailure(t *testing.T) {
 }
 
 // The caller gives up while an attempt is in flight. That attempt says nothing about etcd.
-func TestRetry_KeepsCauseWhenCallerGivesUp(t *testing.T) {
+func TestRetry_KeepsCauseAtCallerDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := NewClient(new(clientv3.Client), zap.NewNop())

@@ -15,7 +15,7 @@ import (
 )
 
 // CommitAll commits Conds whose compares succeed alongside others that fail, even if the server's limit is low.
-func TestCondsAreIndependent(t *testing.T) {
+func TestCommitAll_CondsAreIndependent(t *testing.T) {
 	t.Parallel()
 	for _, maxOps := range []uint{DefaultMaxOps, 10} {
 		t.Run(fmt.Sprint(maxOps, " operations"), func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestCommitSome(t *testing.T) {
 
 // While etcd is slow, a single write is retried soon, because another etcd node may respond immediately. A hundred
 // writes are not, because etcd may be overloaded, and a retry would double its work.
-func TestLargeTransactionsAreNotRepeatedSoon(t *testing.T) {
+func TestCommitAll_DelaysRetryOfLargeTransactions(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 100} {
 		t.Run(fmt.Sprint(n, " writes"), func(t *testing.T) {

@@ -245,7 +245,7 @@ func TestAdmission_LimitsOtherKindsOfCalls(t *testing.T) {
 }
 
 // The calls end only when all of them are in progress, so holding any of them back for good would fail the test.
-func TestAdmission_LetsCallsWaitInABusyProcess(t *testing.T) {
+func TestAdmission_LetsCallsWaitInBusyProcess(t *testing.T) {
 	const partitions = 100
 	var isBusy atomic.Bool
 	var waiting atomic.Int64
@@ -341,7 +341,7 @@ func TestAdmission_WaitIsNoStall(t *testing.T) {
 }
 
 // The machine is suspended while a call waits. No timer has noticed that yet when the call is admitted (G2).
-func TestAdmission_ReadsTheTrustClockAfterTheWait(t *testing.T) {
+func TestAdmission_ReadsTrustClockAfterWait(t *testing.T) {
 	for name, k := range map[string]kind{"each": each, "fetch": fetch, "steps": steps} {
 		t.Run(name, func(t *testing.T) {
 			var isLost, hasCalled atomic.Bool

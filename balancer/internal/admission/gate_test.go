@@ -43,7 +43,7 @@ func (g *closedGate) rounds(n int, delay time.Duration, queue int) (isOpen bool)
 	return false
 }
 
-func TestGate_ClosesWhileTheProbeIsStillWaiting(t *testing.T) {
+func TestGate_ClosesWhileProbeIsStillWaiting(t *testing.T) {
 	g := newGate()
 	g.tolerance = time.Hour
 
@@ -54,7 +54,7 @@ func TestGate_ClosesWhileTheProbeIsStillWaiting(t *testing.T) {
 	require.False(t, g.tryEnter())
 }
 
-func TestServe_AdmitsInOrderWhenACPUIsFree(t *testing.T) {
+func TestServe_AdmitsInOrderWhenCPUIsFree(t *testing.T) {
 	g := newClosedGate(shortQueue()+1, 0)
 
 	require.False(t, g.rounds(1, time.Microsecond, 0))
@@ -64,14 +64,14 @@ func TestServe_AdmitsInOrderWhenACPUIsFree(t *testing.T) {
 	require.True(t, <-g.places[0])
 }
 
-func TestServe_AdmitsNothingWhileCallsFillTheRunQueue(t *testing.T) {
+func TestServe_AdmitsNothingWhileCallsFillRunQueue(t *testing.T) {
 	g := newClosedGate(100, 30)
 
 	require.False(t, g.rounds(30, 150*time.Millisecond, 28))
 	require.Equal(t, 30, g.admitted)
 }
 
-func TestServe_OpensWhenTheLineIsEmpty(t *testing.T) {
+func TestServe_OpensWhenLineIsEmpty(t *testing.T) {
 	g := newClosedGate(0, 30)
 
 	require.False(t, g.rounds(1, 150*time.Millisecond, 28))
@@ -100,7 +100,7 @@ func TestServe_ForgetsOtherWorkThatHasEnded(t *testing.T) {
 	require.Equal(t, minTolerance, g.tolerance)
 }
 
-func TestServe_LimitsTheTolerance(t *testing.T) {
+func TestServe_LimitsTolerance(t *testing.T) {
 	g := newClosedGate(100, 0)
 
 	require.True(t, g.rounds(otherWorkRounds, 1500*time.Millisecond, 200))
@@ -143,7 +143,7 @@ func TestServe_MakesProgressBehindHungCalls(t *testing.T) {
 	})
 }
 
-func TestGiveUp_CountsNoAdmission(t *testing.T) {
+func TestAbandon_CountsNoAdmission(t *testing.T) {
 	g := newClosedGate(3, 0)
 	g.admitFromLine(1)
 
@@ -168,7 +168,7 @@ func TestWait_EndsWithItsContext(t *testing.T) {
 	require.Zero(t, waiting)
 }
 
-func TestTry_IgnoresTheGateInVirtualTime(t *testing.T) {
+func TestTry_IgnoresGateInVirtualTime(t *testing.T) {
 	Hold(t)
 
 	var turn Turn

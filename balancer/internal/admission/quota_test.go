@@ -15,7 +15,7 @@ import (
 )
 
 // A CPU quota of half a core stops the process for half of every 100 ms. Signals do the same without privileges.
-func TestAdmission_WorksWithHalfACore(t *testing.T) {
+func TestAdmission_WorksWithHalfCore(t *testing.T) {
 	binary, err := os.Executable()
 	require.NoError(t, err)
 

@@ -21,7 +21,7 @@ type (
 
 func (oneWay) MarshalText() ([]byte, error) { return nil, nil }
 
-func TestTypesThatSurvive(t *testing.T) {
+func TestCheck_AcceptsLosslessTypes(t *testing.T) {
 	for i, problems := range [][]string{
 		Check[int64](), Check[string](), Check[[]byte](), Check[struct{}](), Check[*time.Time](), Check[tree](),
 		Check[map[int][]key](), Check[map[time.Time]*big.Int](), Check[json.RawMessage](), Check[struct{ time.Time }](),
@@ -38,7 +38,7 @@ func TestTypesThatSurvive(t *testing.T) {
 	}
 }
 
-func TestTypesThatLoseSomething(t *testing.T) {
+func TestCheck_RejectsLossyTypes(t *testing.T) {
 	for want, problems := range map[string][]string{
 		"cursor.id is not exported":        Check[struct{ id int }](),
 		"cursor.Keys[].id is not exported": Check[*struct{ Keys map[string]struct{ id int } }](),
@@ -66,7 +66,7 @@ func TestTypesThatLoseSomething(t *testing.T) {
 	}
 }
 
-func TestValuesComeBackOrAreRejected(t *testing.T) {
+func TestEncode_RoundTripsOrRejects(t *testing.T) {
 	for _, value := range []string{"", "a\"b", "\ufffd", `\ufffd`, `\\ufffd`} {
 		text, err := Encode(&value)
 		require.NoError(t, err, value)

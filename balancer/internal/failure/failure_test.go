@@ -9,7 +9,7 @@ import (
 
 // A handler that fails soon after each checkpoint is restarted with growing delays, because each start is a claim. One
 // that has worked for 15 s is restarted soon, and so is one without checkpoints that has run for a minute.
-func TestRestartDelays(t *testing.T) {
+func TestPolicy_RestartBackoff(t *testing.T) {
 	t.Parallel()
 	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute}
 	var h History

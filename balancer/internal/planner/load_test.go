@@ -15,7 +15,7 @@ import (
 )
 
 // The checkpoints of two partitions do not advance: no events arrive in one, and the handler of the other hangs.
-func TestHangingHandlerIsNotIdle(t *testing.T) {
+func TestReadArrivals_HungHandlerIsNotIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := etcdsim.New(t, 1).Client()
 		store, err := etcdstore.NewWithKeeper(client, nil, nil)

@@ -9,7 +9,7 @@ import (
 )
 
 // Members of different groups belong to one pod if they have the same chosen owner id, host or process.
-func TestNamesOfPods(t *testing.T) {
+func TestPodsOf_GroupsByOwnerIDHostOrProcess(t *testing.T) {
 	t.Parallel()
 	members := roster{present: make(map[string]groups.MemberRecord), absent: map[string]bool{"static-0": true}}
 	want := map[string]string{"static-0": "static-0"}

@@ -20,7 +20,7 @@ func callReports(id int64, began, ended time.Duration, call member.Call, outcome
 }
 
 // CheckCalls finds responses that were not true, and accepts the true ones.
-func TestFalseResponsesAreFound(t *testing.T) {
+func TestCheckCalls_DetectsFalseResponses(t *testing.T) {
 	t.Parallel()
 	// c.1 claims the partition at revision 2 and writes 10. Its ownership ends at 4. d.1 claims it at 5 and writes 20.
 	changes := []Change{
@@ -81,7 +81,7 @@ func TestFalseResponsesAreFound(t *testing.T) {
 
 // A claim of an unowned partition is applied, but its response is lost. Another caller claims the partition and loses
 // it, and the first claim is sent again.
-func TestAClaimMayBeAppliedTwice(t *testing.T) {
+func TestCheckCalls_AllowsClaimAppliedTwice(t *testing.T) {
 	t.Parallel()
 	owns := func(by string, revision int64, at time.Duration) Change {
 		return Change{Kind: Ownership, Partition: "0", Revision: revision, Leased: true, OwnerID: by, Received: at}
@@ -106,7 +106,7 @@ func TestAClaimMayBeAppliedTwice(t *testing.T) {
 }
 
 // A consumer has given up a partition, but its record is still there. Its next claim replaces that record.
-func TestAClaimMayReplaceWhatItsProcessHasGivenUp(t *testing.T) {
+func TestCheckCalls_AllowsReplacingOwnReleasedRecord(t *testing.T) {
 	t.Parallel()
 	check := func(next string, more ...member.Report) Violations {
 		claim := func(owner, won string) member.Call {
@@ -128,7 +128,7 @@ func TestAClaimMayReplaceWhatItsProcessHasGivenUp(t *testing.T) {
 }
 
 // A checkpoint is canceled, and applied after a later one.
-func TestALateCopyIsFound(t *testing.T) {
+func TestCheckCalls_DetectsLateCheckpoint(t *testing.T) {
 	t.Parallel()
 	changes := []Change{
 		{Kind: Ownership, Partition: "0", Revision: 2, Leased: true, OwnerID: "c.1", Received: 15},

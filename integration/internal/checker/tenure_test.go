@@ -11,7 +11,7 @@ import (
 )
 
 // Overlaps finds exactly the tenures that overlap.
-func TestOverlapsAreFound(t *testing.T) {
+func TestOverlaps_FindsOnlyOverlappingTenures(t *testing.T) {
 	t.Parallel()
 	event := func(fence int64, began, at, trusted time.Duration) member.Report {
 		return member.Report{Kind: member.Handled, Partition: "0", Fence: fence, Began: began, At: at, Trusted: trusted}

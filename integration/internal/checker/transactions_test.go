@@ -10,7 +10,7 @@ import (
 )
 
 // checkTransactions finds responses that etcd cannot have sent, and accepts the others.
-func TestFalseTransactionsAreFound(t *testing.T) {
+func TestCheckTransactions_DetectsImpossibleResponses(t *testing.T) {
 	t.Parallel()
 	owned := func(revision int64) member.Record {
 		return member.Record{Kind: Ownership, Partition: "0", Revision: revision}

@@ -10,7 +10,7 @@ import (
 )
 
 // The lease of a member is revoked. The member notices it late, and begins its first event after the next owner does.
-func TestARevokedOwnerMayBeginLate(t *testing.T) {
+func TestCheck_AllowsLateStartOfRevokedOwner(t *testing.T) {
 	t.Parallel()
 	handled := func(fence int64, began, sequence int64) member.Report {
 		at := time.Duration(began)
@@ -43,7 +43,7 @@ func TestARevokedOwnerMayBeginLate(t *testing.T) {
 
 // Check finds a member that still trusts its lease while another member owns the partition, unless it released the
 // partition without getting the response.
-func TestTrustThatOutlivesAnOwnershipIsFound(t *testing.T) {
+func TestCheck_DetectsTrustOutlivingOwnership(t *testing.T) {
 	t.Parallel()
 	owns := func(by string, revision int64, told time.Duration) Change {
 		return Change{Kind: Ownership, Partition: "0", Revision: revision, OwnerID: by, Leased: true, Received: told}

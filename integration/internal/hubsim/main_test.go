@@ -27,8 +27,9 @@ func TestMain(m *testing.M) {
 			"(*Namespace).startNegotiateClaimRenewer.func3"))
 }
 
-// TestServerItself runs the server's JavaScript tests, which cover selectors and requests that the SDK cannot make.
-func TestServerItself(t *testing.T) {
+// TestServer_PassesJavaScriptTests runs the server's JavaScript tests, which cover selectors and requests that the SDK
+// cannot make.
+func TestServer_PassesJavaScriptTests(t *testing.T) {
 	t.Parallel()
 	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages
 	cmd := testkit.CommandContext(testContext(t), "node", "--test")
@@ -113,8 +114,8 @@ func requireCode(t *testing.T, err error, code azeventhubs.ErrorCode) {
 
 const childVariable = "HUBSIM_TEST_CHILD"
 
-// TestEndsWithItsParent kills the process that started a server: the server must not be left behind.
-func TestEndsWithItsParent(t *testing.T) {
+// TestServer_ExitsWithParent kills the process that started a server: the server must not be left behind.
+func TestServer_ExitsWithParent(t *testing.T) {
 	if os.Getenv(childVariable) != "" {
 		server := hubsim.Start(t, hubsim.Options{})
 		_, err := os.Stdout.WriteString(server.Address() + "\n")
@@ -124,7 +125,7 @@ func TestEndsWithItsParent(t *testing.T) {
 	}
 	t.Parallel()
 	hubsim.Start(t, hubsim.Options{}).Stop() // installs the packages for the child
-	child := testkit.CommandContext(testContext(t), os.Args[0], "-test.run=^TestEndsWithItsParent$")
+	child := testkit.CommandContext(testContext(t), os.Args[0], "-test.run=^TestServer_ExitsWithParent$")
 	child.Env = append(os.Environ(), childVariable+"=1")
 	stdout, err := child.StdoutPipe()
 	require.NoError(t, err)

@@ -72,7 +72,7 @@ func TestHubConnectionString(t *testing.T) {
 	require.NoError(t, client.Close(ctx))
 }
 
-func TestUnknown(t *testing.T) {
+func TestServer_RejectsUnknownEntities(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 2})
 	ctx := testContext(t)

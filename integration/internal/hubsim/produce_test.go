@@ -38,7 +38,7 @@ func send(
 	require.NoError(t, producer.SendEventDataBatch(ctx, batch, nil))
 }
 
-func TestProduceToPartition(t *testing.T) {
+func TestProduce_ToPartition(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 2, Events: 2})
 	producer := newProducer(t, server, "orders")
@@ -73,7 +73,7 @@ func TestProduceToPartition(t *testing.T) {
 	}
 }
 
-func TestProduceToHub(t *testing.T) {
+func TestProduce_ToHub(t *testing.T) {
 	t.Parallel()
 	const partitions, keys = 4, 32
 	server := hubsim.Start(t, hubsim.Options{Partitions: partitions})

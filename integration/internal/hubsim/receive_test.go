@@ -21,7 +21,7 @@ var (
 	fromEarliest = azeventhubs.PartitionClientOptions{StartPosition: earliest}
 )
 
-func TestReceiveEarliest(t *testing.T) {
+func TestReceive_FromEarliest(t *testing.T) {
 	t.Parallel()
 	const partitions, each = 4, 2500
 	server := hubsim.Start(t, hubsim.Options{Partitions: partitions, Events: partitions * each, BodySize: 200})
@@ -37,7 +37,7 @@ func TestReceiveEarliest(t *testing.T) {
 	}
 }
 
-func TestStartPositions(t *testing.T) {
+func TestReceive_StartPositions(t *testing.T) {
 	t.Parallel()
 	const last = 499
 	server := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: last + 1})
@@ -82,7 +82,7 @@ func TestStartPositions(t *testing.T) {
 	}
 }
 
-func TestReceiveLatest(t *testing.T) {
+func TestReceive_FromLatest(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 2, Events: 20})
 	client := newConsumer(t, server, "orders", azeventhubs.DefaultConsumerGroup, noRetry)
@@ -102,7 +102,7 @@ func TestReceiveLatest(t *testing.T) {
 	requireGenerated(t, "1", 10, events)
 }
 
-func TestReceiveWhileAppending(t *testing.T) {
+func TestReceive_WhileAppending(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 2, AppendRate: 2000})
 	client := newConsumer(t, server, "orders", azeventhubs.DefaultConsumerGroup, noRetry)
@@ -110,8 +110,8 @@ func TestReceiveWhileAppending(t *testing.T) {
 	requireGenerated(t, "0", 0, receive(t, receiver, 1000))
 }
 
-// TestCredit shows that a receiver gets no more than it has given credit for.
-func TestCredit(t *testing.T) {
+// TestReceive_RespectsCredit shows that a receiver gets no more than it has given credit for.
+func TestReceive_RespectsCredit(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 1000})
 	client := newConsumer(t, server, "orders", azeventhubs.DefaultConsumerGroup, noRetry)
@@ -124,7 +124,7 @@ func TestCredit(t *testing.T) {
 	require.Equal(t, int64(710), server.Stats()[0].Sent)
 }
 
-func TestEpochs(t *testing.T) {
+func TestReceive_Epochs(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 1})
 	// One event only, so that a receiver whose link is stolen has nothing buffered to return before the error.
@@ -184,8 +184,8 @@ func TestEpochs(t *testing.T) {
 	receive(t, attach(t, "a", nil), 1) // the epoch goes with its link
 }
 
-// TestFaults shows that the SDK resumes at its position after a server fault.
-func TestFaults(t *testing.T) {
+// TestReceive_ResumesAfterFaults shows that the SDK resumes at its position after a server fault.
+func TestReceive_ResumesAfterFaults(t *testing.T) {
 	t.Parallel()
 	server := hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 100})
 	client := newConsumer(t, server, "orders", azeventhubs.DefaultConsumerGroup, retry)

@@ -32,7 +32,7 @@ func unhex(tb testing.TB, text string) []byte {
 }
 
 // Values as encoded by other clients, and the texts that replace them.
-func TestTexts(t *testing.T) {
+func TestTextOf_FormatsUnsupportedTypes(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ code, value, want string }{
 		{"73", "00000041", "A"},
@@ -157,7 +157,7 @@ const (
 	aTimestamp = "83 00000000000003e8"
 )
 
-func TestRejectedMessagesAreConverted(t *testing.T) {
+func TestNormalize_ConvertsRejectedMessages(t *testing.T) {
 	t.Parallel()
 	body := data(`{"ok":true}`)
 	for name, test := range map[string]struct {
@@ -235,7 +235,7 @@ func ordinary(tb testing.TB) [][]byte {
 }
 
 // Messages that the SDK can read pass through unchanged, however they are split.
-func TestValidMessagesAreUnchanged(t *testing.T) {
+func TestNormalize_PreservesValidMessages(t *testing.T) {
 	t.Parallel()
 	for _, most := range []int{1 << 16, 100, 1} {
 		stream := []byte("AMQP\x03\x01\x00\x00")
@@ -250,14 +250,14 @@ func TestValidMessagesAreUnchanged(t *testing.T) {
 }
 
 // Most events are recognized as valid without the SDK's decoder.
-func TestMostEventsNeedNoTrialDecoding(t *testing.T) { //nolint:paralleltest // Allocations are those of the process.
+func TestIsPlain_AcceptsTypicalEvents(t *testing.T) { //nolint:paralleltest // Allocations are those of the process.
 	usual := event(t, "a1016b", properties(entry(t, "n", "5501"), entry(t, "id", aUUID)), data("x"))
 	require.True(t, isPlain(usual))
 	require.Zero(t, testing.AllocsPerRun(100, func() { isPlain(usual) }))
 }
 
 // A message that cannot be converted is replaced by one that says so and identifies the event.
-func TestUndecodedMessages(t *testing.T) {
+func TestNormalize_ReplacesUndecodableMessages(t *testing.T) {
 	t.Parallel()
 	nameless := append(unhex(t, "40"), unhex(t, "a10141")...)
 	sent := event(t, "5501", properties(nameless), data("x"))
@@ -275,7 +275,7 @@ func TestUndecodedMessages(t *testing.T) {
 }
 
 // An event declares sizes that are impossible for its length.
-func TestInvalidSizes(t *testing.T) {
+func TestNormalize_InvalidSizes(t *testing.T) {
 	t.Parallel()
 	sent := event(t, "", properties(entry(t, "list", "f0 00000005 00001388 43")), data("x"))
 	got, _ := messagesOf(t, through(t, frames(sent, 1, 1000)))

@@ -13,7 +13,7 @@ import (
 
 // If the response does not arrive, the call fails when the client detects the dead connection, although etcd has
 // processed the request.
-func TestADeadConnectionIsDetected(t *testing.T) {
+func TestConnection_CallFailsWhenDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, link := New(t, 1).Client()
 		_, err := client.Get(t.Context(), "a")
@@ -31,7 +31,7 @@ func TestADeadConnectionIsDetected(t *testing.T) {
 }
 
 // While the client cannot connect, calls with WaitForReady, which etcd's client sets, wait. Other calls fail.
-func TestCallsWithoutAConnection(t *testing.T) {
+func TestConnection_OnlyWaitForReadyCallsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, link := New(t, 1).Client()
 		link.Refuse()
@@ -46,7 +46,7 @@ func TestCallsWithoutAConnection(t *testing.T) {
 }
 
 // When a connection is reset, the messages before some moment arrive, and the later ones do not.
-func TestAReset(t *testing.T) {
+func TestConnection_ResetDropsLaterMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, link := New(t, 1).Client()
 		_, err := client.Get(t.Context(), "a")

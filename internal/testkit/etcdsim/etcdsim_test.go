@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func TestLeasesExpireInSimulatedTime(t *testing.T) {
+func TestLease_ExpiresInSimulatedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(t, 1)
 		client, link := e.Client()

@@ -12,7 +12,7 @@ import (
 
 // etcd's store reads a watcher's missed events during a write transaction. The watcher receives each event once, and
 // only after its transaction has finished.
-func TestAWatcherCatchesUpDuringAWrite(t *testing.T) {
+func TestWatch_CatchesUpDuringWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(t, 1)
 		write := func(value string) (end func()) {

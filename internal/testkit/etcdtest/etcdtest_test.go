@@ -32,7 +32,7 @@ func requireKey(t *testing.T, client *clientv3.Client, key string) {
 	require.Len(t, got.Kvs, 1)
 }
 
-func TestARestartKeepsDataAndPort(t *testing.T) {
+func TestCluster_RestartKeepsDataAndPort(t *testing.T) {
 	c := Start(t, func(cfg *embed.Config) { cfg.MaxTxnOps = 3 })
 	client := c.Client(t)
 	roundTrip(t, client, "a")
@@ -46,7 +46,7 @@ func TestARestartKeepsDataAndPort(t *testing.T) {
 	require.ErrorContains(t, err, "too many operations")
 }
 
-func TestAClusterSurvivesItsLeader(t *testing.T) {
+func TestCluster_SurvivesLeaderLoss(t *testing.T) {
 	c := StartCluster(t, 3)
 	client := c.Client(t)
 	roundTrip(t, client, "a")
@@ -58,7 +58,7 @@ func TestAClusterSurvivesItsLeader(t *testing.T) {
 	requireKey(t, NewClient(t, []string{c.Member(old).Endpoint()}), "b")
 }
 
-func TestProcessesArePausedAndKilled(t *testing.T) {
+func TestProcesses_PauseAndKill(t *testing.T) {
 	p := StartProcesses(t, 3)
 	roundTrip(t, p.Client(t), "a")
 	old := p.Leader()

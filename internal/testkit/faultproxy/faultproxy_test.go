@@ -81,7 +81,7 @@ func requireReset(t *testing.T, conn net.Conn) {
 	require.ErrorContains(t, err, "reset")
 }
 
-func TestHeldBytesArriveAfterASilence(t *testing.T) {
+func TestProxy_DeliversHeldBytesAfterSilence(t *testing.T) {
 	p := echo(t)
 	conn := connect(t, p)
 	send(t, conn, "a")
@@ -97,7 +97,7 @@ func TestHeldBytesArriveAfterASilence(t *testing.T) {
 	receive(t, late, "c")
 }
 
-func TestDropHeldResetsOnlyConnectionsThatLostBytes(t *testing.T) {
+func TestProxy_DropHeldResetsOnlyAffectedConnections(t *testing.T) {
 	p := echo(t)
 	lost, idle := connect(t, p), connect(t, p)
 	for _, conn := range []*net.TCPConn{lost, idle} {
@@ -113,7 +113,7 @@ func TestDropHeldResetsOnlyConnectionsThatLostBytes(t *testing.T) {
 	receive(t, idle, "c")
 }
 
-func TestOneWaySilence(t *testing.T) {
+func TestProxy_OneWaySilence(t *testing.T) {
 	p := echo(t)
 	conn := connect(t, p)
 	p.CutToClient()
@@ -129,7 +129,7 @@ func TestOneWaySilence(t *testing.T) {
 	receive(t, conn, "b")
 }
 
-func TestDelayKeepsOrderAndRate(t *testing.T) {
+func TestProxy_DelayKeepsOrderAndRate(t *testing.T) {
 	const delay = 100 * time.Millisecond
 	p := echo(t)
 	conn := connect(t, p)
@@ -148,7 +148,7 @@ func TestDelayKeepsOrderAndRate(t *testing.T) {
 	require.Less(t, time.Since(start), time.Minute, "a delay for each of the 1,000 chunks would take 200 s")
 }
 
-func TestResetAndCut(t *testing.T) {
+func TestProxy_ResetAndCut(t *testing.T) {
 	p := echo(t)
 	conn := connect(t, p)
 	send(t, conn, "a")
@@ -173,7 +173,7 @@ func TestResetAndCut(t *testing.T) {
 	receive(t, conn, "c")
 }
 
-func TestEndOfStreamPassesThrough(t *testing.T) {
+func TestProxy_ForwardsEndOfStream(t *testing.T) {
 	p := echo(t)
 	conn := connect(t, p)
 	send(t, conn, "a")
@@ -183,7 +183,7 @@ func TestEndOfStreamPassesThrough(t *testing.T) {
 	require.Equal(t, "a", string(all))
 }
 
-func TestNewTarget(t *testing.T) {
+func TestProxy_SetTarget(t *testing.T) {
 	p := echo(t)
 	other := echo(t)
 	p.SetTarget(other.Addr())
@@ -194,7 +194,7 @@ func TestNewTarget(t *testing.T) {
 	requireReset(t, conn)
 }
 
-func TestCloseWhileBusy(t *testing.T) {
+func TestProxy_CloseWhileBusy(t *testing.T) {
 	p := echo(t)
 	for range 20 {
 		send(t, connect(t, p), "a")
@@ -206,7 +206,7 @@ func TestCloseWhileBusy(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestThrottleLimitsTheRate(t *testing.T) {
+func TestProxy_ThrottleLimitsRate(t *testing.T) {
 	p := echo(t)
 	conn := connect(t, p)
 	p.Throttle(20_000)

@@ -14,7 +14,7 @@ import (
 // Many keys fail once and recover. The first event never ends, so the scheduler is never empty.
 //
 //nolint:paralleltest // It measures the heap of the process.
-func TestEnd_FreesTheMemoryOfABacklog(t *testing.T) {
+func TestEnd_FreesMemoryOfBacklog(t *testing.T) {
 	const keys = 10_000
 	before := testkit.RetainedHeap()
 

@@ -8,7 +8,7 @@ import (
 )
 
 // While the CPUs are saturated, every other call is withdrawn. That must not always be the retry.
-func TestWithdraw_KeepsTheTurnOfARetry(t *testing.T) {
+func TestWithdraw_KeepsTurnOfRetry(t *testing.T) {
 	f := newFeeder(2)
 	f.feed("down")
 	failed := f.Next(f.now, 1, 0)

@@ -11,7 +11,7 @@ import (
 )
 
 // A file with only a comment revokes all tokens. An empty file does not, because it may be in the middle of a rewrite.
-func TestTokensAreReadAgain(t *testing.T) {
+func TestTokens_ReloadedFromFile(t *testing.T) {
 	t.Parallel()
 	token := strings.Repeat("x", minLength)
 	file := filepath.Join(t.TempDir(), "tokens")

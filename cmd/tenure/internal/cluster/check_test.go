@@ -34,7 +34,7 @@ func (s slowWrites) Txn(ctx context.Context) clientv3.Txn { //nolint:ireturn // 
 }
 
 // An etcd that answers readers may accept no writes. Check finds out why, and changes nothing.
-func TestWhyNothingIsStored(t *testing.T) {
+func TestCheck_ReportsWhyWritesAreBlocked(t *testing.T) {
 	t.Parallel()
 	settings := cluster.Settings{Settings: connect.Settings{Prefix: prefix}}
 	full := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
@@ -78,7 +78,7 @@ func TestWhyNothingIsStored(t *testing.T) {
 	require.Contains(t, found.ReadOnly.Do, "etcdctl role grant-permission")
 }
 
-func TestOutOfSpace(t *testing.T) {
+func TestCheck_OutOfSpace(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 1 << 20 })
 	filler := etcd.Client(t)

@@ -15,7 +15,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-func TestTheCompactedRevisionIsFoundFromAnyGuess(t *testing.T) {
+func TestFindCompacted_FromAnyGuess(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	const latest = 9
@@ -36,7 +36,7 @@ func TestTheCompactedRevisionIsFoundFromAnyGuess(t *testing.T) {
 	}
 }
 
-func TestCheckpointsPredictTheGrowthOfTheDatabase(t *testing.T) {
+func TestForecast_PredictsGrowthFromCheckpoints(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client := etcd.Client(t)
@@ -67,7 +67,7 @@ func TestCheckpointsPredictTheGrowthOfTheDatabase(t *testing.T) {
 	require.InEpsilon(t, grown, NewForecast(from, to).BytesPerSecond, 0.2)
 }
 
-func TestForecasts(t *testing.T) {
+func TestForecast_FromSamples(t *testing.T) {
 	t.Parallel()
 	const hour, perHour, quota = 3600, 3600 * 1000, 10 * 3600 * 1000
 	group, start := tenure.NewGroup("orders", "billing"), time.Now()

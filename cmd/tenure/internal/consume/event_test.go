@@ -19,7 +19,7 @@ func received(sequence int64, body string) *azeventhubs.ReceivedEventData {
 	}
 }
 
-func TestEventsAsLines(t *testing.T) {
+func TestEncoding_Events(t *testing.T) {
 	t.Parallel()
 	key := "customer-7"
 	at := time.Date(2026, 5, 1, 14, 0, 0, 120e6, time.FixedZone("", 2*3600))
@@ -85,7 +85,7 @@ func TestEventsAsLines(t *testing.T) {
 }
 
 // A string is printed on one line, and parses to the original text with invalid UTF-8 replaced.
-func TestStringsAsJSON(t *testing.T) {
+func TestEncoding_StringsRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		text := rapid.OneOf(
@@ -101,7 +101,7 @@ func TestStringsAsJSON(t *testing.T) {
 	})
 }
 
-func TestDotNetTypes(t *testing.T) {
+func TestEncoding_DotNetTypes(t *testing.T) {
 	t.Parallel()
 	type described struct{ Descriptor, Value any } // like go-amqp's unexported type
 	for want, value := range map[string]any{
@@ -116,7 +116,7 @@ func TestDotNetTypes(t *testing.T) {
 }
 
 // Two property names differ only in bytes that are not valid UTF-8.
-func TestNamesWithInvalidBytes(t *testing.T) {
+func TestEncoding_InvalidUTF8PropertyNames(t *testing.T) {
 	t.Parallel()
 	line := (&event{Properties: jsonValue(map[string]any{"\xfe": "one", "\xff": "two"})}).line()
 	require.Contains(t, string(line), "one")

@@ -124,7 +124,7 @@ func (p *printTest) requirePrinted(want int) {
 	require.EqualValues(p.t, want, p.out.events.Load())
 }
 
-func TestCheckpointsByCountAndByTime(t *testing.T) {
+func TestPrinter_CheckpointsByCountAndTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
@@ -145,7 +145,7 @@ func TestCheckpointsByCountAndByTime(t *testing.T) {
 }
 
 // To checkpoint by time only, a user sets the largest count.
-func TestTheLargestCheckpointCount(t *testing.T) {
+func TestPrinter_MaxCountCheckpointsByTimeOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		to := &stdout{}
@@ -161,7 +161,7 @@ func TestTheLargestCheckpointCount(t *testing.T) {
 }
 
 // Printing continues while a checkpoint is in flight, up to a limit.
-func TestPrintingGoesOnDuringACheckpoint(t *testing.T) {
+func TestPrinter_ContinuesDuringCheckpoint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
@@ -183,7 +183,7 @@ func TestPrintingGoesOnDuringACheckpoint(t *testing.T) {
 }
 
 // If etcd is unreachable, printing stops within CheckpointInterval.
-func TestPrintingStopsWithoutCheckpoints(t *testing.T) {
+func TestPrinter_PausesWhileCheckpointIsBlocked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
@@ -205,7 +205,7 @@ func TestPrintingStopsWithoutCheckpoints(t *testing.T) {
 	})
 }
 
-func TestNoCheckpointWithoutLines(t *testing.T) {
+func TestPrinter_NoCheckpointWithoutLines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
@@ -217,7 +217,7 @@ func TestNoCheckpointWithoutLines(t *testing.T) {
 }
 
 // The pipe's reader may not have handled the lines that were printed before.
-func TestFailedOutputStopsCheckpoints(t *testing.T) {
+func TestPrinter_FailedOutputStopsCheckpoints(t *testing.T) {
 	t.Parallel()
 	for _, ofAnotherPartition := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -238,7 +238,7 @@ func TestFailedOutputStopsCheckpoints(t *testing.T) {
 	}
 }
 
-func TestRejectedCheckpointStopsPrinting(t *testing.T) {
+func TestPrinter_StopsOnRejectedCheckpoint(t *testing.T) {
 	t.Parallel()
 	for _, rejection := range []error{tenure.ErrCheckpointConflict, tenure.ErrPermissionDenied} {
 		synctest.Test(t, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestRejectedCheckpointStopsPrinting(t *testing.T) {
 	}
 }
 
-func TestAFailedLastCheckpointIsReported(t *testing.T) {
+func TestPrinter_ReportsFailedFinalCheckpoint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)
@@ -264,7 +264,7 @@ func TestAFailedLastCheckpointIsReported(t *testing.T) {
 }
 
 // A line is too long. The ones before it are checkpointed.
-func TestCheckpointBeforeALineThatCannotBeRead(t *testing.T) {
+func TestPrinter_CheckpointsBeforeOversizeLine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startPrinting(t)

@@ -12,7 +12,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
 )
 
-func TestLagOfAFile(t *testing.T) {
+func TestFiles_Lag(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(path, "a"), []byte("one\ntwo\nthree\nfour\nha"), 0o600))
@@ -45,7 +45,7 @@ func TestLagOfAFile(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestStartsOfFiles(t *testing.T) {
+func TestFiles_StartPositions(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]filestream.Place{
 		"earliest": {}, "latest": filestream.Latest(),

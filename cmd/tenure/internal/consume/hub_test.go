@@ -36,7 +36,7 @@ type answered struct{ code int }
 func (a answered) Error() string { return fmt.Sprintf("rpc: failed, status code %d", a.code) }
 func (a answered) RPCCode() int  { return a.code }
 
-func TestServiceErrors(t *testing.T) {
+func TestHub_ExplainsServiceErrors(t *testing.T) {
 	t.Parallel()
 	client := openOrders(t, connectionString)
 	client.Endpoint = "ns:5671"
@@ -64,7 +64,7 @@ func TestServiceErrors(t *testing.T) {
 	}
 }
 
-func TestExplainEnd(t *testing.T) {
+func TestExplainExit(t *testing.T) {
 	t.Parallel()
 	require.NoError(t, explainExit(nil), "a signal ended it")
 	lost := &net.OpError{Op: "read", Err: syscall.ECONNRESET}
@@ -82,7 +82,7 @@ func TestExplainEnd(t *testing.T) {
 }
 
 // The SDK does not report why it cannot connect.
-func TestNobodyListens(t *testing.T) {
+func TestHub_ReportsConnectionFailure(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestNobodyListens(t *testing.T) {
 	require.ErrorIs(t, client.Check(ended), context.Canceled)
 }
 
-func TestLagReportsErrors(t *testing.T) {
+func TestHub_LagReportsErrors(t *testing.T) {
 	t.Parallel()
 	client := openOrders(t, connectionString)
 	ended, cancel := context.WithCancel(t.Context())

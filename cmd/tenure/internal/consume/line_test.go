@@ -11,7 +11,7 @@ import (
 )
 
 // The line encoder's output matches the general encoder's.
-func TestLinesAsEvents(t *testing.T) {
+func TestEncoding_LinesMatchGeneralEncoder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		text := rapid.OneOf(

@@ -10,7 +10,7 @@ import (
 )
 
 // A process that leaves can own partitions after it has deleted its record. The others must not leave because of it.
-func TestAProcessThatLeavesIsNoOtherProgram(t *testing.T) {
+func TestOtherPrograms_IgnoresLeavingProcess(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
 		Ownerships:    map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "b"}, "2": {OwnerID: "c"}, "3": {}},

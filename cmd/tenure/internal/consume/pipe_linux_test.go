@@ -25,7 +25,7 @@ func lineOf(text string) func(int) *event {
 	return func(int) *event { return &event{Body: &text} }
 }
 
-func TestPrintWaitsForThePipesReader(t *testing.T) {
+func TestOutput_WaitsForPipeReader(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestPrintWaitsForThePipesReader(t *testing.T) {
 }
 
 // The next owner prints the events that a slow reader has not read when the partition is lost.
-func TestPrintingStopsWhenThePartitionIsLost(t *testing.T) {
+func TestOutput_StopsWhenPartitionIsLost(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func TestPrintingStopsWhenThePartitionIsLost(t *testing.T) {
 	require.Equal(t, 1, bytes.Count(rest, []byte("\n")))
 }
 
-func TestPrintDoesNotWaitForAFile(t *testing.T) {
+func TestOutput_DoesNotWaitForFile(t *testing.T) {
 	t.Parallel()
 	file, err := os.Create(filepath.Join(t.TempDir(), "out"))
 	require.NoError(t, err)
@@ -96,7 +96,7 @@ func TestPrintDoesNotWaitForAFile(t *testing.T) {
 }
 
 // The pipe's reader is slow for a while. Afterwards the writes grow again.
-func TestSlowReadersCanBecomeFast(t *testing.T) {
+func TestOutput_WritesGrowWhenReaderRecovers(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
 	require.NoError(t, err)
@@ -120,7 +120,7 @@ func TestSlowReadersCanBecomeFast(t *testing.T) {
 
 // A slow program reads a backlog of lines, and what it has handled is checkpointed meanwhile. Reading a line means that
 // it has handled the previous one.
-func TestASlowReadersLinesAreCheckpointed(t *testing.T) {
+func TestPrinter_CheckpointsProgressOfSlowReader(t *testing.T) {
 	t.Parallel()
 	from, to, err := os.Pipe()
 	require.NoError(t, err)
@@ -178,7 +178,7 @@ func (m onlyRuns) Run(ctx context.Context) error { return m.run(ctx) }
 
 // Ctrl-C stops the consumer and, a moment later, the program that reads its output. The last checkpoint is written
 // after that, so it does not cover what the program has not handled.
-func TestTheReaderEndsWithTheConsumer(t *testing.T) {
+func TestOutput_ReaderExitsWithConsumer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		from, to, err := os.Pipe()
@@ -208,7 +208,7 @@ func TestTheReaderEndsWithTheConsumer(t *testing.T) {
 
 // The program in the pipe takes seconds for each line, and lines are rare. A checkpoint that is due must not cover the
 // line that it has just begun.
-func TestALineThatHasJustBeenReadIsNotCheckpointed(t *testing.T) {
+func TestPrinter_DoesNotCheckpointLineJustRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		from, to, err := os.Pipe()

@@ -167,7 +167,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestTableFitsIntoATerminal(t *testing.T) {
+func TestReport_FitsTerminal(t *testing.T) {
 	t.Parallel()
 	s := newTestTracker(t, phase{
 		what: "alice and dave finish (SIGTERM)", duration: time.Minute, mustMove: 1, repeated: 12345,
@@ -179,7 +179,7 @@ func TestTableFitsIntoATerminal(t *testing.T) {
 	}
 }
 
-func TestMembersThatEndOrLoseTheirLease(t *testing.T) {
+func TestTracker_MemberExitsOrLosesLease(t *testing.T) {
 	t.Parallel()
 	s := newTestTracker(t, phase{owners: "alice bob"})
 	require.False(t, s.isShared(), "alice has one partition and bob none")
@@ -201,7 +201,7 @@ func TestMembersThatEndOrLoseTheirLease(t *testing.T) {
 }
 
 // Members send several checkpoints in one request, each in a nested transaction.
-func TestDelayedCheckpoints(t *testing.T) {
+func TestTracker_DelaysBatchedCheckpoints(t *testing.T) {
 	t.Parallel()
 	s := newTestTracker(t, phase{})
 	s.delayed = "alice"

@@ -155,7 +155,7 @@ func requireValue(t *testing.T, endpoint, want string) {
 	require.Equal(t, want, string(response.Kvs[0].Value))
 }
 
-func TestConcurrentClientsShareOneServer(t *testing.T) {
+func TestOpen_ConcurrentClientsShareServer(t *testing.T) {
 	t.Parallel()
 	dir := newFolder(t)
 	const clients = 6
@@ -179,7 +179,7 @@ func TestConcurrentClientsShareOneServer(t *testing.T) {
 	requireValue(t, endpoints[clients-1], "shared")
 }
 
-func TestServerOutlivesTheClientThatStartedIt(t *testing.T) {
+func TestServer_OutlivesFirstClient(t *testing.T) {
 	t.Parallel()
 	dir := newFolder(t)
 	starter := testkit.Command(os.Args[0], "client", dir, "20s")
@@ -205,7 +205,7 @@ func TestServerOutlivesTheClientThatStartedIt(t *testing.T) {
 	requireValue(t, endpoint, "before")
 }
 
-func TestServerEndsAfterItsLastClientAndKeepsItsData(t *testing.T) {
+func TestServer_ExitsWhenUnusedAndKeepsData(t *testing.T) {
 	t.Parallel()
 	dir := newFolder(t)
 	first, err := open(t, dir, 300*time.Millisecond)
@@ -225,7 +225,7 @@ func TestServerEndsAfterItsLastClientAndKeepsItsData(t *testing.T) {
 	requireValue(t, again.Endpoint(), "kept")
 }
 
-func TestClientsRestartAKilledServer(t *testing.T) {
+func TestOpen_RestartsKilledServer(t *testing.T) {
 	t.Parallel()
 	dir := newFolder(t)
 	session := mustOpen(t, dir, time.Second)
@@ -262,7 +262,7 @@ func TestClientsRestartAKilledServer(t *testing.T) {
 	await(0)
 }
 
-func TestNewClientsWhileTheServerEnds(t *testing.T) {
+func TestOpen_DuringServerShutdown(t *testing.T) {
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	if given, err := strconv.ParseUint(os.Getenv("TENURE_SEED"), 10, 64); err == nil {
@@ -286,7 +286,7 @@ func TestNewClientsWhileTheServerEnds(t *testing.T) {
 }
 
 // An etcd on a socket must have no port, because other users of the machine could connect to it.
-func TestEmbeddedEtcdHasNoPort(t *testing.T) {
+func TestEmbed_OpensNoPort(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	etcd, err := devetcd.Embed(t.Context(), filepath.Join(dir, "data"), filepath.Join(dir, "s"), func(c *embed.Config) {
@@ -299,7 +299,7 @@ func TestEmbeddedEtcdHasNoPort(t *testing.T) {
 	require.Equal(t, "unix", etcd.Clients[0].Addr().Network())
 }
 
-func TestOpenErrors(t *testing.T) {
+func TestOpen_Errors(t *testing.T) {
 	t.Parallel()
 	t.Run("folder that cannot be created", func(t *testing.T) {
 		t.Parallel()

@@ -14,7 +14,7 @@ import (
 )
 
 // The doctor reports what blocks all writes, even if no etcd node has an alarm, as with slow disks.
-func TestBlockedWritesAreReported(t *testing.T) {
+func TestExamine_ReportsBlockedWrites(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Start(t).Client(t)
 	store, err := groups.Open(client, "/tenure/v1", zap.NewNop())

@@ -32,7 +32,7 @@ func TestPartitions(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestInvalidNamesAreLoggedOnce(t *testing.T) {
+func TestPartitions_LogsInvalidNamesOnce(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	if err := os.WriteFile(s.path("bad\xff"), nil, 0o600); err != nil {
@@ -46,7 +46,7 @@ func TestInvalidNamesAreLoggedOnce(t *testing.T) {
 	require.Equal(t, `"bad\xff"`, s.logs.All()[0].ContextMap()["file"])
 }
 
-func TestOpenFailsWithoutAFolder(t *testing.T) {
+func TestOpen_RequiresDirectory(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	s.appendTo("file", "")
@@ -57,7 +57,7 @@ func TestOpenFailsWithoutAFolder(t *testing.T) {
 }
 
 // A partition's name in etcd cannot make a member read a file outside the folder, or a hidden one.
-func TestNamesCannotLeaveTheFolder(t *testing.T) {
+func TestFolder_RejectsOutsideAndHiddenFiles(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	s.appendTo("../secret", "x\n")
@@ -69,7 +69,7 @@ func TestNamesCannotLeaveTheFolder(t *testing.T) {
 }
 
 // The lag of a large file is requested often, even if its partition is not read for a while.
-func TestLagReadsEachLineOnce(t *testing.T) {
+func TestFolder_LagReadsEachLineOnce(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	lag := func(from Place) int64 {

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLines(t *testing.T) {
+func TestFollower_SplitsLines(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	s.appendTo("file", "one\ntwo\r\n\n\r\n\xff\x00\nü\rx\r\r\n")
@@ -25,7 +25,7 @@ func TestLines(t *testing.T) {
 	}, lines)
 }
 
-func TestNextReturnsNewLinesAtOnce(t *testing.T) {
+func TestFollower_ReturnsNewLinesImmediately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestFolder(t)
@@ -53,7 +53,7 @@ func TestNextReturnsNewLinesAtOnce(t *testing.T) {
 	})
 }
 
-func TestNextReturnsWhenItsContextEnds(t *testing.T) {
+func TestFollower_HonorsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestFolder(t)
@@ -70,7 +70,7 @@ func TestNextReturnsWhenItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestTooLongLineFails(t *testing.T) {
+func TestFollower_RejectsOversizeLine(t *testing.T) {
 	t.Parallel()
 	for _, end := range []string{"", "\n", "\nnext\n"} {
 		s := newTestFolder(t)
@@ -91,7 +91,7 @@ func TestTooLongLineFails(t *testing.T) {
 
 // A file that starts with the content already read is the same stream, however it was written. Any other file is a new
 // stream, and is read from its first line. Both the old file's follower and the partition's next owner detect this.
-func TestReplacedFile(t *testing.T) {
+func TestFollower_ReplacedFile(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("the same line\n", hashSize)
 	ways := map[string]func(s *testFolder, text string){
@@ -173,7 +173,7 @@ func TestReplacedFile(t *testing.T) {
 func textsOf(content string) []string { return texts(linesOf([]byte(content))) }
 
 // A deleted file is read to its end, even if processes still write to it. Then it is closed.
-func TestDeletedFile(t *testing.T) {
+func TestFollower_ReadsDeletedFileToEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestFolder(t)
@@ -204,7 +204,7 @@ func TestDeletedFile(t *testing.T) {
 }
 
 // A writer without O_APPEND continues at its old offset after its file is truncated, which leaves leading NUL bytes.
-func TestZerosAtTheStart(t *testing.T) {
+func TestFollower_SkipsLeadingNULs(t *testing.T) {
 	t.Parallel()
 	for _, zeros := range []int{1, readSize, 3*MaxLine + 1} {
 		s := newTestFolder(t)
@@ -222,7 +222,7 @@ func TestZerosAtTheStart(t *testing.T) {
 }
 
 // At the limit on open files, followers close files that do not grow, and open them again later.
-func TestMoreFilesThanTheOpenLimit(t *testing.T) {
+func TestFollower_ClosesIdleFilesAtLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestFolder(t)
@@ -244,7 +244,7 @@ func TestMoreFilesThanTheOpenLimit(t *testing.T) {
 	})
 }
 
-func TestFollowWaitsForAMissingFile(t *testing.T) {
+func TestFollow_WaitsForMissingFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestFolder(t)
@@ -264,7 +264,7 @@ func TestFollowWaitsForAMissingFile(t *testing.T) {
 	})
 }
 
-func TestFollowFailsIfTheFileCannotBeRead(t *testing.T) {
+func TestFollow_RejectsUnreadableFile(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	require.NoError(t, os.Mkdir(s.path("file"), 0o700))
@@ -273,7 +273,7 @@ func TestFollowFailsIfTheFileCannotBeRead(t *testing.T) {
 }
 
 // The file is larger than the follower's buffer.
-func TestLinesOfALargeFile(t *testing.T) {
+func TestFollower_FileLargerThanBuffer(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	var content bytes.Buffer

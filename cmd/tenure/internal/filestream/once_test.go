@@ -12,7 +12,7 @@ import (
 )
 
 // Each line is read once, with its number and offset, however it is written and wherever a new follower resumes.
-func TestEachLineIsReadOnce(t *testing.T) {
+func TestFollower_ReadsEachLineOnce(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		s := newTestFolder(t)

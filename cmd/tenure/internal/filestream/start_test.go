@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStarts(t *testing.T) {
+func TestFollow_StartPositions(t *testing.T) {
 	t.Parallel()
 	const content = "zero\none\r\n\nthree\nfou" // lines end at 5, 10, 11 and 17; the last has no end
 	for name, test := range map[string]struct {
@@ -51,7 +51,7 @@ func TestStarts(t *testing.T) {
 	}
 }
 
-func TestStartsAfterTheEndOfTheFile(t *testing.T) {
+func TestFollow_RejectsStartPastEnd(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	s.appendTo("file", "zero\none\ntw")
@@ -64,7 +64,7 @@ func TestStartsAfterTheEndOfTheFile(t *testing.T) {
 	}
 }
 
-func TestStartsInAALargeFile(t *testing.T) {
+func TestFollow_StartPositionsInLargeFile(t *testing.T) {
 	t.Parallel()
 	s := newTestFolder(t)
 	line := strings.Repeat("x", 99) + "\n"

@@ -16,7 +16,7 @@ const (
 	whole  = "Endpoint=sb://ns.servicebus.windows.net/;SharedAccessKeyName=n;SharedAccessKey=" + secret
 )
 
-func TestOpen_ChecksCredentialsAgainstTheGroup(t *testing.T) {
+func TestOpen_ChecksCredentialsAgainstGroup(t *testing.T) {
 	t.Parallel()
 	keyed := func(text string) string { return text + secret }
 	for name, test := range map[string]struct {
@@ -83,7 +83,7 @@ func hubGroup(namespace, hub string) tenure.Group {
 	return tenure.Group{Namespace: namespace, Stream: hub, Name: "billing"}
 }
 
-func TestOpen_CompletesTheEndpoint(t *testing.T) {
+func TestOpen_CompletesEndpoint(t *testing.T) {
 	t.Parallel()
 	for connectionString, address := range map[string]string{
 		whole: "ns.servicebus.windows.net:5671",
@@ -98,7 +98,7 @@ func TestOpen_CompletesTheEndpoint(t *testing.T) {
 }
 
 // The process's /healthz reads that log.
-func TestOpen_ReportsRefusalsToTheGivenLog(t *testing.T) {
+func TestOpen_UsesGivenAuthFailureLog(t *testing.T) {
 	t.Parallel()
 
 	var failures authfail.Log

@@ -11,7 +11,7 @@ import (
 )
 
 // The changes distinguish a member that stopped, one that died, and one that only lost its lease.
-func TestHowAMemberHasLeft(t *testing.T) {
+func TestChanges_ReportHowMemberLeft(t *testing.T) {
 	t.Parallel()
 	of := func(m groups.MemberRecord) *groups.Snapshot {
 		return &groups.Snapshot{
@@ -37,7 +37,7 @@ func TestHowAMemberHasLeft(t *testing.T) {
 }
 
 // The history includes failures and finished parts, even if no owner changes.
-func TestOutcomesAreChanges(t *testing.T) {
+func TestChanges_IncludeFailuresAndFinishedParts(t *testing.T) {
 	t.Parallel()
 	members := map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}}
 	owned := map[string]tenure.Ownership{"0": {OwnerID: "a"}}
@@ -68,7 +68,7 @@ func TestOutcomesAreChanges(t *testing.T) {
 	}, texts)
 }
 
-func TestAHandoverNamesTheFormerOwnerOnce(t *testing.T) {
+func TestChanges_HandoverNamesFormerOwnerOnce(t *testing.T) {
 	t.Parallel()
 	after := &groups.Snapshot{Ownerships: map[string]tenure.Ownership{
 		"0": {OwnerID: "b", PreviousOwner: "a", Reason: "reassigned from a: member b has joined"},

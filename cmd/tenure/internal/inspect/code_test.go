@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCommandsAndFlagsAreCode(t *testing.T) {
+func TestAdvice_FormatsCommandsAndFlagsAsCode(t *testing.T) {
 	t.Parallel()
 	for advice, want := range map[string][]string{
 		"Start the fleet -- or wait.":                    nil,
@@ -27,7 +27,7 @@ func TestCommandsAndFlagsAreCode(t *testing.T) {
 	}
 }
 
-func TestCommandsCanBeCopied(t *testing.T) {
+func TestAdvice_WrapKeepsCommandsWhole(t *testing.T) {
 	t.Parallel()
 	const advice = "If it hangs: tenure partition pin a/b 0 --to pod-3 --force. Then wait."
 	require.Equal(t, []string{advice}, wrapAdvice(advice, 0))

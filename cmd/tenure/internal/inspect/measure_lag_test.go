@@ -8,7 +8,7 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-func TestMeasure_HasNoTotalWhileALagIsUnknown(t *testing.T) {
+func TestMeasure_HasNoTotalWhileAnyLagIsUnknown(t *testing.T) {
 	v := &View{Snapshot: &groups.Snapshot{}, Partitions: []Partition{{ID: "0"}, {ID: "1"}}}
 	v.Lag = UnknownLag
 

@@ -10,7 +10,7 @@ import (
 )
 
 // A new member on standby during a rollout is shown with the reason, and is not a problem.
-func TestAStandbyIsShownWithItsReason(t *testing.T) {
+func TestView_ShowsStandbyReason(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{
 		Members:     map[string]groups.MemberRecord{"new": {OwnerID: "new"}},

@@ -20,7 +20,7 @@ func ownedBy(ids ...string) *groups.Snapshot {
 	return s
 }
 
-func TestLongNamesLoseTheirCommonPrefix(t *testing.T) {
+func TestNames_DropCommonPrefix(t *testing.T) {
 	t.Parallel()
 	for ids, want := range map[string]string{
 		"billing-0 billing-1":                                   "billing-0 billing-1",
@@ -40,7 +40,7 @@ func TestLongNamesLoseTheirCommonPrefix(t *testing.T) {
 	}
 }
 
-func TestFormerOwnersDoNotKeepNamesLong(t *testing.T) {
+func TestNames_ShortenedDespiteFormerOwners(t *testing.T) {
 	t.Parallel()
 	const old, first, second = "billing-5c6b7d8f9-aaaaa", "billing-7d9f8b6c54-x2k4p", "billing-7d9f8b6c54-x9zzq"
 	s := ownedBy(first, second)
@@ -50,7 +50,7 @@ func TestFormerOwnersDoNotKeepNamesLong(t *testing.T) {
 	require.Equal(t, []string{first}, Near("…x2k4p", []string{old, first, second}))
 }
 
-func TestSDKClientsAreNamedAfterTheirHosts(t *testing.T) {
+func TestNames_SDKClientsUseHostName(t *testing.T) {
 	t.Parallel()
 	const first, second = "2f1c3a90-1111-4222-8333-444455556666", "9be07d12-1111-4222-8333-444455556666"
 	s := &groups.Snapshot{Ownerships: map[string]tenure.Ownership{

@@ -12,7 +12,7 @@ import (
 
 // The rate of a steady stream is steady. It does not depend on the interval of checkpoints or on the time of the first
 // snapshot.
-func TestASteadyRateIsShownAsOne(t *testing.T) {
+func TestRates_SteadyForSteadyStream(t *testing.T) {
 	t.Parallel()
 	const perSecond, step = 1000, 250 * time.Millisecond
 	for _, every := range []time.Duration{step, time.Second, 15 * time.Second, 5 * time.Minute} {
@@ -48,7 +48,7 @@ func checkpointAt(sequence int64) *groups.Snapshot {
 }
 
 // A rate is unknown until there are two checkpoints, and 0 when there are no more. After a replay it starts again.
-func TestRatesOfWhatChanges(t *testing.T) {
+func TestRates_UnknownIdleAndReplayed(t *testing.T) {
 	t.Parallel()
 	var r rates
 	at := func(seconds int) time.Time { return time.Unix(int64(seconds), 0) }

@@ -16,7 +16,7 @@ import (
 )
 
 // A partition that has failed counts as failing after a move, until the next owner's handler works.
-func TestAPartitionFailsAfterAMove(t *testing.T) {
+func TestCondition_FailingPersistsAfterMove(t *testing.T) {
 	t.Parallel()
 	claimed := time.Now()
 	s := &groups.Snapshot{
@@ -43,7 +43,7 @@ func TestAPartitionFailsAfterAMove(t *testing.T) {
 
 // A partition whose handler writes no checkpoints is quiet if others have written some since. Only revisions count: the
 // clocks of the owners may be wrong.
-func TestAPartitionIsQuiet(t *testing.T) {
+func TestCondition_QuietPartition(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	own := func(revision string, at time.Time) tenure.Ownership {
@@ -75,7 +75,7 @@ func TestAPartitionIsQuiet(t *testing.T) {
 }
 
 // A wrong clock is named. It changes no other finding.
-func TestAClockIsWrong(t *testing.T) {
+func TestFindings_ClockSkew(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	for by, want := range map[time.Duration]string{
@@ -107,7 +107,7 @@ func TestAClockIsWrong(t *testing.T) {
 }
 
 // Two programs in one group get half of the events each, which is rarely intended.
-func TestProgramsShareAGroup(t *testing.T) {
+func TestFindings_ProgramsShareGroup(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{Members: map[string]groups.MemberRecord{
 		"a": {OwnerID: "a", Program: "orders"}, "b": {OwnerID: "b", Program: "orders"}, "c": {OwnerID: "c"},
@@ -122,7 +122,7 @@ func TestProgramsShareAGroup(t *testing.T) {
 }
 
 // A rewind may be over within seconds, so it is shown for a day.
-func TestARestoreIsShown(t *testing.T) {
+func TestFindings_DatabaseRestore(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	s := &groups.Snapshot{Checkpoints: map[string]tenure.Checkpoint{
@@ -139,7 +139,7 @@ func TestARestoreIsShown(t *testing.T) {
 }
 
 // A slow part of a job may be hung. Its owner measures the time.
-func TestAPartIsSlow(t *testing.T) {
+func TestCondition_SlowJobPart(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
 		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
@@ -157,7 +157,7 @@ func TestAPartIsSlow(t *testing.T) {
 }
 
 // A handler that outlasts its ownership has no record of the partition, so the finding is about its member.
-func TestOverdueHandlersAreReported(t *testing.T) {
+func TestFindings_OverdueHandlers(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{
 		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a", Overdue: []string{"7"}}},
@@ -169,7 +169,7 @@ func TestOverdueHandlersAreReported(t *testing.T) {
 }
 
 // Screens name the event that blocks a partition, whatever the text of the error is.
-func TestTheBlockingEventIsNamed(t *testing.T) {
+func TestCondition_NamesBlockingEvent(t *testing.T) {
 	t.Parallel()
 	event := new(int64(41))
 	for want, failure := range map[string]groups.Failure{
@@ -194,7 +194,7 @@ func TestTheBlockingEventIsNamed(t *testing.T) {
 }
 
 // A stalled planner is named, even if all partitions have owners.
-func TestThePlannerIsBlocked(t *testing.T) {
+func TestFindings_StalledPlanner(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
 		Members:     map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b"}},
@@ -213,7 +213,7 @@ func TestThePlannerIsBlocked(t *testing.T) {
 }
 
 // All commands show the reason why a partition has no owner.
-func TestWhyAPartitionIsUnowned(t *testing.T) {
+func TestCondition_ExplainsUnownedPartition(t *testing.T) {
 	t.Parallel()
 	member := func(id string) map[string]groups.MemberRecord {
 		return map[string]groups.MemberRecord{id: {OwnerID: id}}
@@ -287,7 +287,7 @@ func control(name, reason string) map[string]groups.Control {
 }
 
 // A group that is scaled to zero needs attention only once there are events to handle.
-func TestAGroupAtRest(t *testing.T) {
+func TestView_GroupScaledToZero(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{Controls: groups.Controls{Partitions: []string{"7"}}})
 	require.True(t, v.Summary.NeedsAttention, "the lag is unknown")
@@ -309,7 +309,7 @@ func TestWrap(t *testing.T) {
 }
 
 // A job shows its progress, even after its members have left.
-func TestTheProgressOfAJob(t *testing.T) {
+func TestView_JobProgress(t *testing.T) {
 	t.Parallel()
 	s := &groups.Snapshot{
 		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a", Job: true}},
@@ -336,7 +336,7 @@ func TestTheProgressOfAJob(t *testing.T) {
 	require.Equal(t, []string{"PARTITION", "STATE"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)
 }
 
-func TestAHealthyPartitionNeedsNoReason(t *testing.T) {
+func TestView_OmitsReasonForHealthyPartition(t *testing.T) {
 	t.Parallel()
 	v := New(&groups.Snapshot{Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a", Reason: "b has stopped"}}})
 	require.Equal(t, []string{"PARTITION", "OWNER"}, v.PartitionTable(v.Partitions, true, time.Now()).Head)

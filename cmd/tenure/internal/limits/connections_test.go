@@ -12,7 +12,7 @@ import (
 )
 
 // At the limit, the client with the most connections loses its oldest one.
-func TestClientWithMostConnections(t *testing.T) {
+func TestConnections_EvictsOldestOfLargestClient(t *testing.T) {
 	t.Parallel()
 	limit := newConnections(10)
 	var closed []string
@@ -42,7 +42,7 @@ func TestClientWithMostConnections(t *testing.T) {
 }
 
 // All loopback addresses count as one client.
-func TestLoopbackAddresses(t *testing.T) {
+func TestConnections_LoopbackIsOneClient(t *testing.T) {
 	t.Parallel()
 	limit := newConnections(2)
 	var closed []string
@@ -55,7 +55,7 @@ func TestLoopbackAddresses(t *testing.T) {
 }
 
 // A connection that holds a lot of server memory counts as several.
-func TestMemory(t *testing.T) {
+func TestConnections_WeightedByMemory(t *testing.T) {
 	t.Parallel()
 	limit := newConnections(10)
 	var closed []string

@@ -79,7 +79,7 @@ func requireStatus(t *testing.T, conn net.Conn, want int) {
 }
 
 // A program opens many connections while the server is starting, and a stranger connects in between.
-func TestGate_NeverEvictsARequestThatHasArrived(t *testing.T) {
+func TestGate_NeverEvictsCompleteRequest(t *testing.T) {
 	t.Parallel()
 	listener := listen(t)
 	var program []net.Conn
@@ -95,7 +95,7 @@ func TestGate_NeverEvictsARequestThatHasArrived(t *testing.T) {
 }
 
 // A program opens many connections, and a stranger keeps connecting before the program has sent anything.
-func TestGate_NeverEvictsASlowClient(t *testing.T) {
+func TestGate_NeverEvictsSlowClient(t *testing.T) {
 	t.Parallel()
 	listener := listen(t)
 	serveBehindGate(t, listener)
@@ -119,7 +119,7 @@ func TestGate_NeverEvictsASlowClient(t *testing.T) {
 	}
 }
 
-func TestGate_AdmitsAHeaderThatArrivesInPieces(t *testing.T) {
+func TestGate_AdmitsFragmentedHeader(t *testing.T) {
 	t.Parallel()
 	listener := listen(t)
 	serveBehindGate(t, listener)
@@ -134,7 +134,7 @@ func TestGate_AdmitsAHeaderThatArrivesInPieces(t *testing.T) {
 	}
 }
 
-func TestBoundQueue_BoundsTheKernelsMemory(t *testing.T) {
+func TestBoundQueue_BoundsKernelMemory(t *testing.T) {
 	t.Parallel()
 	listener := listen(t)
 	connect(t, listener, unfinishedRequest)

@@ -73,7 +73,7 @@ func (s served) change(t *testing.T, body string, headers ...string) (status int
 }
 
 // A change on the page has the same effect as the command, and records the operator's name.
-func TestChangesAreThoseOfTheCommands(t *testing.T) {
+func TestChange_MatchesCommand(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("control/partitions", `{"partitions":["0","1"]}`)
 	w.put("member/a", `{"owner_id":"a","instance":"1"}`)
@@ -142,7 +142,7 @@ func TestChangesAreThoseOfTheCommands(t *testing.T) {
 }
 
 // A change that is cancelled during the request to etcd is undone.
-func TestACancelledChangeIsTakenBack(t *testing.T) {
+func TestChange_UndoneWhenCanceled(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("member/a", `{"owner_id":"a","instance":"1"}`)
 	require.Eventually(t, func() bool { return w.page.Groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
@@ -185,7 +185,7 @@ func TestACancelledChangeIsTakenBack(t *testing.T) {
 }
 
 // Changes require authentication. Other sites cannot act through the browser of an authenticated operator.
-func TestOthersChangeNothing(t *testing.T) {
+func TestChange_RejectsAnonymousAndCrossSiteRequests(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("control/partitions", `{"partitions":["0"]}`)
 	page := pageOf(t, w)
@@ -216,7 +216,7 @@ func TestOthersChangeNothing(t *testing.T) {
 	require.Empty(t, found.Snapshot().Controls.Paused)
 }
 
-func TestTokensAreChecked(t *testing.T) {
+func TestAuth_ValidatesTokenFile(t *testing.T) {
 	for text, words := range map[string]string{
 		"":                    "has no token",
 		"ann":                 "line 1 of",

@@ -12,7 +12,7 @@ import (
 )
 
 // Credentials are found by their hub, and never sent to another host.
-func TestCredentialsAreFound(t *testing.T) {
+func TestCredentials_SelectedByHub(t *testing.T) {
 	folder := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()

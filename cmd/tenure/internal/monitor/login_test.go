@@ -52,7 +52,7 @@ func issue(t *testing.T, name string) (certificate, key string) {
 
 // A client certificate from the right CA authenticates as its common name. After the CA is replaced, the certificate is
 // rejected even on open connections.
-func TestCertificatesLogIn(t *testing.T) {
+func TestAuth_ClientCertificates(t *testing.T) {
 	serverCert, serverKey := issue(t, "server")
 	ann, annKey := issue(t, "ann")
 	mallory, malloryKey := issue(t, "ann")

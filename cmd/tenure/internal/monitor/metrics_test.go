@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 // A group without members still has metrics of its unowned partitions and lag.
-func TestMetricsOfAGroupWithoutMembers(t *testing.T) {
+func TestMetrics_GroupWithoutMembers(t *testing.T) {
 	hub := &fakeHub{lasts: []int64{150, 160, 170}}
 	w := watch(t, hub)
 	w.put("control/partitions", `{"partitions":["0","1","2","3"]}`)
@@ -58,7 +58,7 @@ tenure_monitor_partition_lag_events{GROUP,partition="2"} 0
 }
 
 // While a group has members, a metric says whether it has a planner.
-func TestMetricsOfThePlanner(t *testing.T) {
+func TestMetrics_Planner(t *testing.T) {
 	all := NewGroups()
 	metrics := &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}}
 	read := func(s groups.Snapshot) map[string]int {
@@ -78,7 +78,7 @@ func TestMetricsOfThePlanner(t *testing.T) {
 }
 
 // Three quarters of the events arrive in one partition of a group with four members.
-func TestMetricsOfTheLoad(t *testing.T) {
+func TestMetrics_Load(t *testing.T) {
 	all := NewGroups()
 	s := &groups.Snapshot{
 		Group: hubGroup, Members: map[string]groups.MemberRecord{"a": {}, "b": {}, "c": {}, "d": {}},
@@ -100,7 +100,7 @@ func TestMetricsOfTheLoad(t *testing.T) {
 }
 
 // The monitor relies on a writer's clock only for checkpoints that it has not seen change.
-func TestCheckpointAgesByTheMonitorsClock(t *testing.T) {
+func TestMetrics_CheckpointAgeUsesMonitorClock(t *testing.T) {
 	all, start := NewGroups(), time.Now().Add(-10*time.Minute)
 	clocks := map[string]time.Duration{"behind": -time.Hour, "ahead": time.Hour}
 	requireAges := func(revision int64, at time.Duration, behind, ahead time.Duration) {
@@ -124,7 +124,7 @@ func TestCheckpointAgesByTheMonitorsClock(t *testing.T) {
 }
 
 // Keys are shown as a group only while there is a valid record among them.
-func TestForeignKeysAreNotShownAsAGroup(t *testing.T) {
+func TestGroups_HidesForeignKeys(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	await := func(corrupt, shown int) {
 		t.Helper()
@@ -141,7 +141,7 @@ func TestForeignKeysAreNotShownAsAGroup(t *testing.T) {
 	await(2, 0)
 }
 
-func TestMetricsOfCompaction(t *testing.T) {
+func TestMetrics_Compaction(t *testing.T) {
 	client := etcdtest.Start(t).Client(t)
 	store, err := groups.Open(client, "/tenure/v1", zap.NewNop())
 	require.NoError(t, err)
@@ -182,7 +182,7 @@ func TestMetricsOfCompaction(t *testing.T) {
 }
 
 // Groups remembers the latest moves. Renewals and checkpoints are not changes.
-func TestThePastIsKept(t *testing.T) {
+func TestGroups_KeepsRecentMoves(t *testing.T) {
 	all, now := NewGroups(), time.Now()
 	take := func(after time.Duration, owner, etag string) {
 		s := &groups.Snapshot{

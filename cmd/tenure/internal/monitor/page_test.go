@@ -8,7 +8,7 @@ import (
 )
 
 // The page loads fast, also on a phone.
-func TestThePageIsLight(t *testing.T) {
+func TestPage_SizeLimit(t *testing.T) {
 	var size int64
 	require.NoError(t, fs.WalkDir(files, ".", func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

@@ -13,7 +13,7 @@ import (
 )
 
 // Each field of each record is either on the allowlist of public.go or in this test's list. A new field is in neither.
-func TestEachFieldIsPublicOrPrivate(t *testing.T) {
+func TestPublic_ClassifiesEveryField(t *testing.T) {
 	t.Parallel()
 	private := []string{
 		// Texts of other programs.

@@ -19,7 +19,7 @@ import (
 )
 
 // The user only needs to read the prefix.
-func TestReadingIsEnough(t *testing.T) {
+func TestPulse_NeedsOnlyReadPermission(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	root := etcd.Client(t)
 	_, err := root.Put(t.Context(), "/tenure/v1/"+hubGroup.String()+"/checkpoint/0", `{"sequence_number":1}`)
@@ -45,7 +45,7 @@ func TestReadingIsEnough(t *testing.T) {
 }
 
 // Screens and the log report when etcd stops answering or accepting writes, and when it recovers.
-func TestSilenceIsNoticed(t *testing.T) {
+func TestPulse_ReportsOutageAndRecovery(t *testing.T) {
 	core, log := observer.New(zap.WarnLevel)
 	p := NewPulse(nil)
 	p.Log = zap.New(core)

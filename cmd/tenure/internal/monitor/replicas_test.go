@@ -75,7 +75,7 @@ var hubGroup = tenure.Group{
 }
 
 // Each partition contributes its lag, capped at one replica.
-func TestReplicasForLag(t *testing.T) {
+func TestReplicas_ByLag(t *testing.T) {
 	at := func(sequence int64) tenure.Checkpoint { return tenure.Checkpoint{Position: tenure.At(sequence)} }
 	handled := map[string]tenure.Checkpoint{"0": at(120), "1": at(130)}
 	finished, recreated := at(100), at(100_000)
@@ -151,7 +151,7 @@ func TestReplicasForLag(t *testing.T) {
 }
 
 // Each partition contributes its arrival rate, capped at one replica.
-func TestReplicasForLoad(t *testing.T) {
+func TestReplicas_ByLoad(t *testing.T) {
 	look := func(after time.Duration, lasts ...int64) *Ends {
 		ends, err := endsOf(t.Context(), &fakeHub{lasts: lasts}, zap.NewNop())
 		require.NoError(t, err)
@@ -172,7 +172,7 @@ func TestReplicasForLoad(t *testing.T) {
 // A fleet that keeps up with a steady stream always needs one replica: not zero, although the checkpoints are newer
 // than the known ends of the hub, and not many, although checkpoints are only written periodically. The metric reports
 // the lag at a single point in time.
-func TestAFleetThatKeepsUpNeedsOneReplica(t *testing.T) {
+func TestReplicas_OneWhileFleetKeepsUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const perSecond, checkpointEvery = 100, 5
@@ -280,7 +280,7 @@ func (w *watched) replicas(query string) (status int, body string) {
 var scalingQuery = "group=" + hubGroup.String() + "&lagPerReplica=50"
 
 // A fleet scales from zero, even if it has never run, and back to zero. All requests share one query of the hub.
-func TestFleetsComeFromZeroAndGoBack(t *testing.T) {
+func TestReplicas_ScalesFromAndToZero(t *testing.T) {
 	t.Parallel()
 	w := watch(t, &fakeHub{lasts: []int64{102, 999}})
 	status, body := w.replicas(scalingQuery)
@@ -297,7 +297,7 @@ func TestFleetsComeFromZeroAndGoBack(t *testing.T) {
 }
 
 // If the number of replicas is unknown, the status is an error. KEDA would stop the fleet for a 0.
-func TestUnknownReplicasAreAnError(t *testing.T) {
+func TestReplicas_ErrorWhenUnknown(t *testing.T) {
 	t.Parallel()
 	requireUnknown := func(t *testing.T, w *watched, query, why string) {
 		t.Helper()
@@ -331,7 +331,7 @@ func TestUnknownReplicasAreAnError(t *testing.T) {
 	})
 }
 
-func TestWrongParametersAreNamed(t *testing.T) {
+func TestReplicas_ReportsInvalidParameters(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
 	hubs := NewHubs(t.Context(), &fakeHub{}, NewGroups(), zap.New(core))

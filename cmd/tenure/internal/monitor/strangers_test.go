@@ -31,7 +31,7 @@ func invented(i int) tenure.Group {
 }
 
 // Requests for invented hubs do not displace real ones, and invented hubs are forgotten.
-func TestInventedHubsAreForgotten(t *testing.T) {
+func TestHubs_EvictsUnknownHubs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := NewGroups(), &fakeHub{lasts: []int64{1}}
@@ -81,7 +81,7 @@ func (h *silentHub) GetEventHubProperties(
 }
 
 // Only a few hubs without a group are queried at the same time.
-func TestFewInventedHubsAreAsked(t *testing.T) {
+func TestHubs_LimitsQueriesOfUnknownHubs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub := &silentHub{}
@@ -115,7 +115,7 @@ func (h *stuckHub) Close(context.Context) error {
 }
 
 // Close cancels the queries, and waits only briefly for clients, no matter how many there are.
-func TestClosingHubsIsBounded(t *testing.T) {
+func TestHubs_CloseIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := NewGroups(), &stuckHub{release: make(chan struct{})}
@@ -168,7 +168,7 @@ func (h *brokenHub) GetPartitionProperties(
 func (h *brokenHub) Close(context.Context) error { panic("close") }
 
 // A panic while serving a request fails only that request.
-func TestPanicsEndNoServer(t *testing.T) {
+func TestHubs_PanicFailsOneRequest(t *testing.T) {
 	t.Parallel()
 	for _, hub := range []*brokenHub{{}, {opens: true}, {opens: true, lists: true}} {
 		hub.fakeHub = &fakeHub{lasts: []int64{1}}
@@ -182,7 +182,7 @@ func TestPanicsEndNoServer(t *testing.T) {
 }
 
 // Requests for histories scan etcd only for existing partitions, one at a time, and are cached.
-func TestHistoriesAreRemembered(t *testing.T) {
+func TestHistories_CachesScans(t *testing.T) {
 	w := watch(t, &fakeHub{})
 	w.put("ownership/0", `{"owner_id":"ann"}`)
 	w.put("ownership/1", `{"owner_id":"ann"}`)
@@ -220,7 +220,7 @@ func TestHistoriesAreRemembered(t *testing.T) {
 }
 
 // A client that asks for many histories delays the others by one scan.
-func TestHistoriesAreReadInTurn(t *testing.T) {
+func TestHistories_FairAcrossClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistories(&Page{Groups: NewGroups()})
@@ -250,7 +250,7 @@ func TestHistoriesAreReadInTurn(t *testing.T) {
 }
 
 // Pages of invented groups need no memory, and those of a group share its state until the group changes.
-func TestStatesAreShared(t *testing.T) {
+func TestPage_SharesStatePerGroup(t *testing.T) {
 	t.Parallel()
 	all := NewGroups()
 	page := &Page{Groups: all, Pulse: NewPulse(nil)}

@@ -22,7 +22,7 @@ func TestEscape_WritesControlsAsCodes(t *testing.T) {
 	}
 }
 
-func TestEscape_KeepsTheValueOfJSON(t *testing.T) {
+func TestEscape_PreservesJSONValue(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		value := rapid.StringOf(rapid.RuneFrom([]rune("au\\\"\x1b\x7f\u009b\u202eé\U0001f600"))).Draw(rt, "value")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCheckSignedSince_RefusesOnlyEarlierDates(t *testing.T) {
+func TestCheckSignedSince_RejectsOnlyEarlierDates(t *testing.T) {
 	t.Parallel()
 	start := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 

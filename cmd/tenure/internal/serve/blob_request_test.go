@@ -76,7 +76,7 @@ func receiveRequest(wire []byte) *http.Request {
 	return r
 }
 
-func TestRequestsOfTheGoSDK(t *testing.T) {
+func TestParseBlobRequest_GoSDKRequests(t *testing.T) {
 	t.Parallel()
 	group := tenure.Group{Namespace: "ns", Stream: "hub", Name: "$default"}
 	want := []blobRequest{

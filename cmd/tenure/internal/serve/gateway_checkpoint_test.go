@@ -95,7 +95,7 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 	}
 }
 
-func TestCheckpoint_WithoutClaimIsStated(t *testing.T) {
+func TestCheckpoint_WithoutClaimIsRecorded(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		unclaimed := func() (ids []string) {

@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
-func TestGatewayClaims(t *testing.T) {
+func TestGateway_Claims(t *testing.T) {
 	t.Parallel()
 	f := realFleet(t)
 	ann, bob := f.start("ann", "go"), f.start("bob", "js")
@@ -46,7 +46,7 @@ func TestGatewayClaims(t *testing.T) {
 	require.Empty(t, f.owners())
 }
 
-func TestGatewayFencesCheckpoints(t *testing.T) {
+func TestCheckpoint_IsFenced(t *testing.T) {
 	t.Parallel()
 	f := realFleet(t)
 	ann, bob := f.start("ann", "go"), f.start("bob", "go")
@@ -70,7 +70,7 @@ func TestGatewayFencesCheckpoints(t *testing.T) {
 }
 
 // A sidecar restarts while its program keeps running. It does not know which readers the program still has.
-func TestRestartedGatewayFencesOldReaders(t *testing.T) {
+func TestCheckpoint_FencesOldReadersAfterRestart(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		bob := f.start("bob", "go")
@@ -92,7 +92,7 @@ func TestRestartedGatewayFencesOldReaders(t *testing.T) {
 }
 
 // Java checks that a checkpoint exists before it writes one. That must not count as a reader's start.
-func TestGatewayReportsAResetOnce(t *testing.T) {
+func TestCheckpoint_ResetIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	for language, isRejected := range map[string]bool{"java": true, "net": false} {
 		simulate(t, func(f *fleet) {
@@ -110,7 +110,7 @@ func TestGatewayReportsAResetOnce(t *testing.T) {
 	}
 }
 
-func TestGatewayRenewalsWriteNothing(t *testing.T) {
+func TestRenewal_WritesNothing(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		ann, bob := f.start("ann", "go"), f.start("bob", "go")
@@ -140,7 +140,7 @@ func TestGatewayRenewalsWriteNothing(t *testing.T) {
 	})
 }
 
-func TestGatewayNoticesARestartedProgram(t *testing.T) {
+func TestGateway_DetectsRestartedProgram(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		first := f.start("first", "js")
@@ -153,7 +153,7 @@ func TestGatewayNoticesARestartedProgram(t *testing.T) {
 }
 
 // etcd is unreachable for longer than the TTL and the expiration interval, and one gateway reconnects before the other.
-func TestGatewayOutlastsAnOutage(t *testing.T) {
+func TestGateway_SurvivesOutage(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.withPartitions(4)
@@ -184,7 +184,7 @@ func TestGatewayOutlastsAnOutage(t *testing.T) {
 	})
 }
 
-func TestGatewayHidesUnclaimablePartitions(t *testing.T) {
+func TestGateway_HidesUnclaimablePartitions(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.reset("no offset", tenure.At(7))
@@ -212,7 +212,7 @@ func TestGatewayHidesUnclaimablePartitions(t *testing.T) {
 	})
 }
 
-func TestGatewayDrains(t *testing.T) {
+func TestGateway_Drains(t *testing.T) {
 	t.Parallel()
 	for _, disconnects := range []bool{true, false} {
 		simulate(t, func(f *fleet) {
@@ -238,7 +238,7 @@ func TestGatewayDrains(t *testing.T) {
 }
 
 // A program that ignores the gateway's connection string would silently stay on Blob storage.
-func TestGatewayWarnsIfItIsUnused(t *testing.T) {
+func TestGateway_WarnsIfUnused(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.start("ann", "go").take("0")
@@ -249,7 +249,7 @@ func TestGatewayWarnsIfItIsUnused(t *testing.T) {
 }
 
 // These are the other requests of the SDKs and of the products that use them, and invalid ones. None changes anything.
-func TestGatewayResponses(t *testing.T) {
+func TestGateway_Responses(t *testing.T) {
 	t.Parallel()
 	const checkpoint, ownership = folder + "checkpoint/0", folder + "ownership/1"
 	const list = "GET /tenure/c?restype=container&comp=list&include=metadata&prefix="
@@ -313,7 +313,7 @@ func TestGatewayResponses(t *testing.T) {
 	})
 }
 
-func TestGatewayLimits(t *testing.T) {
+func TestGateway_Limits(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		p := f.start("ann", "go")
@@ -338,7 +338,7 @@ func TestGatewayLimits(t *testing.T) {
 	require.NoError(t, claim("0"))
 }
 
-func TestStrangersCannotEvictTheProgram(t *testing.T) {
+func TestGateway_UnauthenticatedCannotEvictProgram(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		p := f.start("ann", "js")
@@ -357,7 +357,7 @@ func TestStrangersCannotEvictTheProgram(t *testing.T) {
 	})
 }
 
-func TestGatewayListensOnlyOnLoopback(t *testing.T) {
+func TestGateway_ListensOnlyOnLoopback(t *testing.T) {
 	t.Parallel()
 	_, err := ListenLoopback(t.Context(), ":0")
 	require.ErrorContains(t, err, "cannot fence")

@@ -31,7 +31,7 @@ func certificate(t *testing.T) (cert, key string) {
 	return filepath.Join(folder, "cert.pem"), filepath.Join(folder, "key.pem")
 }
 
-func TestInvalidAddresses(t *testing.T) {
+func TestListen_InvalidAddresses(t *testing.T) {
 	t.Parallel()
 	cert, key := certificate(t)
 	folder := t.TempDir()
@@ -56,7 +56,7 @@ func TestInvalidAddresses(t *testing.T) {
 }
 
 // A socket without a file has no permissions: every user of the machine could connect.
-func TestSocketsNeedFiles(t *testing.T) {
+func TestListen_RejectsAbstractSockets(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{"unix:", "unix:@", "unix:@clients", "unix:\x00clients"} {
 		listener, err := Address{Listen: address}.Open(t.Context(), zap.NewNop())
@@ -68,7 +68,7 @@ func TestSocketsNeedFiles(t *testing.T) {
 }
 
 // Only the user of the process can connect to the socket. The socket of a dead process is replaced.
-func TestUnixSocket(t *testing.T) {
+func TestListen_UnixSocket(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "socket")
 	stale, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
@@ -85,7 +85,7 @@ func TestUnixSocket(t *testing.T) {
 }
 
 // A file at the socket's path survives the start of the service, and its end.
-func TestOtherFilesAtTheSocketsPathStay(t *testing.T) {
+func TestListen_KeepsOtherFileAtSocketPath(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "socket")
 	address := Address{Listen: "unix:" + path}
@@ -101,7 +101,7 @@ func TestOtherFilesAtTheSocketsPathStay(t *testing.T) {
 
 // Clients need a certificate of the client CA. When the CA changes, the sessions of clients without a certificate of
 // the new one end.
-func TestClientCertificates(t *testing.T) {
+func TestAuth_ClientCertificates(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	cert, key := certificate(t)
@@ -161,7 +161,7 @@ func TestClientCertificates(t *testing.T) {
 }
 
 // Clients can authenticate while many other connections are not authenticated.
-func TestManyUnauthenticatedConnections(t *testing.T) {
+func TestAuth_SucceedsDuringConnectionFlood(t *testing.T) {
 	t.Parallel()
 	const token = "0123456789abcdef0123"
 	s := newTestServer(t, Options{Tokens: tokens(token)})
@@ -201,7 +201,7 @@ func TestManyUnauthenticatedConnections(t *testing.T) {
 }
 
 // The server does not keep the data that a client sends before its login.
-func TestLongHello(t *testing.T) { //nolint:paralleltest // It measures the memory of the process.
+func TestAuth_LongHelloIsNotRetained(t *testing.T) { //nolint:paralleltest // It measures the memory of the process.
 	s := newTestServer(t, Options{Tokens: tokens("secret")})
 	c, _ := s.connect(true)
 	line := []byte(`{"jsonrpc":"2.0","id":1,"method":"hello","params":{"protocol":1,"token":[` +

@@ -71,7 +71,7 @@ func (f *fleet) startMember(ids ...string) {
 }
 
 // Twelve partitions have four owners, so each share is three.
-func TestOnlyTheExcessOfOtherSDKClientsExpires(t *testing.T) {
+func TestExpireExcess_OnlyOfOtherSDKClients(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.options.Partitions = func(context.Context, tenure.Group) []string { return strings.Split("abcdefghijkl", "") }
@@ -109,7 +109,7 @@ func TestExpireExcess_WaitsUntilOwnedPartitionsHaveCheckpoints(t *testing.T) {
 	})
 }
 
-func TestNoExcessWhileAShareIsUnowned(t *testing.T) {
+func TestExpireExcess_NoneWhileShareIsUnowned(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.withPartitions(10)
@@ -121,7 +121,7 @@ func TestNoExcessWhileAShareIsUnowned(t *testing.T) {
 }
 
 // The first round tells each gateway its program's owner ID. After the second, the group is balanced.
-func TestOffersBalanceAGroupInOneRound(t *testing.T) {
+func TestOffer_BalancesGroupInOneRound(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.withPartitions(12)
@@ -158,7 +158,7 @@ func TestOffersBalanceAGroupInOneRound(t *testing.T) {
 }
 
 // Gateways that list before any of their clients has claimed offer different partitions.
-func TestConcurrentOffersDoNotOverlap(t *testing.T) {
+func TestOffer_DisjointAcrossGateways(t *testing.T) {
 	t.Parallel()
 	owners := map[string]string{"5": "a", "17": "b", "2": "c", "30": "d"}
 	var offered []string
@@ -175,7 +175,7 @@ func TestConcurrentOffersDoNotOverlap(t *testing.T) {
 	require.ElementsMatch(t, numbers(0, 32), offered)
 }
 
-func TestOffersAreLimited(t *testing.T) {
+func TestOffer_Limits(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]func(*fleet){
 		"other SDKs get none": func(f *fleet) {
@@ -216,7 +216,7 @@ func TestOffersAreLimited(t *testing.T) {
 	}
 }
 
-func TestOffersFindPartitionsInCheckpoints(t *testing.T) {
+func TestOffer_FindsPartitionsInCheckpoints(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		for _, id := range numbers(0, 3) {
@@ -228,7 +228,7 @@ func TestOffersFindPartitionsInCheckpoints(t *testing.T) {
 	})
 }
 
-func TestAMoveBeforeTheFirstCheckpoint(t *testing.T) {
+func TestClaim_MoveBeforeFirstCheckpoint(t *testing.T) {
 	t.Parallel()
 	const warning = "partition moved before its first checkpoint"
 	simulate(t, func(f *fleet) {

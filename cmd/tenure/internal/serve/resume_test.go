@@ -36,7 +36,7 @@ func (c *testClient) reject(sequenceNumber int64, name string) {
 }
 
 // A client's reader stays open while it has no session. Meanwhile others write the checkpoint, which was 10.
-func TestAResumedReaderDoesNotOverwriteOthers(t *testing.T) {
+func TestResume_DoesNotOverwriteOtherWriters(t *testing.T) {
 	t.Parallel()
 	bobComes := func(s *testServer) *testClient {
 		bob := s.client(false, nil)
@@ -99,7 +99,7 @@ func TestAResumedReaderDoesNotOverwriteOthers(t *testing.T) {
 
 // A client whose readers are open lists no checkpoints. Its checkpoints must still name their event hub: otherwise a
 // hub that is recreated is not read from its first event.
-func TestAResumedReaderKeepsItsHub(t *testing.T) {
+func TestResume_KeepsHubIdentity(t *testing.T) {
 	t.Parallel()
 	for _, gap := range []string{"nothing happens", "there is no checkpoint", "the hub is silent", "the hub is replaced"} {
 		t.Run(gap, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestAResumedReaderKeepsItsHub(t *testing.T) {
 }
 
 // A client sends checkpoints, and ends its session without waiting for their responses.
-func TestCheckpointsBeforeTheEndAreStored(t *testing.T) {
+func TestUpdate_StoredBeforeSessionEnds(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]string{
 		"goodbye": `{"jsonrpc":"2.0","id":"end","method":"goodbye","params":{}}` + "\n", "a closed pipe": "",
@@ -180,7 +180,7 @@ func TestResume_KeepsFloorBelowOwnCheckpoint(t *testing.T) {
 }
 
 // Python's receive with a partition ID never claims.
-func TestUpdate_WithoutClaimIsToldOfReset(t *testing.T) {
+func TestUpdate_WithoutClaimReportsReset(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	ann := s.client(false, nil)

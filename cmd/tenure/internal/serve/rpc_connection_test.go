@@ -13,7 +13,7 @@ import (
 )
 
 // A client hangs with many calls in progress. The session ends after one timeout, and not after one for each response.
-func TestResponsesDoNotWaitForAClientThatHangs(t *testing.T) {
+func TestSession_HungClientTimesOutOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, conn := net.Pipe()
@@ -30,7 +30,7 @@ func TestResponsesDoNotWaitForAClientThatHangs(t *testing.T) {
 }
 
 // A checkpoint times out while it waits for an earlier one. The one after it has to wait for that too.
-func TestACheckpointThatTimesOutKeepsTheOrder(t *testing.T) {
+func TestUpdate_KeepsOrderAfterTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, conn := net.Pipe()

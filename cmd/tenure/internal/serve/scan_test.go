@@ -30,7 +30,7 @@ func requireSameAsGeneral(t require.TestingT, line []byte) (accepted bool) {
 	return true
 }
 
-func TestCheckpointsAreScannedAsByTheGeneralDecoder(t *testing.T) {
+func TestScan_MatchesGeneralDecoder(t *testing.T) {
 	t.Parallel()
 	require.True(t, requireSameAsGeneral(t, []byte(aCheckpointLine)))
 	usual := rapid.StringMatching(`[ !#-\[\]-~]{0,20}`)

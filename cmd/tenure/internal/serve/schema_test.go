@@ -49,7 +49,7 @@ func (s schema) requireResponse(t *testing.T, method string, line []byte) {
 }
 
 // The examples in docs/serve-protocol.md match the schema, and the schema rejects unknown parameters.
-func TestExamplesMatchTheSchema(t *testing.T) {
+func TestSchema_MatchesDocumentedExamples(t *testing.T) {
 	t.Parallel()
 	s := readSchema(t)
 	text, err := os.ReadFile("../../../../docs/serve-protocol.md")

@@ -33,7 +33,7 @@ func TestSession(t *testing.T) {
 }
 
 // An invalid request gets a failure and has no other effect on the session.
-func TestInvalidRequests(t *testing.T) {
+func TestSession_SurvivesInvalidRequests(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c := s.client(false, nil)
@@ -78,7 +78,7 @@ func TestInvalidRequests(t *testing.T) {
 	require.Empty(t, c.positions())
 }
 
-func TestRejectedClients(t *testing.T) {
+func TestSession_RejectsInvalidHandshake(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{Tokens: tokens("another", "secret")})
 	hello := func(params string) string {
@@ -103,7 +103,7 @@ func TestRejectedClients(t *testing.T) {
 }
 
 // When a token is revoked, the sessions that use it end and release their partitions.
-func TestRevokedToken(t *testing.T) {
+func TestAuth_RevokedTokenEndsSessions(t *testing.T) {
 	t.Parallel()
 	var valid atomic.Pointer[auth.Tokens]
 	set := func(now ...string) { valid.Store(new(tokens(now...)())) }
@@ -119,7 +119,7 @@ func TestRevokedToken(t *testing.T) {
 }
 
 // A session ends when its pipe closes, when the client is silent for too long, and when the server stops.
-func TestEndOfSession(t *testing.T) {
+func TestSession_EndsOnCloseTimeoutOrShutdown(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	watcher := s.client(false, nil)
@@ -198,7 +198,7 @@ func TestResume(t *testing.T) {
 
 // SDK clients consider an old ownership expired. A client's own ownerships have their exact age, and those of others
 // age once their renewal is overdue.
-func TestAges(t *testing.T) {
+func TestList_OwnershipAges(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c, other := s.client(false, nil), s.client(false, nil)
@@ -214,7 +214,7 @@ func TestAges(t *testing.T) {
 
 // A client that starts at offsets cannot claim a partition whose checkpoint has only a sequence number. It would start
 // elsewhere.
-func TestCheckpointsWithoutOffset(t *testing.T) {
+func TestClaim_LosesIfRequiredOffsetIsMissing(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c, needsOffset := s.client(false, nil), s.client(false, object{"needs_offset": true})
@@ -227,7 +227,7 @@ func TestCheckpointsWithoutOffset(t *testing.T) {
 	needsOffset.claimOne("0", "ann", owned.ETag)
 }
 
-func TestNames(t *testing.T) {
+func TestSession_GroupNames(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	with := func(namespace string) object {
@@ -245,7 +245,7 @@ func TestNames(t *testing.T) {
 }
 
 // A client can send many checkpoints without waiting for responses. They are written in order.
-func TestConcurrentCheckpoints(t *testing.T) {
+func TestUpdate_PipelinedWritesKeepOrder(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c := s.client(false, nil)
@@ -265,7 +265,7 @@ func TestConcurrentCheckpoints(t *testing.T) {
 }
 
 // Checkpoints that the client has sent together are written together, but do not wait for a line that is incomplete.
-func TestCheckpointsDoNotWaitForHalfALine(t *testing.T) {
+func TestUpdate_DoesNotWaitForPartialLine(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{})
 	c := s.client(false, nil)
@@ -312,7 +312,7 @@ func FuzzParse(f *testing.F) {
 }
 
 // A panic fails only the call that caused it.
-func TestPanicsEndOneCall(t *testing.T) {
+func TestSession_PanicFailsOneCall(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Options{Hub: func(context.Context, tenure.Group) string { panic("a defect") }})
 	c := s.client(false, nil)

@@ -41,7 +41,7 @@ type transportFunc func(*http.Request) (*http.Response, error)
 func (do transportFunc) Do(r *http.Request) (*http.Response, error) { return do(r) }
 
 // The program signs a claim just before its sidecar begins to listen, in the same second. Another process records it.
-func TestGateway_RefusesRequestsSignedBeforeItsStart(t *testing.T) {
+func TestGateway_RejectsRequestsSignedBeforeStart(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		var p *program
@@ -88,7 +88,7 @@ func TestGateway_RefusesRequestsSignedBeforeItsStart(t *testing.T) {
 	})
 }
 
-func TestGateway_ClosesTheConnectionsOfStrangers(t *testing.T) {
+func TestGateway_ClosesUnauthenticatedConnections(t *testing.T) {
 	t.Parallel()
 	const start = "GET /tenure/c?restype=container HTTP/1.1\r\nHost: gateway\r\n"
 	padded := func(size int) string { return start + "X-Ms-Version: " + strings.Repeat("x", size) }
@@ -124,7 +124,7 @@ func TestGateway_ClosesTheConnectionsOfStrangers(t *testing.T) {
 }
 
 //nolint:paralleltest // It measures the memory of the process.
-func TestGateway_BoundsTheMemoryOfStrangers(t *testing.T) {
+func TestGateway_BoundsMemoryBeforeAuthentication(t *testing.T) {
 	used := func() int {
 		runtime.GC()
 		var stats runtime.MemStats
@@ -154,7 +154,7 @@ func TestGateway_BoundsTheMemoryOfStrangers(t *testing.T) {
 }
 
 // The gateway does not read the contents, so the client is still sending when it gets the response.
-func TestGateway_RefusesLargeContentsWithTheReason(t *testing.T) {
+func TestGateway_RejectsLargeBodyWithReason(t *testing.T) {
 	t.Parallel()
 	f := realFleet(t)
 	listener, err := ListenLoopback(f.ctx, "127.0.0.1:0")

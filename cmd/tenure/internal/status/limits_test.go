@@ -55,7 +55,7 @@ func (s *serverConn) Close() error {
 }
 
 // The server closes the connections of slow and silent clients.
-func TestTimeouts(t *testing.T) {
+func TestServer_ClosesSlowConnections(t *testing.T) {
 	t.Parallel()
 	const get = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"
 	for name, test := range map[string]struct {
@@ -108,7 +108,7 @@ func TestTimeouts(t *testing.T) {
 }
 
 // Probes get a response while other clients hold many connections open.
-func TestSilentClientsDoNotBlockProbes(t *testing.T) {
+func TestServer_IdleClientsDoNotBlockProbes(t *testing.T) {
 	t.Parallel()
 	server, err := Listen(t.Context(), "127.0.0.1:0", Access{}, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
@@ -129,7 +129,7 @@ func TestSilentClientsDoNotBlockProbes(t *testing.T) {
 }
 
 // The server accepts only known host names, to prevent DNS rebinding.
-func TestHostNames(t *testing.T) {
+func TestServer_AcceptsOnlyKnownHosts(t *testing.T) {
 	t.Parallel()
 	hostname, err := os.Hostname()
 	require.NoError(t, err)

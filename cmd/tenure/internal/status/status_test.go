@@ -23,7 +23,7 @@ import (
 )
 
 // /healthz fails, with the reason, once etcd has rejected the process's requests for five minutes.
-func TestHealthFailsAfterFiveMinutesOfRefusals(t *testing.T) {
+func TestServer_UnhealthyAfterPersistentAuthFailures(t *testing.T) {
 	t.Parallel()
 	var rejections authfail.Log
 	server, err := Listen(t.Context(), "localhost:0", Access{}, &rejections, zap.NewNop())
@@ -57,7 +57,7 @@ func (brokenCollector) Describe(chan<- *prometheus.Desc) {}
 func (brokenCollector) Collect(chan<- prometheus.Metric) { panic("a defect") }
 
 // A panic while serving a request fails only that request.
-func TestPanicsEndNoServer(t *testing.T) {
+func TestServer_PanicFailsOneRequest(t *testing.T) {
 	t.Parallel()
 	server, err := Listen(t.Context(), "localhost:0", Access{}, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
@@ -84,7 +84,7 @@ func TestPanicsEndNoServer(t *testing.T) {
 }
 
 // Concurrent requests for metrics share one collection, and the server limits the size of request bodies.
-func TestRequestLimits(t *testing.T) {
+func TestServer_RequestLimits(t *testing.T) {
 	t.Parallel()
 	server, err := Listen(t.Context(), "localhost:0", Access{}, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 )
 
 // The example workers print each line of a file once, even if several workers handle the partition one after the other.
-func TestExampleWorkers(t *testing.T) {
+func TestExamples_WorkersPrintEachLineOnce(t *testing.T) {
 	for file, interpreter := range map[string]string{
 		"worker.sh": "sh", "worker.py": "python3", "worker.mjs": "node",
 	} {
@@ -68,7 +68,7 @@ func TestExampleWorkers(t *testing.T) {
 }
 
 // The example of a job is stopped midway, and its next worker does the rest.
-func TestExampleJob(t *testing.T) {
+func TestExamples_JobResumes(t *testing.T) {
 	folder := t.TempDir()
 	t.Setenv("EVENTS", folder)
 	var text strings.Builder

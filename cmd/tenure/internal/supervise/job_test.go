@@ -19,7 +19,7 @@ func gate(t *testing.T) (command string, open func()) {
 }
 
 // A drain sends the worker of a job no signal, and does not change what its exit means.
-func TestDrainWaitsForTheWorkerOfAJob(t *testing.T) {
+func TestDrain_WaitsForJobWorker(t *testing.T) {
 	t.Parallel()
 	for status, failure := range map[string]string{"0": "", "3": "the worker failed: exit status 3"} {
 		wait, open := gate(t)
@@ -38,7 +38,7 @@ func TestDrainWaitsForTheWorkerOfAJob(t *testing.T) {
 }
 
 // The drain times out, or the lease is lost. The worker is signaled, so neither its status nor its report counts.
-func TestExitAfterTheOwnershipDoesNotCount(t *testing.T) {
+func TestHandle_IgnoresExitAfterOwnershipLoss(t *testing.T) {
 	t.Parallel()
 	const script = `trap 'echo asked; exit 0' TERM; echo '{"done":true}' >&3; echo ready; while :; do sleep 0.1; done`
 	for name, test := range map[string]struct{ drains, interruptible bool }{
@@ -58,7 +58,7 @@ func TestExitAfterTheOwnershipDoesNotCount(t *testing.T) {
 }
 
 // Only the report decides whether the part of an interruptible worker is done.
-func TestInterruptibleWorkersReportCompletion(t *testing.T) {
+func TestHandle_InterruptibleWorkerMustReportDone(t *testing.T) {
 	t.Parallel()
 	const report = `echo '{"done":true}' >&3; read line <&4; echo "$line"; `
 	w := runScript(t, newFakePartition("0"), report, interruptible)

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPrefixedOutput(t *testing.T) {
+func TestOutput_Prefixed(t *testing.T) {
 	printed, errs := newTranscript(), newTranscript()
 	o := NewPrefixedOutput(printed, errs, []string{"0", "10", "ü"}, false, func(err error) { panic(err) })
 	for _, partition := range []string{"0", "10"} {
@@ -39,7 +39,7 @@ func TestPrefixedOutput(t *testing.T) {
 }
 
 // Each line becomes a JSON object with the partition, even if it is not JSON.
-func TestJSONOutput(t *testing.T) {
+func TestOutput_JSON(t *testing.T) {
 	printed := newTranscript()
 	o := NewJSONOutput(printed, printed, func(err error) { panic(err) })
 	stdout, _, started, err := o.open("eu", newLastLines())
@@ -62,7 +62,7 @@ func TestJSONOutput(t *testing.T) {
 	}, printed.lines())
 }
 
-func TestColours(t *testing.T) {
+func TestOutput_Colors(t *testing.T) {
 	partitions := []string{"a", "b", "c", "d", "e", "f", "g"}
 	require.Equal(t, "\x1b[31ma | \x1b[0m", prefix("a", partitions, true))
 	require.Equal(t, "\x1b[36mf | \x1b[0m", prefix("f", partitions, true))
@@ -83,7 +83,7 @@ func (w blockedWriter) Write(line []byte) (int, error) {
 }
 
 // Workers can log while standard error is not being read. Once it is read again, it reports how many lines are missing.
-func TestWorkersLogWhileNobodyReads(t *testing.T) {
+func TestOutput_DropsLinesWhileStderrIsBlocked(t *testing.T) {
 	errs := blockedWriter{newTranscript(), make(chan struct{})}
 	o := NewPrefixedOutput(io.Discard, errs, []string{"0"}, false, func(err error) { panic(err) })
 	_, stderr, started, err := o.open("0", newLastLines())
@@ -103,7 +103,7 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-func TestOutputAfterAWriteError(t *testing.T) {
+func TestOutput_AfterWriteError(t *testing.T) {
 	var failures []error
 	o := NewPrefixedOutput(brokenWriter{}, io.Discard, nil, false, func(err error) { failures = append(failures, err) })
 	stdout, _, started, err := o.open("0", newLastLines())
@@ -118,7 +118,7 @@ func TestOutputAfterAWriteError(t *testing.T) {
 }
 
 // Close does not wait for a process that keeps its output open.
-func TestCloseWhileOutputIsOpen(t *testing.T) {
+func TestOutput_CloseDoesNotWaitForOpenPipe(t *testing.T) {
 	o := NewPrefixedOutput(io.Discard, io.Discard, nil, false, nil)
 	stdout, stderr, _, err := o.open("0", newLastLines())
 	require.NoError(t, err)
@@ -130,7 +130,7 @@ func TestCloseWhileOutputIsOpen(t *testing.T) {
 }
 
 // Lines are unchanged, including long and unterminated ones.
-func TestRawOutput(t *testing.T) {
+func TestOutput_Raw(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	require.NoError(t, err)
 	output := NewRawOutput(writer, io.Discard, func(err error) { panic(err) })
@@ -151,7 +151,7 @@ func TestRawOutput(t *testing.T) {
 }
 
 // Workers write at the same time, each line in several pieces. Their lines are not mixed.
-func TestRawLinesAreWhole(t *testing.T) {
+func TestOutput_RawLinesDoNotInterleave(t *testing.T) {
 	printed := newTranscript()
 	o := NewRawOutput(printed, io.Discard, func(err error) { panic(err) })
 	want := make(map[string]int)
@@ -184,7 +184,7 @@ func TestRawLinesAreWhole(t *testing.T) {
 }
 
 // A worker exits with an unterminated line. Another worker's next line is still intact.
-func TestRawLineAfterAnUnfinishedOne(t *testing.T) {
+func TestOutput_RawLineAfterUnterminatedLine(t *testing.T) {
 	var printed bytes.Buffer
 	s := &sink{w: &printed}
 	for _, write := range []struct {

@@ -37,7 +37,7 @@ func (r *relay) responsesUpTo(line int) string {
 // nonsense is the reason for rejecting the line "nonsense".
 const nonsense = `not valid JSON: "nonsense"; write an object such as {"sequence_number":7,"offset":"1234"}`
 
-func TestQueuedCheckpointsShareAWrite(t *testing.T) {
+func TestRelay_CoalescesQueuedCheckpoints(t *testing.T) {
 	pipe, lines := io.Pipe()
 	r, p := newRelay(zap.NewNop(), redact.NewEnvironment(nil)), newFakePartition("0")
 	writing, result := make(chan struct{}), make(chan error)
@@ -106,7 +106,7 @@ func (r *relay) awaitEnd() {
 	}
 }
 
-func TestOutcomes(t *testing.T) {
+func TestRelay_MapsErrorsToOutcomes(t *testing.T) {
 	for _, test := range []struct {
 		err  error
 		want outcome
@@ -130,7 +130,7 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-func TestUnreadAnswers(t *testing.T) {
+func TestRelay_BoundsUnreadResponses(t *testing.T) {
 	r := newRelay(zap.NewNop(), redact.NewEnvironment(nil))
 	for range 100_000 {
 		r.addLine(report{at: tenure.At(1)}, nil)
@@ -145,7 +145,7 @@ func TestUnreadAnswers(t *testing.T) {
 	require.True(t, strings.HasPrefix(string(r.nextResponses()), fmt.Sprintf("invalid %d odd 0\n", first)))
 }
 
-func TestWriteAnswersEnds(t *testing.T) {
+func TestRelay_ResponseWriterExits(t *testing.T) {
 	exited := make(chan struct{})
 	close(exited)
 	for _, end := range []func(*relay, *os.File){
@@ -173,7 +173,7 @@ func TestWriteAnswersEnds(t *testing.T) {
 	}
 }
 
-func TestLinesOfDescriptor3(t *testing.T) {
+func TestRelay_SplitsAndLimitsLines(t *testing.T) {
 	long := `{"offset":"` + strings.Repeat("x", maxLine) + `"}` + "\n"
 	fits := `{"offset":"` + strings.Repeat("x", maxLine-len(`{"offset":""}`)-1) + `"}` + "\n"
 	r := relayOf(`{"offset":"1"}`+"\r\n", long, fits, "\n", `{"offset":"2"}`)
@@ -187,7 +187,7 @@ func TestLinesOfDescriptor3(t *testing.T) {
 }
 
 // The relay reads no more lines while it has maxBatches batches without a response.
-func TestRelayWaitsWhenItIsFull(t *testing.T) {
+func TestRelay_BlocksWhenFull(t *testing.T) {
 	var lines bytes.Buffer
 	for i := range 2 * maxBatches {
 		fmt.Fprintf(&lines, "{\"sequence_number\":%d}\nnonsense\n", i)

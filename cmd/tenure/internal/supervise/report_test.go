@@ -28,7 +28,7 @@ func (p position) String() string {
 	return strings.Join(shown, " ")
 }
 
-func TestPositions(t *testing.T) {
+func TestParseReport_Positions(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"sequence_number":7,"offset":"1234"}`:                 "#7 @1234",
 		` { "offset" : "a b" , "sequence_number" : 0 } ` + "\r": "#0 @a b",
@@ -123,7 +123,7 @@ func FuzzPosition(f *testing.F) {
 }
 
 // Errors with field names must be short, because logs and responses contain them.
-func TestLongNamesAreShortened(t *testing.T) {
+func TestParseReport_TruncatesLongFieldNames(t *testing.T) {
 	_, err := parseReport([]byte(`{"` + strings.Repeat("\u200b", 10_000) + `":1}`))
 	require.ErrorContains(t, err, "unknown field")
 	require.Less(t, len(err.Error()), 1024)

@@ -22,7 +22,7 @@ func newSupervisor(t *testing.T, change func(*Options), path string, args ...str
 }
 
 // Each worker makes room in the guard for the next one, whether it starts or not.
-func TestMoreWorkersThanWaitInTheGuard(t *testing.T) {
+func TestHandle_MoreWorkersThanGuardQueue(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change  func(*Options)
@@ -53,7 +53,7 @@ func TestMoreWorkersThanWaitInTheGuard(t *testing.T) {
 }
 
 // A worker that waits for room in the guard does not delay a move, and its part does not count as finished.
-func TestAWorkerThatWaitsIsStopped(t *testing.T) {
+func TestDrain_StopsQueuedWorker(t *testing.T) {
 	t.Parallel()
 	for _, finishes := range []bool{false, true} {
 		s := newSupervisor(t, func(o *Options) { o.Finishes = finishes }, "/bin/sh", "-c", ":")

@@ -11,7 +11,7 @@ import (
 
 // These programs read descriptor 4 until EOF, and keep descriptor 3 open. In a job they exit when nothing else is left
 // to do, and otherwise when they are drained.
-func TestProgramsThatReadAllAnswers(t *testing.T) {
+func TestDescriptors_WorkerReadsResponsesUntilEOF(t *testing.T) {
 	t.Parallel()
 	const stream = `const fs = require("node:fs"), readline = require("node:readline");
 		readline.createInterface({ input: fs.createReadStream(null, { fd: 4 }) }).on("line", (l) => console.log(l));
@@ -59,7 +59,7 @@ print('{"sequence_number":1}', file=reports)`},
 }
 
 // A worker that does more than read its responses gets all of them.
-func TestAnswersDoNotEndEarly(t *testing.T) {
+func TestDescriptors_NoEarlyEOF(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; read line <&4
 		echo "$line"; sleep 1.5; done`)

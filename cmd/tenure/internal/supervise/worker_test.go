@@ -18,7 +18,7 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-func TestEnvironment(t *testing.T) {
+func TestHandle_WorkerEnvironment(t *testing.T) {
 	t.Setenv("TENURE_WORKER_OFFSET", "of the supervisor")
 	t.Setenv("TENURE_WORKER_NOVELTY", "from a later version")
 	t.Setenv("INHERITED", "yes")
@@ -49,7 +49,7 @@ func TestEnvironment(t *testing.T) {
 	w.awaitLine("unset -1") // Event Hubs clients start at this offset.
 }
 
-func TestCheckpointsAndAnswers(t *testing.T) {
+func TestDescriptors_CheckpointsAndResponses(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		echo '{"sequence_number":1,"offset":"x"}' >&3; read line <&4; echo "$line"
@@ -63,7 +63,7 @@ func TestCheckpointsAndAnswers(t *testing.T) {
 	w.awaitLine("durable 3")
 }
 
-func TestFailedWorkers(t *testing.T) {
+func TestHandle_ReportsWorkerFailure(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `echo '{"offset":"1"}' >&3; exit 3`)
 	require.EqualError(t, w.result(), "the worker failed: exit status 3")
@@ -91,7 +91,7 @@ func TestFailedWorkers(t *testing.T) {
 
 // A failed worker's output is stored with its secrets redacted, even if they are wrapped or truncated, and the rest is
 // kept. Secrets that the worker writes to descriptor 3 by mistake do not reach the log.
-func TestFailedWorkersKeepSecrets(t *testing.T) {
+func TestHandle_RedactsSecretsInFailure(t *testing.T) {
 	t.Parallel()
 	const key, password = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=", "open-sesame" // made up
 	core, logs := observer.New(zap.WarnLevel)
@@ -114,7 +114,7 @@ func TestFailedWorkersKeepSecrets(t *testing.T) {
 	require.NotContains(t, text, password)
 }
 
-func TestCheckpointsWhileDraining(t *testing.T) {
+func TestDrain_AcceptsCheckpoints(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		trap 'echo draining
@@ -128,7 +128,7 @@ func TestCheckpointsWhileDraining(t *testing.T) {
 	require.Equal(t, []string{"@1", "@2"}, w.checkpoints())
 }
 
-func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
+func TestDrain_IgnoresExitStatus(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		`echo ready; exec sleep 1000`, // SIGTERM ends it
@@ -146,7 +146,7 @@ func TestStatusAfterDrainDoesNotMatter(t *testing.T) {
 
 // Reading from a terminal, for example to ask for a password, would stop a worker forever, because it is in the
 // background.
-func TestWorkersHaveNoTerminal(t *testing.T) {
+func TestHandle_WorkerHasNoTerminal(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("reads /proc")
@@ -158,7 +158,7 @@ func TestWorkersHaveNoTerminal(t *testing.T) {
 }
 
 // A shell exits on SIGTERM without passing it on. Its child gets SIGTERM then, and can still write checkpoints.
-func TestChildrenDrain(t *testing.T) {
+func TestDrain_SignalsChildren(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		(trap 'echo "{\"offset\":\"1\"}" >&3; read line <&4; echo "child: $line"; echo "{\"offset\":\"2\"}" >&3; exit' TERM
@@ -172,7 +172,7 @@ func TestChildrenDrain(t *testing.T) {
 }
 
 // Many launchers close descriptors 3 and 4, and exit on SIGTERM before their program does.
-func TestProgramOfALauncherDrains(t *testing.T) {
+func TestDrain_WaitsForProgramOfLauncher(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `
 		sh -c 'trap "draining=yes" TERM; echo ready; while [ -z "$draining" ]; do sleep 0.1; done
@@ -191,7 +191,7 @@ func TestProgramOfALauncherDrains(t *testing.T) {
 	require.Equal(t, []string{"@1"}, w.checkpoints())
 }
 
-func TestChildrenDoNotDelayTheResult(t *testing.T) {
+func TestHandle_ChildrenDoNotDelayResult(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `(trap '' TERM; while :; do sleep 1000; done) & exit 1`)
 	require.ErrorContains(t, w.result(), "exit status 1")
@@ -214,7 +214,7 @@ func endDaemon(t *testing.T, path string) {
 	require.NoError(t, syscall.Kill(pid, syscall.SIGTERM), "the daemon should still run")
 }
 
-func TestWorkerThatDoesNotDrain(t *testing.T) {
+func TestDrain_WorkerIgnoresSIGTERM(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `trap 'echo no' TERM; echo ready; while :; do sleep 0.1; done`, endless)
 	w.awaitLine("ready")
@@ -224,7 +224,7 @@ func TestWorkerThatDoesNotDrain(t *testing.T) {
 	require.ErrorIs(t, w.result(), errLost)
 }
 
-func TestWorkerOfALostPartition(t *testing.T) {
+func TestHandle_StopsWorkerOfLostPartition(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `trap 'echo asked; exit' TERM; echo ready; while :; do sleep 0.1; done`)
 	w.awaitLine("ready")
@@ -239,7 +239,7 @@ func TestWorkerOfALostPartition(t *testing.T) {
 	w.awaitLine("asked")
 }
 
-func TestRejectedCheckpoint(t *testing.T) {
+func TestHandle_RejectedCheckpoint(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
 	p.onCheckpoint = func(position) error {
@@ -254,7 +254,7 @@ func TestRejectedCheckpoint(t *testing.T) {
 }
 
 // All checkpoints count even if the worker never reads its responses and the pipe is full.
-func TestWorkersNeedNotReadTheirAnswers(t *testing.T) {
+func TestDescriptors_ResponsesMayStayUnread(t *testing.T) {
 	t.Parallel()
 	const lines = 20_000
 	w := runScript(t, newFakePartition("0"), fmt.Sprintf(
@@ -264,7 +264,7 @@ func TestWorkersNeedNotReadTheirAnswers(t *testing.T) {
 	require.Equal(t, fmt.Sprintf("#%d", lines), written[len(written)-1])
 }
 
-func TestTrust(t *testing.T) {
+func TestHandle_WorkerRunsOnlyWhileLeaseIsTrusted(t *testing.T) {
 	p := newFakePartition("0")
 	p.trust = time.Millisecond
 	w := runScript(t, p, `sleep 1000`)
@@ -278,7 +278,7 @@ func TestTrust(t *testing.T) {
 	w.awaitLine("awake")
 }
 
-func TestPartitionThatIsAlreadyDraining(t *testing.T) {
+func TestDrain_BeforeWorkerStarts(t *testing.T) {
 	t.Parallel()
 	p := newFakePartition("0")
 	p.drain()
@@ -286,7 +286,7 @@ func TestPartitionThatIsAlreadyDraining(t *testing.T) {
 }
 
 // The checkpoints of a worker that closes descriptor 3 and keeps running are still stored and answered.
-func TestWorkersMayCloseDescriptor3(t *testing.T) {
+func TestDescriptors_WorkerMayCloseCheckpointPipe(t *testing.T) {
 	t.Parallel()
 	p, closed := newFakePartition("0"), make(chan struct{})
 	p.onCheckpoint = func(position) error {
@@ -302,7 +302,7 @@ func TestWorkersMayCloseDescriptor3(t *testing.T) {
 }
 
 // A worker that has closed descriptor 3 gets all its responses, and then EOF on descriptor 4.
-func TestAnswersEnd(t *testing.T) {
+func TestDescriptors_EOFAfterLastResponse(t *testing.T) {
 	t.Parallel()
 	w := runScript(t, newFakePartition("0"), `for i in 1 2 3; do echo "{\"sequence_number\":$i}" >&3; done; exec 3>&-
 		while read line <&4; do echo "$line"; done; echo end`)
@@ -312,7 +312,7 @@ func TestAnswersEnd(t *testing.T) {
 }
 
 // A launcher has closed descriptors 3 and 4. Its program opens them for each checkpoint.
-func TestDescriptorsAreOpenedAgain(t *testing.T) {
+func TestDescriptors_ReopenedByPath(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has paths for descriptors 3 and 4")
@@ -326,7 +326,7 @@ func TestDescriptorsAreOpenedAgain(t *testing.T) {
 }
 
 // A daemon that has left the worker's group, and has its descriptors open, does not delay the release.
-func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
+func TestDrain_DoesNotWaitForDaemon(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "pid")
 	w := runScript(t, newFakePartition("0"), `trap 'echo "{\"offset\":\"1\"}" >&3; exit' TERM
@@ -340,7 +340,7 @@ func TestADaemonDoesNotDelayTheRelease(t *testing.T) {
 }
 
 // A process that has left its worker's group cannot write checkpoints for a later worker.
-func TestPathsOfDescriptorsAreNotReused(t *testing.T) {
+func TestDescriptors_PathsAreNotReused(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has paths for descriptors 3 and 4")
 	}
@@ -358,7 +358,7 @@ func TestPathsOfDescriptorsAreNotReused(t *testing.T) {
 
 // systemd sends SIGTERM to all processes of a service simultaneously. If the worker exits before its partition starts
 // to drain, it still counts as drained, and its children can drain.
-func TestWorkerStopsBeforeThePartitionDrains(t *testing.T) {
+func TestDrain_WorkerSignaledFirst(t *testing.T) {
 	draining := filepath.Join(t.TempDir(), "draining")
 	w := runScript(t, newFakePartition("0"), `
 		(trap 'echo stopping; until [ -e `+draining+` ]; do sleep 0.1; done; echo "{\"offset\":\"1\"}" >&3; exit' TERM

@@ -64,7 +64,7 @@ func sampleFrame() *frame {
 	return f
 }
 
-func TestFrames(t *testing.T) {
+func TestFrame_Golden(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(f *frame){
 		"partitions":      func(*frame) {},
@@ -102,7 +102,7 @@ func details(at time.Time) *detail {
 }
 
 // Colors change nothing but the color, and nothing is wider or higher than the screen.
-func TestFramesFit(t *testing.T) {
+func TestFrame_FitsScreen(t *testing.T) {
 	t.Parallel()
 	colours := regexp.MustCompile("\x1b\\[[0-9;]*m")
 	for v := range tabs {
@@ -127,7 +127,7 @@ func TestFramesFit(t *testing.T) {
 }
 
 // A failing partition and its state are on the screen wherever the selection is, even if names are long.
-func TestFailingPartitionsStayOnTheScreen(t *testing.T) {
+func TestFrame_KeepsFailingPartitionsVisible(t *testing.T) {
 	t.Parallel()
 	f := sampleFrame()
 	f.lag()

@@ -44,7 +44,7 @@ func newModel(tb testing.TB, partitions int) *model {
 }
 
 // Keys select, sort, filter and open rows.
-func TestKeys(t *testing.T) {
+func TestModel_KeyBindings(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 30)
 	m.refresh(time.Now())
@@ -82,7 +82,7 @@ func TestKeys(t *testing.T) {
 }
 
 // While etcd does not answer, the view reports that and freezes its times.
-func TestSilenceIsShown(t *testing.T) {
+func TestModel_ReportsUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
 	last := time.Now()
@@ -106,7 +106,7 @@ func BenchmarkRefresh(b *testing.B) {
 }
 
 // The view exits with an error instead of showing stale state forever.
-func TestTopEndsWithTheMirror(t *testing.T) {
+func TestModel_QuitsWhenMirrorCloses(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
 	m.tick()

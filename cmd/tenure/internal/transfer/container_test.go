@@ -9,7 +9,7 @@ import (
 )
 
 // The SAS token in a container's URL gives access to the container.
-func TestErrorsDoNotContainTheToken(t *testing.T) {
+func TestContainer_ErrorsOmitSASToken(t *testing.T) {
 	t.Parallel()
 	const address = "http://127.0.0.1:1/checkpoints?sv=1&sig=c2VjcmV0"
 	c, err := OpenContainer(address, "")
@@ -20,7 +20,7 @@ func TestErrorsDoNotContainTheToken(t *testing.T) {
 }
 
 // Other users of the machine see the arguments of commands, so the SAS token can be in the environment.
-func TestTheConnectionStringCanHaveAToken(t *testing.T) {
+func TestContainer_SASTokenFromConnectionString(t *testing.T) {
 	t.Parallel()
 	const connection = "BlobEndpoint=http://127.0.0.1:1/;SharedAccessSignature=sv=1&sig=c2VjcmV0"
 	c, err := OpenContainer("http://127.0.0.1:1/checkpoints", connection)

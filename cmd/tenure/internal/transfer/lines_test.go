@@ -14,7 +14,7 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-func TestReadReturnsWhatWriteWrote(t *testing.T) {
+func TestReadLines_RoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.StringN(1, 8, -1)
@@ -47,7 +47,7 @@ func TestReadReturnsWhatWriteWrote(t *testing.T) {
 }
 
 // ReadLines rejects a whole file with an invalid line, and names the line.
-func TestInvalidLines(t *testing.T) {
+func TestReadLines_RejectsInvalidLine(t *testing.T) {
 	t.Parallel()
 	const valid = `{"group":"local/orders/billing","partition":"0","sequence_number":1}`
 	for invalid, want := range map[string]string{

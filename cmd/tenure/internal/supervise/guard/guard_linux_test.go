@@ -41,7 +41,7 @@ func superviseWithGuard(t *testing.T, script string) (signal func(unix.Signal), 
 
 // The kernel kills workers and their children when the guard dies while the supervisor is stopped. This also works for
 // a worker that has lost its parent-death signal, for example by changing its user.
-func TestKernelKillsWorkersWithTheGuard(t *testing.T) {
+func TestGuard_KernelKillsWorkersWhenGuardDies(t *testing.T) {
 	for _, change := range []string{"", "exec setpriv --pdeathsig clear "} {
 		script := withChild
 		if change != "" {
@@ -56,7 +56,7 @@ func TestKernelKillsWorkersWithTheGuard(t *testing.T) {
 }
 
 // The kernel resumes a stopped guard when its supervisor dies, and the guard kills the workers at the deadline.
-func TestSupervisorDiesWhileTheGuardIsStopped(t *testing.T) {
+func TestGuard_ResumesWhenSupervisorDies(t *testing.T) {
 	t.Parallel()
 	signal, p, guard := superviseWithGuard(t, withChild)
 	p.awaitLine("ready")
@@ -67,7 +67,7 @@ func TestSupervisorDiesWhileTheGuardIsStopped(t *testing.T) {
 
 // A program that hangs while it is loaded does not delay the deadlines of other workers. The test blocks the load with
 // a file lease, which blocks open like a disk that does not respond.
-func TestDeadlineWhileAProgramIsLoaded(t *testing.T) {
+func TestDeadline_NotDelayedByBlockedExec(t *testing.T) {
 	path, slow := filepath.Join(t.TempDir(), "program"), filepath.Join(t.TempDir(), "slow")
 	require.NoError(t, os.Symlink("/bin/sh", path))
 	g := newGuard(path, "sh", "-c", `eval "$SCRIPT"`)
@@ -112,7 +112,7 @@ func (p *program) awaitDaemon() {
 }
 
 // The guard abandons a killed worker that does not exit, and the other workers keep running.
-func TestZombieWhoseParentIsOutsideTheGroup(t *testing.T) {
+func TestGuard_AbandonsUnreapableWorker(t *testing.T) {
 	t.Parallel()
 	g := shell(t)
 	other := g.run(t, "read line <&4; exit 4", Now()+long)
@@ -127,7 +127,7 @@ func TestZombieWhoseParentIsOutsideTheGroup(t *testing.T) {
 }
 
 // If a killed worker does not exit, a dead supervisor counts as alive until its lease has expired.
-func TestLockOfAKilledSupervisorWhoseWorkerDoesNotExit(t *testing.T) {
+func TestGuard_HoldsLockWhileKilledWorkerRemains(t *testing.T) {
 	t.Parallel()
 	cmd, p, deadline := supervise(t, killTimeout+2*soon, "", "echo ready >&3; "+leaveZombie+"read line <&4")
 	p.awaitDaemon()

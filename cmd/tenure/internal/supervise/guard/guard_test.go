@@ -148,7 +148,7 @@ func (p *program) result() error {
 	return p.Err()
 }
 
-func TestErrHasTheExitStatus(t *testing.T) {
+func TestErr_ReportsExitStatus(t *testing.T) {
 	require.NoError(t, start(t, "exit 0", Now()+long).result())
 	for _, code := range []int{1, 7, 126, 127, 255} {
 		err := start(t, fmt.Sprintf("exit %d", code), Now()+long).result()
@@ -160,7 +160,7 @@ func TestErrHasTheExitStatus(t *testing.T) {
 	}
 }
 
-func TestStartFails(t *testing.T) {
+func TestStart_ReportsFailure(t *testing.T) {
 	g := newGuard("/nowhere", "nowhere")
 	defer g.Close()
 	require.ErrorContains(t, g.run(t, "", Now()+long).result(), "start /nowhere: no such file")
@@ -169,7 +169,7 @@ func TestStartFails(t *testing.T) {
 	p.awaitEnd()
 }
 
-func TestDescriptors(t *testing.T) {
+func TestStart_Descriptors(t *testing.T) {
 	p := start(t, `read nothing || echo empty >&3
 		for i in 5 6; do [ ! -e /dev/fd/$i ] || echo "descriptor $i is open" >&3; done
 		read line <&4; echo "$line" >&3`, Now()+long)
@@ -181,7 +181,7 @@ func TestDescriptors(t *testing.T) {
 	require.NoError(t, p.result())
 }
 
-func TestProcessGroups(t *testing.T) {
+func TestStart_CreatesProcessGroups(t *testing.T) {
 	p := start(t, "echo $$ >&3; read line <&4", Now()+long)
 	pid := p.readPid()
 	await(t, p.Started(), "started") // The program's line may arrive before the guard's report.
@@ -193,7 +193,7 @@ func TestProcessGroups(t *testing.T) {
 	}
 }
 
-func TestDeadlineKillsTheProcessGroup(t *testing.T) {
+func TestDeadline_KillsProcessGroup(t *testing.T) {
 	deadline := Now() + soon
 	p := start(t, "trap '' TERM; sleep 1000 & echo ready >&3; wait", deadline)
 	p.awaitLine("ready")
@@ -203,7 +203,7 @@ func TestDeadlineKillsTheProcessGroup(t *testing.T) {
 	require.EqualError(t, p.result(), "killed when the lease could no longer be trusted")
 }
 
-func TestDeadlineChanges(t *testing.T) {
+func TestDeadline_CanBeChanged(t *testing.T) {
 	t.Parallel()
 	p := start(t, "sleep 1000 & wait", Now()+long)
 	deadline := Now() + soon
@@ -218,7 +218,7 @@ func TestDeadlineChanges(t *testing.T) {
 	p.awaitEnd()
 }
 
-func TestChildrenGetSIGTERMAfterTheirWorker(t *testing.T) {
+func TestTerminate_SignalsChildrenAfterWorker(t *testing.T) {
 	p := start(t, `sh -c 'trap "echo child; exit" TERM; echo born; while :; do sleep 1 >&- 3>&- & wait $!; done' >&3 &
 		trap 'trap "" TERM; echo asked >&3; exit 3' TERM; echo ready >&3; while :; do wait; done`, Now()+long)
 	p.awaitLines("born", "ready")
@@ -240,7 +240,7 @@ func (p *program) awaitLines(one, other string) {
 	require.ElementsMatch(p.t, []string{one, other}, []string{strings.TrimSpace(first), strings.TrimSpace(second)})
 }
 
-func TestKillProcessGroup(t *testing.T) {
+func TestKill_ProcessGroup(t *testing.T) {
 	t.Parallel()
 	p := start(t, "trap '' TERM; sleep 1000 & exit 5", Now()+long)
 	p.awaitEnd()
@@ -252,7 +252,7 @@ func TestKillProcessGroup(t *testing.T) {
 	require.ErrorContains(t, p.result(), "ended by signal 9")
 }
 
-func TestWorkersDieWithTheGuard(t *testing.T) {
+func TestGuard_DeathKillsWorkers(t *testing.T) {
 	g := shell(t)
 	p, q := g.run(t, "trap '' TERM; sleep 1000 & echo ready >&3; wait", Now()+long), g.run(t, "sleep 1000", Now()+long)
 	p.awaitLine("ready")
@@ -267,7 +267,7 @@ func TestWorkersDieWithTheGuard(t *testing.T) {
 	require.EqualError(t, p.result(), "exit status 3", "under a new guard")
 }
 
-func TestKillWhileTheGuardIsStopped(t *testing.T) {
+func TestKill_WhileGuardIsStopped(t *testing.T) {
 	p := start(t, "trap '' TERM; sleep 1000 & echo ready >&3; wait", Now()+long)
 	p.awaitLine("ready")
 	await(t, p.Started(), "started")
@@ -278,13 +278,13 @@ func TestKillWhileTheGuardIsStopped(t *testing.T) {
 }
 
 // The guard reaps orphans while their worker is still running. Until then kill finds the process.
-func TestOrphansAreReaped(t *testing.T) {
+func TestGuard_ReapsOrphans(t *testing.T) {
 	p := start(t, `(sh -c 'echo $$ >&3' &); read line <&4`, Now()+long)
 	pid := p.readPid()
 	require.Eventually(t, func() bool { return errors.Is(unix.Kill(pid, 0), unix.ESRCH) }, testTimeout, time.Millisecond)
 }
 
-func TestGuardIgnoresSignals(t *testing.T) {
+func TestGuard_IgnoresSignals(t *testing.T) {
 	p := start(t, "echo ready >&3; read line <&4; exit 4", Now()+long)
 	p.awaitLine("ready")
 	for _, signal := range []syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGTERM, unix.SIGQUIT, unix.SIGUSR1} {
@@ -295,7 +295,7 @@ func TestGuardIgnoresSignals(t *testing.T) {
 	require.EqualError(t, p.result(), "exit status 4")
 }
 
-func TestMainWithoutASupervisor(t *testing.T) {
+func TestGuard_RequiresSupervisor(t *testing.T) {
 	out, err := testkit.Command(os.Args[0], "guard").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "cannot be used by hand")
@@ -366,14 +366,14 @@ func supervise(t *testing.T, length time.Duration, order, script string) (*exec.
 // stubborn is a script that ignores SIGTERM, except that it writes a line.
 const stubborn = `trap 'echo asked >&3' TERM; sleep 1000 & echo ready >&3; while :; do wait; done`
 
-func TestStoppedSupervisor(t *testing.T) {
+func TestDeadline_EnforcedWhileSupervisorIsStopped(t *testing.T) {
 	t.Parallel()
 	cmd, p, deadline := supervise(t, 2*soon, "", stubborn)
 	require.NoError(t, cmd.Process.Signal(unix.SIGSTOP))
 	require.GreaterOrEqual(t, p.awaitEnd(), deadline)
 }
 
-func TestKilledSupervisor(t *testing.T) {
+func TestDeadline_EnforcedAfterSupervisorIsKilled(t *testing.T) {
 	t.Parallel()
 	cmd, p, deadline := supervise(t, 2*soon, "", stubborn)
 	require.NoError(t, cmd.Process.Kill())
@@ -381,7 +381,7 @@ func TestKilledSupervisor(t *testing.T) {
 	require.GreaterOrEqual(t, p.awaitEnd(), deadline)
 }
 
-func TestKilledSupervisorAfterTerminate(t *testing.T) {
+func TestGuard_SupervisorKilledAfterTerminate(t *testing.T) {
 	cmd, p, _ := supervise(t, long, "terminate", stubborn)
 	p.awaitLine("asked")
 	require.NoError(t, cmd.Process.Kill())

@@ -8,7 +8,7 @@ import (
 )
 
 // No worker starts while lease renewals are overdue, even one that is ordered during that time.
-func TestNoWorkerStartsWhileRenewalsAreOverdue(t *testing.T) {
+func TestStart_NotWhileRenewalsAreOverdue(t *testing.T) {
 	t.Parallel()
 	g := &guard{starter: &starter{}, workers: make(map[int]*worker)}
 	deadline := Now() + time.Second

@@ -91,7 +91,7 @@ func (p *consumeProcess) prints(sequenceNumber int64) {
 }
 
 // "tenure peek" prints the selected events of an event hub, without etcd.
-func TestPeekAtAHub(t *testing.T) {
+func TestPeek_PrintsSelectedHubEvents(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 3})}
@@ -115,7 +115,7 @@ func TestPeekAtAHub(t *testing.T) {
 }
 
 // With --from latest, the command prints each new event once, even across a lost connection.
-func TestPeekFollowsAHub(t *testing.T) {
+func TestPeek_FollowsHubAcrossReconnect(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := &hubTest{t: t, hub: hubsim.Start(t, hubsim.Options{Partitions: 1, Events: 5})}
@@ -145,7 +145,7 @@ func TestPeekFollowsAHub(t *testing.T) {
 }
 
 // Commands that inspect a stream do not disturb its consumers. If they would have to steal a link, they report that.
-func TestOnlyForceTakesLinks(t *testing.T) {
+func TestForce_RequiredToStealLinks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
@@ -188,7 +188,7 @@ func TestOnlyForceTakesLinks(t *testing.T) {
 }
 
 // --force cannot change the checkpoints of an SDK Processor, so it must not steal its links either.
-func TestForceLeavesAProcessorItsLinks(t *testing.T) {
+func TestForce_DoesNotStealProcessorLinks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
@@ -202,7 +202,7 @@ func TestForceLeavesAProcessorItsLinks(t *testing.T) {
 
 // "tenure consume" reads alongside a reader that is not registered in etcd, and takes over from a paused process whose
 // link is still open. Only --exclusive disconnects other readers.
-func TestConsumeTakesNoLinks(t *testing.T) {
+func TestConsume_StealsLinksOnlyIfExclusive(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
@@ -226,7 +226,7 @@ func TestConsumeTakesNoLinks(t *testing.T) {
 }
 
 // With --share-group, the command takes over from another program that is paused, although its link has an owner level.
-func TestConsumeTakesOverInASharedGroup(t *testing.T) {
+func TestConsume_TakesOverInSharedGroup(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 1})
