@@ -5,9 +5,9 @@ GOLANGCI_LINT         := $(shell go env GOPATH)/bin/golangci-lint
 
 # How long each fuzz target runs.
 FUZZTIME ?= 10s
-# How many trials the long targets run.
+# How many trials "make soak" runs.
 TRIALS ?= 200
-# How long chaos and the simulation run.
+# How long chaos, the simulation and "make soak" run.
 DURATION ?= 10m
 # How long a simulation may look for one defect.
 BUDGET ?= 60s
@@ -187,39 +187,20 @@ BEFORE ?= $(shell git log -1 --format=%h -- docs/benchmarks.json)
 bench-before: ## Compare this build with that of commit BEFORE in interleaved runs, and fail on a regression (40 min)
 	ONLY='$(ONLY)' integration/compare/before.sh $(BEFORE)
 
-# How many members "make at-rest" starts.
-MEMBERS ?= 2000
-
-.PHONY: at-rest
-at-rest: ## Keep MEMBERS (2000) idle members for DURATION (10m), and check that none loses its lease
-	cd integration/compare && TENURE_AT_REST='{"Members":$(MEMBERS),"For":"$(DURATION)"}' \
-		go test -v -count 1 -timeout 12h -run '^TestGroup_IdleCost$$' .
-
 .PHONY: bench-parts
 bench-parts: ## Run the benchmarks of single parts
 	go test -tags integration -run '^$$' -bench . -benchmem -timeout 60m ./...
 
-.PHONY: lease-trials
-lease-trials: ## Check that terms end before etcd expires their leases, on a faulty network, TRIALS (200) times
-	TENURE_LEASE_TRIALS=$(TRIALS) go test -v -count 1 -timeout 4h -run 'TestDone|Paused' ./lease
+# The directories, in any module, with a test whose name begins with TEST.
+SOAKED = $(if $(TEST),$(sort $(dir $(shell git grep --untracked -l '^func $(TEST)' -- '*_test.go'))))
 
-.PHONY: woken-leaders
-woken-leaders: ## Pause and resume leaders of etcd TRIALS (200) times, and count the leases that they revoke too early
-	TENURE_WOKEN_LEADERS=$(TRIALS) go test -tags integration -v -count 1 -timeout 4h -run '^TestResumedLeaders$$' ./integration
-
-.PHONY: calm
-calm simulate: SHELL = bash
-calm simulate: .SHELLFLAGS = -o pipefail -c
-calm: ## Fail all handlers, all members or etcd, and measure the load on etcd during and after the failure (6 min)
-	TENURE_CALM=full go test -tags integration -v -count 1 -timeout 1h -run '^TestFailure_DoesNotOverloadEtcd$$' ./balancer | grep -v 'logger.go\|^=== '
-
-.PHONY: late-copies
-late-copies: ## Deliver TRIALS (200) delayed copies each of claims and checkpoints, and check as many random histories
-	TENURE_LATE_COPIES=$(TRIALS) TENURE_HISTORIES=$(TRIALS) go test -v -count 1 -timeout 4h -run '^(TestLate|TestStore_RandomHistories$$)' ./etcdstore
-
-.PHONY: skew
-skew: ## Compare balancing by count and by load, with eight consumers of a hub with skewed keys (20 min)
-	TENURE_SKEW=1 go test -tags integration -v -count 1 -timeout 4h -run '^TestSkewedKeys$$' ./integration
+.PHONY: soak
+soak: ## Run the tests whose names begin with TEST at full size, for TRIALS (200) or DURATION (10m); see docs/testing.md
+	@test -n "$(SOAKED)" || { echo 'TEST is "$(TEST)", want the name of a test: see docs/testing.md#soak-tests' >&2; exit 2; }
+	for directory in $(SOAKED); do \
+		TENURE_SOAK_TRIALS=$(TRIALS) TENURE_SOAK_DURATION=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
+			go test -C $$directory -tags integration -v -count 1 -timeout 12h -run '^$(TEST)' . || exit 1; \
+	done
 
 # Where "make chaos" writes its report, and the logs of all processes if it fails.
 REPORTS ?= $(CURDIR)/bin/reports
@@ -230,19 +211,12 @@ chaos: ## Inject random faults for DURATION (10m), optionally from SEED, and che
 	TENURE_CHAOS=$(DURATION) TENURE_CHAOS_SEED=$(SEED) TENURE_CHAOS_REPORTS=$(REPORTS) \
 		go test -tags integration -v -count 1 -timeout 12h -run '^(TestChaos|TestKeyOrder_HoldsUnderChaos)$$' ./integration
 
-.PHONY: exactly-once
-exactly-once: ## Inject crashes, failovers, lost commits and restores for DURATION (10m), and check that effects are applied once; needs Postgres
-	TENURE_EXACTLY_ONCE=$(DURATION) go test -tags integration -v -count 1 -timeout 12h -run '^TestExactlyOnce_HoldsUnderChaos$$' ./integration/exactlyonce
-
 .PHONY: simulate
+simulate: SHELL = bash
+simulate: .SHELLFLAGS = -o pipefail -c
 simulate: ## Run simulated groups for DURATION (10m), or the one with SEED
 	TENURE_SIMULATE=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
 		go test -tags integration -count 1 -timeout 12h -v -run '^TestSimulatedGroups$$' ./integration/simulation | grep -v '^ *\(---\|===\) '
-
-.PHONY: simulate-fleets
-simulate-fleets: ## Run simulated fleets with several streams and rollouts for DURATION (10m), or the one with SEED
-	TENURE_SIMULATE=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
-		go test -tags integration -count 1 -timeout 12h -v -run '^TestSimulatedFleets$$' ./integration/simulation
 
 .PHONY: defects
 defects: ## Insert each seeded defect, and check that a test finds it (20 min on two cores); needs Postgres and PgBouncer

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -102,15 +101,12 @@ func (o *outsider) p99() time.Duration {
 	return p99
 }
 
-// calmEnv runs TestFailure_DoesNotOverloadEtcd at full size and duration, and makes it check etcd's latency.
-const calmEnv = "TENURE_CALM"
-
 // All handlers or members fail at the same time, for a while. Other clients can still use etcd, and ten seconds after
-// the failure the members send almost nothing.
+// the failure the members send almost nothing. "make soak" runs it at full size, and also checks etcd's latency.
 func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 	testkit.SkipUnlessIntegration(t) // It is too slow for the default tests.
 	testkit.SkipUnderRace(t)         // The race detector makes etcd too slow for its time limits.
-	full := os.Getenv(calmEnv) != ""
+	full := testkit.IsSoak()
 	for _, test := range []struct {
 		name       string
 		members    int

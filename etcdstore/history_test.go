@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strconv"
 	"sync"
@@ -21,21 +20,15 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 )
 
 // TestStore_RandomHistories claims, checkpoints and releases at random while requests and responses are late or lost.
 // Then it compares what the calls have returned with etcd's history. Each subtest is named after its seed.
-// TENURE_HISTORIES sets their number.
 func TestStore_RandomHistories(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(6)
-	if text := os.Getenv("TENURE_HISTORIES"); text != "" {
-		var err error
-		seeds, err = strconv.ParseUint(text, 10, 64)
-		require.NoError(t, err, "TENURE_HISTORIES")
-	}
-	for seed := range seeds {
+	for seed := range uint64(testkit.SoakTrials(t, 6)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			simulate(t, seed, func(t *simulation) {

@@ -3,9 +3,7 @@ package etcdstore
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -16,23 +14,15 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 	"github.com/tenure-go/tenure/internal/testkit/network"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
-// lateCopies is how many late copies each of these tests makes. TENURE_LATE_COPIES changes it.
-func lateCopies(t *testing.T) int {
-	t.Helper()
-	text := os.Getenv("TENURE_LATE_COPIES")
-	if text == "" {
-		return 100
-	}
-	n, err := strconv.Atoi(text)
-	require.NoError(t, err, "TENURE_LATE_COPIES")
-	return n
-}
+// lateCopies is how many late copies each of these tests makes by default.
+const lateCopies = 100
 
 // TestClaim_LateCopiesLeaveNoOrphans delays the first copy of each claim in the network until the call has returned,
 // either canceled or won by a second copy. Whatever the first copy then does, it must not leave an orphaned claim.
@@ -125,7 +115,7 @@ func newLateClaims(t *testing.T, cluster *etcdtest.Cluster, reached *network.Txn
 	t.Helper()
 	l := &lateClaims{
 		sent: network.NewTxnCounter(), reached: reached, direct: cluster.Client(t), group: harness.Group(t),
-		ids: harness.Partitions(lateCopies(t)),
+		ids: harness.Partitions(testkit.SoakTrials(t, lateCopies)),
 	}
 	l.road = network.NewRoute(t, cluster, l.sent.OnClient)
 	l.store = startStore(t, l.road.Client, harness.StartKeeper(t, l.direct, 10*time.Second))
@@ -232,7 +222,7 @@ func TestCheckpoint_LateCopiesAreRejected(t *testing.T) { //nolint:gocognit // O
 			var stores []*Store
 			var clients []*txn.Client
 			var owned [][]*Claim
-			for len(stores)*writesInFlight < lateCopies(t) {
+			for len(stores)*writesInFlight < testkit.SoakTrials(t, lateCopies) {
 				s := startStore(t, road.Client, harness.StartKeeper(t, direct, 10*time.Second))
 				ids := harness.Partitions(writesInFlight)
 				for i := range ids {
@@ -324,7 +314,7 @@ func TestCheckpoint_LateCopiesAreRejected(t *testing.T) { //nolint:gocognit // O
 		var ids []string
 		var writing sync.WaitGroup
 		road.Hold()
-		for i := range lateCopies(t) {
+		for i := range testkit.SoakTrials(t, lateCopies) {
 			id := fmt.Sprintf("unprotected-%d.", i)
 			ids = append(ids, id)
 			writing.Go(func() {

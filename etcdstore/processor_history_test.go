@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -77,12 +75,7 @@ type openReader struct {
 func TestFence_RandomHistories(t *testing.T) {
 	t.Parallel()
 
-	histories, err := strconv.Atoi(os.Getenv("TENURE_HISTORIES"))
-	if err != nil {
-		histories = 300
-	}
-
-	for seed := range uint64(histories) {
+	for seed := range uint64(testkit.SoakTrials(t, 300)) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			t.Cleanup(func() {

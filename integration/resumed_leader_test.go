@@ -6,9 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -25,10 +24,8 @@ import (
 // renews leases with its successor, confirming each renewal with a read in the same Raft term. Then the former leader
 // resumes. The test does not use Tenure: it shows why guarantee G2 has an exception.
 func TestResumedLeaders(t *testing.T) {
-	trials, err := strconv.Atoi(os.Getenv("TENURE_WOKEN_LEADERS"))
-	if err != nil {
-		t.Skip("run make woken-leaders: a trial takes six seconds")
-	}
+	testkit.SkipUnlessSoak(t) // A trial takes six seconds.
+	trials := testkit.SoakTrials(t, 1)
 	etcd := etcdtest.StartProcessesOf(t, memberBinary(t), 3, etcdtest.Defaults, func(cfg *embed.Config) {
 		cfg.TickMs, cfg.ElectionMs = 50, 500
 	})

@@ -5,7 +5,6 @@ package integration_test
 import (
 	"context"
 	"hash/fnv"
-	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -33,27 +33,22 @@ const (
 )
 
 // TestSkewedKeys compares rebalancing by count and by load. Eight consumers read an event hub with skewed keys. When no
-// more events arrive, the test logs how long they need for the backlog. "make skew" runs it for half an hour.
+// more events arrive, the test logs how long they need for the backlog.
 func TestSkewedKeys(t *testing.T) {
-	rounds, err := strconv.Atoi(os.Getenv("TENURE_SKEW"))
-	if err != nil {
-		t.Skip("run make skew")
-	}
-	for range rounds {
-		for _, by := range []balancer.Balance{balancer.ByCount, balancer.ByLoad} {
-			s := newSkewTest(t, by)
-			stop := s.consume()
-			s.produce(warmUp)
-			stop() // as in a rollout
-			stop = s.consume()
-			s.produce(skewFor)
-			lag, began := s.produced.Load()-s.handled.Load(), time.Now()
-			require.Eventually(t, func() bool { return s.handled.Load() >= s.produced.Load() }, time.Hour, 10*time.Millisecond)
-			t.Logf("by %s: the lag was %d events at the end of the stream, and 0 after another %.1f s",
-				by, lag, time.Since(began).Seconds())
-			stop()
-			s.hub.Stop() // to free its events, which are in memory
-		}
+	testkit.SkipUnlessSoak(t) // It takes 20 minutes.
+	for _, by := range []balancer.Balance{balancer.ByCount, balancer.ByLoad} {
+		s := newSkewTest(t, by)
+		stop := s.consume()
+		s.produce(warmUp)
+		stop() // as in a rollout
+		stop = s.consume()
+		s.produce(skewFor)
+		lag, began := s.produced.Load()-s.handled.Load(), time.Now()
+		require.Eventually(t, func() bool { return s.handled.Load() >= s.produced.Load() }, time.Hour, 10*time.Millisecond)
+		t.Logf("by %s: the lag was %d events at the end of the stream, and 0 after another %.1f s",
+			by, lag, time.Since(began).Seconds())
+		stop()
+		s.hub.Stop() // to free its events, which are in memory
 	}
 }
 

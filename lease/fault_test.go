@@ -25,7 +25,6 @@ import (
 )
 
 const (
-	trialsEnv     = "TENURE_LEASE_TRIALS"
 	defaultTrials = 20
 	shortTrials   = 2
 
@@ -38,16 +37,10 @@ const (
 
 func trials(t *testing.T) int {
 	t.Helper()
-	given := os.Getenv(trialsEnv)
-	switch {
-	case given == "" && testing.Short():
+	if testing.Short() {
 		return shortTrials
-	case given == "":
-		return defaultTrials
 	}
-	n, err := strconv.Atoi(given)
-	require.NoError(t, err)
-	return n
+	return testkit.SoakTrials(t, defaultTrials)
 }
 
 // testSeed returns and prints the seed of a randomized test. TENURE_SEED overrides it.

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
@@ -153,7 +154,8 @@ func benchRest(t *testing.T, m mode) figures {
 func TestGroup_IdleCost(t *testing.T) {
 	text := os.Getenv("TENURE_AT_REST")
 	if text == "" {
-		t.Skip("run make at-rest or make bench-before")
+		testkit.SkipUnlessSoak(t)
+		text = fmt.Sprintf(`{"Members":2000,"For":%q}`, testkit.SoakDuration(t, time.Minute))
 	}
 	var size struct {
 		Members, Bare int    // one of them is 0

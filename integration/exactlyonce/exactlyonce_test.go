@@ -28,9 +28,6 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/pgtest"
 )
 
-// durationEnv sets how long faults are injected, if that is longer than one round. `make exactly-once` sets it.
-const durationEnv = "TENURE_EXACTLY_ONCE"
-
 const (
 	partitions  = 4
 	eventRate   = 400 // for each second
@@ -169,18 +166,13 @@ func (d *database) migrate() error {
 }
 
 // Consumers are killed, paused and stopped. Postgres crashes, its primary is switched, tables are locked or missing,
-// COMMITs or their answers are lost or late, and connections are left half-open. With durationEnv, the database is also
-// restored, in three ways. Each event has its effects once, and each row of a job is there once.
+// COMMITs or their responses are lost or late, and connections are left half-open. Under "make soak", the database is
+// also restored, in three ways. Each event has its effects once, and each row of a job is there once.
 //
 //nolint:gocognit // The faults read best as one script.
 func TestExactlyOnce_HoldsUnderChaos(t *testing.T) {
-	var duration time.Duration
-	if given := os.Getenv(durationEnv); given != "" {
-		var err error
-		duration, err = time.ParseDuration(given)
-		require.NoError(t, err)
-	}
-	pgtest.Shared(t) // fails the test without Postgres
+	duration := testkit.SoakDuration(t, 0) // There is always one round of faults.
+	pgtest.Shared(t)                   // fails the test without Postgres
 	d := &database{}
 	t.Cleanup(func() { require.NoError(t, d.close()) })
 	var err error

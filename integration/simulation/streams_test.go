@@ -17,6 +17,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Summed over all streams, the pods' partition counts differ by at most one.
@@ -119,16 +120,16 @@ func TestStreams_TallyExpiresWithPlanner(t *testing.T) {
 }
 
 // Random fleets settle after random joins, leaves, crashes, rollouts and faults, and end up balanced if their pods are
-// identical. With durationEnv, the test simulates one fleet after another.
+// identical. "make soak" simulates one fleet after another.
 func TestSimulatedFleets(t *testing.T) {
-	seed, duration := rand.Uint64(), time.Duration(0)
-	var err error
+	seed := rand.Uint64()
+	duration := testkit.SoakDuration(t, 0)
 	if only := os.Getenv(seedEnv); only != "" {
+		var err error
 		seed, err = strconv.ParseUint(only, 10, 64)
-	} else if set := os.Getenv(durationEnv); set != "" {
-		duration, err = time.ParseDuration(set)
+		require.NoError(t, err)
+		duration = 0
 	}
-	require.NoError(t, err)
 	fleets, began := 0, time.Now()
 	for ; !t.Failed() && (fleets == 0 || time.Since(began) < duration); fleets, seed = fleets+1, seed+1 {
 		random := rand.New(rand.NewPCG(seed, 3))
