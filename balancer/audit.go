@@ -11,8 +11,7 @@ import (
 )
 
 // auditsPerTTL is how many times per lease TTL a member audits its lease while an audit is likely to find a loss: in a
-// group with Event Hubs SDK Processors, which steal partitions from each other, and while a handler is still running
-// although its partition was taken away.
+// group with Event Hubs SDK Processors, which steal partitions from each other, and while a partition is draining.
 const auditsPerTTL = 3
 
 // auditor periodically makes the store compare its ownerships with the keys on its lease. The store cancels the

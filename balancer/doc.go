@@ -28,8 +28,8 @@
 // A rebalance or a shutdown then repeats no step, and a crash repeats the steps of the last
 // [Options].CheckpointInterval.
 //
-// In the repository, docs/design.md states the guarantees and their conditions, and INTERNALS.md describes the
-// implementation.
+// In the repository, docs/design.md states the guarantees and their conditions, and INTERNALS.md shows where to start
+// reading the code.
 //
 // # Failures
 //

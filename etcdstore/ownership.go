@@ -108,6 +108,7 @@ func (c *Claim) Err() error {
 //
 //   - The lease can no longer be trusted. This happens before another owner can acquire the partition.
 //   - Another client took the partition. The store notices this within a third of the lease's TTL.
+//   - A checkpoint has failed with [tenure.ErrCheckpointConflict].
 //   - The owner released or restarted the claim.
 //
 // The context is canceled by a timer, which may fire late after the process was paused. Call [Claim.Err] where that
@@ -115,16 +116,16 @@ func (c *Claim) Err() error {
 func (c *Claim) Context() context.Context { return c.ctx }
 
 // Release releases the partition, so that other owners can claim it immediately. If last is not zero, it is written as
-// the final checkpoint in the same transaction, together with ops; see [Claim.Checkpoint]. It is ordered after all
-// earlier checkpoints, including those with an unknown outcome. Call Release even if the claim has ended: after a lost
-// lease, the store reserves the partition for its owner for a while. Release never affects a later claim of the same
-// partition.
+// the final checkpoint in the same transaction, together with ops; see [Claim.Checkpoint]. That write is ordered after
+// all earlier checkpoints, including those with an unknown outcome. Call Release even if the claim has ended: after a
+// lost lease, the store reserves the partition for its owner for a while. Release never affects a later claim of the
+// same partition.
 //
-// The partition is released even if Release returns an error. Unless the error is [tenure.ErrOutcomeUnknown], last was
-// not written, and the next owner resumes from the previous checkpoint. If etcd does not respond, the store keeps
-// trying. If last is zero, releasing a partition that was already lost is not an error. While last is being written,
-// concurrent releases leave the ownership record in place, and the only claim that can replace it is one with
-// [ClaimOptions].Steal.
+// Passing ops with a zero last is an error, and releases nothing. After any other error, the partition is still
+// released. Unless the error is [tenure.ErrOutcomeUnknown], last was not written, and the next owner resumes from the
+// previous checkpoint. If etcd does not respond, the store keeps trying. If last is zero, releasing a partition that
+// was already lost is not an error. While last is being written, concurrent releases leave the ownership record in
+// place, and the only claim that can replace it is one with [ClaimOptions].Steal.
 //
 // If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
 // [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend

@@ -12,8 +12,8 @@ import (
 // requests would only make the batches smaller.
 const writesInFlight = 3
 
-// minBatchLimit is the number of writes that share a request even if another request could be sent. A request costs as
-// much as about 20 writes, and this many still fit in one transaction.
+// minBatchLimit is the lowest limit on a batch: up to this many waiting writes are not spread over several requests. A
+// request costs as much as about 20 writes, and this many still fit in one transaction.
 const minBatchLimit = 60
 
 // pipeline is a group commit for checkpoints. A write is sent immediately if fewer than writesInFlight requests are in

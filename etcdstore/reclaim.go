@@ -14,8 +14,8 @@ import (
 	"github.com/tenure-go/tenure/lease"
 )
 
-// reclaimedFor is how long the store reserves a reclaimed partition for its owner. It exceeds both a load-balancing
-// cycle of the SDKs' Processors and the longest backoff before package balancer restarts a handler.
+// reclaimedFor is how long the store reserves a reclaimed partition for its owner. It exceeds a load-balancing cycle of
+// the SDKs' Processors. A member of package balancer claims again as soon as trust is back.
 const reclaimedFor = time.Minute
 
 // reclaim moves the store's ownership records to a new term's lease. cause is the reason the previous term ended. The

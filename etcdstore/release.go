@@ -32,9 +32,9 @@ func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	return s.release(ctx, owned...)
 }
 
-// releaseContext returns the context for a public call that releases partitions. It outlives ctx, unless a member
-// limits the call itself; see the session's Manage method. Each public call derives it once, and unexported
-// functions take their context as it is.
+// releaseContext returns the context for a public call that releases partitions. It outlives ctx by up to 2 s. In a
+// member's store it is ctx itself, because the member has its own limits. Each public call derives it once, and
+// unexported functions take their context as it is.
 func (s *Store) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if s.session.IsManaged() {
 		return ctx, func() {}

@@ -22,7 +22,7 @@ type callState struct {
 // isIdle reports whether neither a caller nor the task is running.
 func (c *callState) isIdle() bool { return c.callers == 0 && c.task == taskNone }
 
-// startCallers starts a caller for each call that can start now. The caller holds d.mu.
+// startCallers starts a caller for each call that can start now. d.mu must be held.
 func (d *delivery[T]) startCallers(now time.Time) {
 	for d.calls.callers < d.options.Concurrency {
 		call := d.next(now)
@@ -95,7 +95,7 @@ func (d *delivery[T]) work(call *schedule.Call[Event[T]]) error {
 
 		// If the process was suspended, the lease may have expired although no timer has fired yet, and another member
 		// may own the partition. Err reads the trust clock, and so notices that. Nothing may wait between here and the
-		// handler (G2). The member knows why the ownership has ended, so there is no error to return.
+		// handler. The member knows why the ownership has ended, so there is no error to return.
 		if d.owned.Err() != nil {
 			return nil
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // A delivery retries without returning, so the member learns of failures only from its reports. These determine what
-// the command displays, whether the member is ready, and whether the partition moves.
+// "tenure partition list" displays, whether the member is ready, and whether the partition moves.
 
 // observation is the state of the calls, as seen by one iteration of the loop. The loop makes it under d.mu, and passes
 // it to the member after unlocking.

@@ -26,7 +26,7 @@ func (db *Database[Tx]) lockOfPartition(key recordKey) int64 {
 
 // epoch is the right to write a record. It ends when another epoch begins, in any process.
 //
-// Its number is random, and is stored in the column "epoch". Epochs need no order: each one reads the record before it
+// Its number is random. Epochs need no order: each one reads the record before it
 // writes, so even a former owner that begins one late cannot apply an event twice.
 type epoch struct {
 	// The record.

@@ -55,8 +55,8 @@ func OpenHub(file string, r Request) (*Client, error) {
 	}
 
 	if r.OwnerID == "" && r.Owners == nil {
-		// The command only asks for positions, which are the same in every consumer group. In the group's own, the owners'
-		// links may have owner levels, and Event Hubs would reject ours.
+		// The command only asks for positions or events, which are the same in every consumer group. In the group's own, the
+		// owners' links may have owner levels, and Event Hubs would reject ours.
 		r.Group.Name = azeventhubs.DefaultConsumerGroup
 	}
 

@@ -164,7 +164,8 @@ func (f *Follower) find(ctx context.Context) error {
 		f.at = Place{}
 		return f.find(ctx)
 	default:
-		// The file is gone, and the old one has been read to its end: each read that returns lines resets changed.
+		// The file is gone, or cannot be opened now. If we still have it open, we have read it to its end: each read that
+		// returns lines resets changed.
 		f.close()
 	}
 

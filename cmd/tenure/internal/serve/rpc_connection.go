@@ -467,7 +467,7 @@ func (c *rpcConnection) write(r response) {
 		return
 	}
 
-	// This fails only for regular files, which never block.
+	// This fails only for regular files, which never block, and for a closed connection, on which Write fails too.
 	_ = c.conn.SetWriteDeadline(time.Now().Add(c.timeout))
 	if _, err := c.conn.Write(lines); err != nil {
 		c.broken = true

@@ -320,7 +320,7 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 		return ErrStopped
 	default:
-		// The worker will be restarted, and must find its last checkpoint stored.
+		// If the worker is restarted, it must find its last checkpoint stored.
 		w.saveLast(w.partition.Checkpoint)
 
 		return w.failure(exitErr)
@@ -329,13 +329,13 @@ func (w *worker) conclude(ctx context.Context, drained bool) error {
 
 // wasInterrupted reports whether a drain explains why the worker has exited without finishing.
 func (w *worker) wasInterrupted() bool {
-	// We have sent it SIGTERM, so any exit status will do.
+	// The drain sends it SIGTERM, so any exit status will do.
 	if !w.uninterruptible {
 		return true
 	}
 
-	// We have sent no signal, so a failure is the worker's own and uses up an attempt. That is not so if the drain has
-	// canceled its start, or if a service manager has sent SIGTERM to the workers too.
+	// We have sent no signal, so a failure is the worker's own and uses up an attempt. That is not so if it never started,
+	// as when the drain has canceled its start, or if a service manager has sent SIGTERM to the workers too.
 	return w.process.Pid() == 0 || w.process.ExitCode() == exitBySIGTERM
 }
 
