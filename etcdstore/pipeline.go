@@ -2,6 +2,7 @@ package etcdstore
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 
@@ -117,6 +118,10 @@ func (p *pipeline) dispatch() {
 // sendAll sends batches until no writes are waiting.
 func (p *pipeline) sendAll() {
 	for {
+		// The callers that the last response has woken often write again immediately. If we took the batch before they
+		// have run, they would miss this request, and batches would be smaller.
+		runtime.Gosched()
+
 		batch := p.take()
 		if batch == nil {
 			return
