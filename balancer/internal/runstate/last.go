@@ -83,13 +83,19 @@ func (r *Run) Last() driver.Progress {
 // StoreLast writes the last checkpoint of a run that is over, after its other checkpoints have returned. With release,
 // it releases the partition in the same transaction.
 func (r *Run) StoreLast(ctx context.Context, release bool) error {
+	owned := r.config.Ownership
+
 	if r.writing.Acquire(ctx, exclusive) != nil {
+		// The term has ended, so no request can succeed. But the member now forgets the partition. If the store did not
+		// know that, it would reclaim the partition on its next lease, and keep it from other members for a minute.
+		if release {
+			_ = owned.Release(ctx, tenure.Position{})
+		}
+
 		return context.Cause(ctx)
 	}
 
 	defer r.writing.Release(exclusive)
-
-	owned := r.config.Ownership
 
 	// The caller has seen a pending mark. But while we waited for the checkpoints in flight, one of them may have
 	// covered it, or ended with an unknown outcome.
