@@ -214,8 +214,7 @@ func (g *Guard) handleReport(m message) {
 
 	g.mu.Unlock()
 
-	// A report can come after the worker's end: if the guard has abandoned a worker that exits later after all, or if
-	// the end of a short-lived worker has overtaken its start.
+	// A report can come after the worker's end, if the guard has abandoned a worker that exits later after all.
 	if p != nil {
 		p.apply(m)
 	}

@@ -1,0 +1,62 @@
+package guard
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+)
+
+// The supervisor takes a worker without a PID for one that never started. If such a worker has failed during a drain,
+// its part uses no attempt.
+func TestReport_EndDoesNotOvertakeStart(t *testing.T) {
+	t.Parallel()
+
+	const (
+		workers     = 200
+		pid         = 1 << 30 // no process has it
+		exitStatus3 = unix.WaitStatus(3 << 8)
+	)
+
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	require.NoError(t, err)
+
+	ours, err := unixConn(ends[0])
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = ours.Close() })
+
+	theirs, err := unixConn(ends[1])
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = theirs.Close() })
+
+	receiver := New("", nil, nil, nil)
+	processes := make([]*Process, workers)
+	for id := range processes {
+		processes[id] = &Process{id: id, started: make(chan struct{}), done: make(chan struct{})}
+		receiver.workers[id] = processes[id]
+	}
+
+	received := make(chan struct{})
+	go func() {
+		defer close(received)
+
+		receive(ours, receiver.handleReport)
+	}()
+
+	// Each worker has already exited when the guard learns its PID.
+	g := &guard{link: newLink(theirs, nil), starter: &starter{}, workers: make(map[int]*worker)}
+	for id := range processes {
+		w := &worker{id: id, phase: phaseStarting}
+		g.handleStart(startResult{worker: w, pid: pid})
+		g.end(w, exitStatus3, "")
+		g.reporting.Wait()
+	}
+
+	require.NoError(t, theirs.CloseWrite())
+	await(t, received, "received")
+
+	for id, p := range processes {
+		require.EqualError(t, p.Err(), "exit status 3")
+		require.Equal(t, pid, p.Pid(), "worker %d has run, but looks as if it never started", id)
+	}
+}
