@@ -163,7 +163,7 @@ func (p *printer) print(receiving context.Context) (err error) {
 		p.buffer = p.text
 	}
 
-	n, end, err := p.out.write(waiting, p.text)
+	n, end, err := p.out.write(receiving, waiting, p.text)
 	if n == 0 || err != nil {
 		return err
 	}
