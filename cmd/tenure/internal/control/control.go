@@ -150,14 +150,11 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 // Undo restores the controls that the operator saw, after a change with an unknown outcome. From then on, etcd rejects
 // delayed copies of the change.
 func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
-	kinds := Kinds(c.Action)
-
-	// RemoveControl does not accept exclusions, so Readmit undoes a release. The pins are only rewritten as they were.
 	if c.Action == "release" {
-		kinds = []groups.ControlKind{groups.Pin}
+		return c.undoRelease(ctx, store, before)
 	}
 
-	for _, kind := range kinds {
+	for _, kind := range Kinds(c.Action) {
 		for _, name := range c.Names {
 			was, found := before.Controls.Of(kind)[name]
 			isActive := found && (was.ExpiresAt.IsZero() || time.Now().Before(was.ExpiresAt))
@@ -166,10 +163,17 @@ func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Sn
 			} else {
 				err = errors.Join(err, store.RemoveControl(ctx, before.Group, kind, name))
 			}
+		}
+	}
 
-			if c.Action == "release" {
-				err = errors.Join(err, store.Readmit(ctx, before.Group, before.Ownerships[name].OwnerID, name))
-			}
+	return err
+}
+
+// undoRelease removes the exclusions that release may have written.
+func (c Change) undoRelease(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
+	for _, id := range c.Names {
+		if owner := before.Ownerships[id].OwnerID; owner != "" {
+			err = errors.Join(err, store.Readmit(ctx, before.Group, owner, id))
 		}
 	}
 
