@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -26,4 +27,13 @@ func TestExamine_ReportsBlockedWrites(t *testing.T) {
 	})
 	require.Contains(t, found,
 		inspect.Finding{Severity: inspect.Problem, About: "etcd", What: "etcd is slow", Do: "Replace its disks."})
+}
+
+func TestPermissions_AreNotConfirmedWithoutResponse(t *testing.T) {
+	t.Parallel()
+	e := &examination{Config: Config{Etcd: inspect.Etcd{Unavailable: context.DeadlineExceeded}}}
+	e.permissions()
+
+	require.Len(t, e.findings, 1)
+	require.Equal(t, inspect.Warning, e.findings[0].Severity)
 }

@@ -279,5 +279,10 @@ func (e *examination) permissions() {
 		return
 	}
 
+	if err := e.Etcd.Unavailable; err != nil {
+		e.report(inspect.Warning, "permissions", "cannot be examined: "+err.Error(), "")
+		return
+	}
+
 	e.report(inspect.OK, "permissions", "this user may read and write everything under "+e.Prefix+"/", "")
 }
