@@ -140,13 +140,12 @@ func Wrap(text string, width, indent int) (lines []string) {
 
 		// If not even the first word fits, the line ends after that word.
 		if strings.TrimSpace(text[:max(0, end)]) == "" {
-			trimmed := strings.TrimLeft(text, " ")
-			leadingSpaces := len(text) - len(trimmed)
-
-			end = leadingSpaces + strings.Index(trimmed, " ")
-			if end < 1 {
+			_, rest, hasMore := strings.Cut(strings.TrimLeft(text, " "), " ")
+			if !hasMore {
 				break
 			}
+
+			end = len(text) - len(rest) - 1
 		}
 
 		lines = append(lines, text[:end])

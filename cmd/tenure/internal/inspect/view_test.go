@@ -306,6 +306,7 @@ func TestWrap(t *testing.T) {
 	require.Equal(t, []string{"run: tenure", "partition", "release", "a-b/c-d 0", "--force"}, Wrap(text, 12, 2))
 	require.Equal(t, []string{"    a-very-long-name", "b"}, Wrap("    a-very-long-name b", 8, 4))
 	require.Equal(t, []string{"a-very-long-name"}, Wrap("a-very-long-name", 8, 4))
+	require.Equal(t, []string{"    a-very-long-name"}, Wrap("    a-very-long-name", 8, 4))
 }
 
 // A job shows its progress, even after its members have left.
