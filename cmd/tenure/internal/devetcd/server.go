@@ -64,6 +64,11 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	// This runs last: etcd must have closed its data before the next server starts.
 	defer func() { err = errors.Join(err, server.Unlock()) }()
 
+	// awaitUnused acquires this lock. If we released it before etcd has closed, a client could connect to a server that
+	// is stopping.
+	clients := f.lock("clients")
+	defer func() { err = errors.Join(err, clients.Unlock()) }()
+
 	// etcd listens before it is ready, and clients take a successful dial for readiness. The socket therefore gets its
 	// final name only once etcd is ready.
 	starting := f.path("new")
@@ -91,9 +96,6 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	if err := os.Rename(starting, f.socket()); err != nil {
 		return fmt.Errorf("rename the socket of the --dev etcd: %w", err)
 	}
-
-	clients := f.lock("clients")
-	defer func() { err = errors.Join(err, clients.Unlock()) }()
 
 	return awaitUnused(ctx, clients, linger, etcd.Err())
 }
