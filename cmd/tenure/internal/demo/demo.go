@@ -364,7 +364,14 @@ func (r *runner) start(name string) {
 // signal sends a signal to a member, and records that as the start of the current phase.
 func (r *runner) signal(name string, signal syscall.Signal) {
 	exits := map[syscall.Signal]string{syscall.SIGTERM: "exit status 0", syscall.SIGKILL: "signal: killed"}
-	m := r.members[name]
+
+	var m *consumerProcess
+	r.update(func() { m = r.members[name] })
+
+	// It has exited unexpectedly, which has already failed the demo.
+	if m == nil {
+		return
+	}
 
 	// If the signal were sent first, the member could exit before the tracker expects it to, which fails the demo.
 	r.update(func() {
