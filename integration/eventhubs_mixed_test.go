@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -109,17 +110,28 @@ func TestProcessor_ReplacedByConsumers(t *testing.T) {
 	s.awaitShares(map[string]int{"x": 2, "y": 2})
 
 	a := s.join("a", program{})
-	// A Processor keeps reading a partition that it has lost until it writes a checkpoint, so wait for all three.
-	var held map[string]string
-	s.await("a, x and y read partitions", func() bool {
-		held = s.readers()
-		return len(slices.Compact(slices.Sorted(maps.Values(held)))) == 3
-	})
+
+	// A Processor keeps reading a partition that it has lost until it writes a checkpoint. Until then, the last event can
+	// be either reader's, so only etcd shows who the owners are.
+	store := s.store()
+	owners := func() map[string]string {
+		ownerships, err := store.ListOwnership(t.Context(), record.FoldGroup(s.group()))
+		require.NoError(t, err)
+
+		owners := make(map[string]string)
+		for _, o := range ownerships {
+			owners[o.PartitionID] = o.OwnerID
+		}
+		return owners
+	}
+
+	s.await("a reads a partition", func() bool { return slices.Contains(slices.Collect(maps.Values(s.readers())), "a") })
+	held := owners()
+	require.Equal(t, []string{"a", "x", "y"}, slices.Compact(slices.Sorted(maps.Values(held))))
+
 	s.awaitMoreEvents(1000) // The Processors rebalance five times, and none takes a partition back.
-	s.mu.Lock()
-	readers := s.readers()
-	s.mu.Unlock()
-	require.Equal(t, held, readers)
+	require.Equal(t, held, owners())
+	s.await("the owners read their partitions", func() bool { return maps.Equal(held, s.readers()) })
 
 	x.stop()
 	s.awaitShares(map[string]int{"a": 2, "y": 2})
