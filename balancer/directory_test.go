@@ -342,10 +342,10 @@ func TestDirectory_FollowsRestoreToLowerRevision(t *testing.T) {
 		f.own(id, "a")
 	}
 	want := restored.own("9", "b")
-	proxy := faultproxy.New(t, before.Member(0).Address())
+	proxy := faultproxy.New(t, before.Node(0).Address())
 	d := f.directory(etcdtest.NewClient(t, []string{proxy.Addr()}, network.FastReconnect))
 
-	proxy.SetTarget(after.Member(0).Address())
+	proxy.SetTarget(after.Node(0).Address())
 	proxy.Reset()
 	require.NoError(t, d.Do(soon(t), "9", onlyTo("b")))
 	owner, _ := d.Owner("9")

@@ -193,7 +193,7 @@ func TestCheckpoint_RandomFaults(t *testing.T) { //nolint:gocognit // One sequen
 	random := harness.Random(t)
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	ordered := newOnePerKey()
 	far := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, ordered.watch, network.FastReconnect)
 	s := startStore(t, far, harness.StartKeeper(t, direct, time.Minute))

@@ -391,7 +391,7 @@ func TestClose_UnblocksClaimWaitingForLease(t *testing.T) {
 	s := startStore(t, client, keeper)
 	term, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 	<-term.Done()
 	claimed := make(chan error, 1)
 	go func() {
@@ -400,5 +400,5 @@ func TestClose_UnblocksClaimWaitingForLease(t *testing.T) {
 	}()
 	s.stop(harness.Context(t))
 	require.ErrorIs(t, <-claimed, tenure.ErrClosed)
-	cluster.Member(0).Restart() // for the keeper to revoke its lease
+	cluster.Node(0).Restart() // for the keeper to revoke its lease
 }

@@ -188,7 +188,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 	a.claim(t, "")
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 	require.NoError(t, old.Err())
 	listed := make(chan []tenure.Ownership, 1)
 	go func() {
@@ -196,7 +196,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 		listed <- found
 	}()
 	<-old.Done()
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	found := <-listed
 	require.Len(t, found, 1)
 	a.claim(t, found[0].ETag)

@@ -42,9 +42,9 @@ func TestReclaim_AfterEtcdOutage(t *testing.T) {
 	canary, err := client.Put(harness.Context(t), "/canary", "", clientv3.WithLease(old.ID()))
 	require.NoError(t, err)
 
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 	<-old.Done()
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 
 	next, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func TestReclaim_AfterRecordsExpired(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	far := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()})
 	keeper := harness.StartKeeper(t, far, 4*time.Second)
 	s := startStore(t, far, keeper)
@@ -324,7 +324,7 @@ func TestReclaim_ForgetsOldCluster(t *testing.T) {
 		_, err := direct.Put(harness.Context(t), fmt.Sprint("/filler/", i), "")
 		require.NoError(t, err)
 	}
-	proxy := faultproxy.New(t, first.Member(0).Address())
+	proxy := faultproxy.New(t, first.Node(0).Address())
 	client := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()})
 	keeper := harness.StartKeeper(t, client, 5*time.Second)
 	s := startStore(t, client, keeper)
@@ -332,7 +332,7 @@ func TestReclaim_ForgetsOldCluster(t *testing.T) {
 	term, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
 
-	proxy.SetTarget(second.Member(0).Address())
+	proxy.SetTarget(second.Node(0).Address())
 	proxy.Reset()
 	<-term.Done()
 	_, err = keeper.Term(harness.Context(t))
@@ -360,7 +360,7 @@ func TestReclaim_ForgetsOldClusterAfterSecondLeaseLoss(t *testing.T) {
 		_, err := first.Client(t).Put(harness.Context(t), fmt.Sprint("/filler/", i), "")
 		require.NoError(t, err)
 	}
-	proxy, direct := faultproxy.New(t, first.Member(0).Address()), second.Client(t)
+	proxy, direct := faultproxy.New(t, first.Node(0).Address()), second.Client(t)
 	client := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()})
 	keeper := harness.StartKeeper(t, client, 5*time.Second)
 	s := startStore(t, client, keeper)
@@ -368,7 +368,7 @@ func TestReclaim_ForgetsOldClusterAfterSecondLeaseLoss(t *testing.T) {
 
 	_, release, err := s.session.HoldTerm(harness.Context(t)) // as a claim does
 	require.NoError(t, err)
-	proxy.SetTarget(second.Member(0).Address())
+	proxy.SetTarget(second.Node(0).Address())
 	proxy.Reset()
 	require.Eventually(t, s.session.IsReclaiming, harness.Timeout, time.Millisecond)
 	granted, err := direct.Leases(harness.Context(t))

@@ -23,9 +23,9 @@ func TestConsume_SurvivesEtcdOutage(t *testing.T) {
 	f.awaitShared("a", "b", "c", "d")
 
 	before := f.checkpoints()
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	sleep(t, outage)
-	etcd.Member(0).Restart()
+	etcd.Node(0).Restart()
 	f.requireRecovery(before, "etcd is back")
 }
 

@@ -195,14 +195,14 @@ func (c *processGroup) follow(changes []checker.Change) {
 }
 
 // run returns the record of the group up to now.
-func (c *processGroup) run() checker.Run {
+func (c *processGroup) run() checker.Recording {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), awaitTimeout)
 	defer cancel()
 	now, err := c.client.Put(ctx, c.prefix+"~", "") // The record is complete when it contains this change.
 	require.NoError(c.t, err)
 	require.NoError(c.t, c.etcd.Await(ctx, now.Header.Revision))
-	run := checker.Run{
+	run := checker.Recording{
 		Partitions: harness.Partitions(c.config.Partitions), Reports: make(map[string][]member.Report), Killed: c.killed,
 	}
 	run.Changes, run.Gaps = c.etcd.Changes(c.prefix)

@@ -96,7 +96,7 @@ func TestAuth_RenewalsDoNotAuthenticate(t *testing.T) {
 	require.EqualValues(t, 1, logins.Load(), "the client's own")
 
 	// The restarted etcd does not know the token.
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	awaitRenewal(t, term)
 	awaitRenewal(t, term)
 	require.EqualValues(t, 2, logins.Load())
@@ -123,7 +123,7 @@ func TestAuth_ConcurrentRequestsAuthenticateOnce(t *testing.T) {
 	}
 	require.EqualValues(t, 1, logins.Load())
 
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	var writing errgroup.Group
 	for i := range 20 {
 		writing.Go(func() error {
@@ -170,18 +170,18 @@ func TestAuth_LeaderLossDoesNotReauthenticate(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.StartCluster(t, 3)
 	etcdtest.EnableAuth(t, cluster.Client(t), "secret")
-	client, logins := loggingIn(t, []string{cluster.Member(0).Endpoint()}, lease.DialOptions())
+	client, logins := loggingIn(t, []string{cluster.Node(0).Endpoint()}, lease.DialOptions())
 	watch := func() clientv3.WatchChan {
 		return client.Watch(clientv3.WithRequireLeader(soon(t)), "key", clientv3.WithCreatedNotify())
 	}
 	before := watch()
 	created := <-before
 	require.NoError(t, created.Err())
-	cluster.Member(1).Stop()
-	cluster.Member(2).Stop()
+	cluster.Node(1).Stop()
+	cluster.Node(2).Stop()
 	ended := <-before
 	require.ErrorIs(t, ended.Err(), rpctypes.ErrNoLeader)
-	cluster.Member(1).Restart()
+	cluster.Node(1).Restart()
 	_, err := client.Get(soon(t), "key") // waits for a leader
 	require.NoError(t, err)
 	created = <-watch()
@@ -239,9 +239,9 @@ func TestRenewal_IsRetriedOnAnotherConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			target := cluster.Member(0).Address()
+			target := cluster.Node(0).Address()
 			if name == "no password" {
-				target = open.Member(0).Address()
+				target = open.Node(0).Address()
 			}
 			silent, sound := faultproxy.New(t, target), faultproxy.New(t, target)
 			client := etcdtest.NewClient(t, []string{silent.Addr(), sound.Addr()}, change)
@@ -282,7 +282,7 @@ func TestAuth_LostResponseBlocksNoOtherRequest(t *testing.T) {
 	term := keep(t, client, 15*time.Second)
 	awaitRenewal(t, term)
 	restarted.Store(true)
-	cluster.Member(0).Restart() // It does not know the token.
+	cluster.Node(0).Restart() // It does not know the token.
 	awaitRenewal(t, term)
 	awaitRenewal(t, term)
 	require.EqualValues(t, 2, logins.Load())

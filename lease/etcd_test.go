@@ -207,10 +207,10 @@ func TestAuth_TokenExpiryAndPermissionDenied(t *testing.T) {
 func TestTerm_EndsWhenClusterIDChanges(t *testing.T) {
 	t.Parallel()
 	first, second := etcdtest.Start(t), etcdtest.Start(t)
-	p := faultproxy.New(t, first.Member(0).Address())
+	p := faultproxy.New(t, first.Node(0).Address())
 	k := startKeeper(t, etcdtest.NewClient(t, []string{p.Addr()}), 15*time.Second)
 	term := requireTerm(t, k)
-	p.SetTarget(second.Member(0).Address())
+	p.SetTarget(second.Node(0).Address())
 	p.Reset()
 	requireEnd(t, term, ErrClusterChanged)
 	next := requireTerm(t, k)
@@ -224,7 +224,7 @@ func TestTerm_SurvivesEtcdRestart(t *testing.T) {
 	k := startKeeper(t, client, 10*time.Second)
 	term := requireTerm(t, k)
 	putKey(t, client, term, "key")
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	requireRenewed(t, term)
 	requireKey(t, client, true)
 }

@@ -257,7 +257,7 @@ func TestDone_ClosesBeforeKeyIsDeleted(t *testing.T) {
 			ttl := time.Duration(2+trial%4) * time.Second
 			key := fmt.Sprintf("trial/%s/%d", name, trial)
 			group.Go(func() error {
-				err := runTrial(t, cluster.Member(0).Address(), direct, key, ttl, random, fault, result)
+				err := runTrial(t, cluster.Node(0).Address(), direct, key, ttl, random, fault, result)
 				if err != nil {
 					return fmt.Errorf("%s: %w", key, err)
 				}

@@ -141,9 +141,9 @@ func TestTerm_SurvivesLeaderChange(t *testing.T) {
 	putKey(t, client, term, "key")
 	for range 2 {
 		leader := cluster.Leader()
-		cluster.Member(leader).Stop()
+		cluster.Node(leader).Stop()
 		requireRenewed(t, term)
 		requireKey(t, client, true)
-		cluster.Member(leader).Restart()
+		cluster.Node(leader).Restart()
 	}
 }

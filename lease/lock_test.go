@@ -303,7 +303,7 @@ func TestLock_IsReacquiredAfterFailedRelease(t *testing.T) {
 		t.Skip("only Linux shows which processes are dead")
 	}
 	cluster := etcdtest.Start(t)
-	p := faultproxy.New(t, cluster.Member(0).Address())
+	p := faultproxy.New(t, cluster.Node(0).Address())
 	ctx, stop := context.WithCancel(t.Context())
 	options := &lease.LockOptions{Holder: "printer-1", LeaseTTL: holderTTL}
 	first := holdLock(ctx, etcdtest.NewClient(t, []string{p.Addr()}), options)
@@ -345,7 +345,7 @@ func TestLock_ChildHoldsUntilKilled(t *testing.T) {
 func TestLock_CancelsHolderBeforeNextAcquires(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t, etcdtest.Defaults)
-	p := faultproxy.New(t, cluster.Member(0).Address())
+	p := faultproxy.New(t, cluster.Node(0).Address())
 	first := holdLock(t.Context(), etcdtest.NewClient(t, []string{p.Addr()}),
 		&lease.LockOptions{LeaseTTL: 3 * time.Second})
 	fence := await(t, first.held).Fence()

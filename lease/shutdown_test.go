@@ -45,7 +45,7 @@ func TestStreams_DoNotDelayEtcdRestart(t *testing.T) {
 	timeout := time.AfterFunc(testTimeout, server.Stop)
 	server.GracefulStop()
 	require.True(t, timeout.Stop(), "a stream has stayed open")
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	requireEvent("after")
 	_, _, err = r.keepAlive(soon(t), id)
 	require.NoError(t, err)

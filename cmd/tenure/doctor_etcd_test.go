@@ -50,7 +50,7 @@ func TestDoctor_AcceptsAutoCompaction(t *testing.T) {
 	put, err := etcd.Client(t).Put(t.Context(), "/other", "")
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
-		return etcd.Member(0).Server().Server.KV().FirstRev() == put.Header.Revision
+		return etcd.Node(0).Server().Server.KV().FirstRev() == put.Header.Revision
 	}, time.Minute, 10*time.Millisecond)
 	found := examine(t, etcd)["compaction"][0]
 	require.Equal(t, inspect.OK, found.Severity, found)

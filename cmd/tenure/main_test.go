@@ -321,7 +321,7 @@ func TestCommands_ReportUnreachableEtcd(t *testing.T) {
 // A proxy in the environment is for the Internet. Go never uses one for localhost, so the test names another address of
 // this machine.
 func TestCommands_BypassProxyForEtcd(t *testing.T) {
-	etcd := etcdtest.Start(t).Member(0).Address()
+	etcd := etcdtest.Start(t).Node(0).Address()
 	_, port, err := net.SplitHostPort(etcd)
 	require.NoError(t, err)
 	process := testkit.Command(os.Args[0], "group", "list", "--endpoints", "0.0.0.0:"+port)

@@ -85,7 +85,7 @@ func TestServe_ExitsOnSignalWithoutEtcd(t *testing.T) {
 	const partition = `"fully_qualified_namespace":"a","eventhub_name":"b","consumer_group":"c","partition_id":"0"`
 	writer, resumer := connect(), connect()
 	writer("claim_ownership", `{"ownerships":[{`+partition+`,"owner_id":"ann"}]}`, `"etag"`)
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	resumer("resume_ownership", `{"ownerships":[{`+partition+`,"owner_id":"bob","etag":"1"}],"timeout_ms":300000}`, "")
 	writer("update_checkpoint", `{"checkpoint":{`+partition+`,"sequence_number":1},"timeout_ms":500}`, "outcome_unknown")
 

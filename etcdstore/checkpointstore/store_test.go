@@ -228,7 +228,7 @@ func TestListOwnership_DelayDoesNotAgeRecords(t *testing.T) {
 	store := checkpointstore.On(p.Store, nil)
 	_, err := p.Store.Claim(t.Context(), record.FoldGroup(groupOf(namespace, hub, group)), "member", []string{"0"}, nil)
 	require.NoError(t, err)
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 
 	var listed []azeventhubs.Ownership
 	var listing sync.WaitGroup
@@ -240,7 +240,7 @@ func TestListOwnership_DelayDoesNotAgeRecords(t *testing.T) {
 	<-begun
 	requireUnanswered(t, store)
 	down := time.Now()
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	listing.Wait()
 	require.NoError(t, err)
 	require.Len(t, listed, 1)
@@ -263,7 +263,7 @@ func TestStore_WaitsDuringOutage(t *testing.T) {
 	p := processtest.Start(t, cluster.Endpoints(), nil)
 	store := checkpointstore.On(p.Store, nil)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 
 	requireUnanswered(t, store)
 
@@ -274,7 +274,7 @@ func TestStore_WaitsDuringOutage(t *testing.T) {
 	calls.Go(func() { _, errs[1] = store.ListOwnership(t.Context(), namespace, hub, group, nil) })
 	calls.Go(func() { _, errs[2] = store.ListCheckpoints(t.Context(), namespace, hub, group, nil) })
 	calls.Go(func() { errs[3] = store.SetCheckpoint(t.Context(), checkpointOf("1", 7), nil) })
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	calls.Wait()
 	for _, err := range errs {
 		require.NoError(t, err)

@@ -227,7 +227,7 @@ func TestConnect_TLSAndPassword(t *testing.T) {
 func TestConnect_WaitsForEtcd(t *testing.T) {
 	t.Parallel()
 	server := etcdtest.Start(t)
-	server.Member(0).Stop()
+	server.Node(0).Stop()
 	e := env{"TENURE_ENDPOINTS": server.Endpoints()[0]}
 	// connectAnd connects, and calls do when Connect has logged why it waits.
 	connectAnd := func(ctx context.Context, do func()) error {
@@ -257,7 +257,7 @@ func TestConnect_WaitsForEtcd(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrUnreachable)
 	require.ErrorContains(t, err, "Check TENURE_ENDPOINTS")
 
-	require.NoError(t, connectAnd(t.Context(), server.Member(0).Restart))
+	require.NoError(t, connectAnd(t.Context(), server.Node(0).Restart))
 }
 
 // If etcd rejects the client's certificate, a member's requests merely time out. The client's monitor knows the reason.

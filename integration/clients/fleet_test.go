@@ -107,14 +107,14 @@ func TestClients_RecoverFromOutages(t *testing.T) {
 	s.mu.Lock()
 	clear(s.messages) // Only errors from the outage count.
 	s.mu.Unlock()
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 	// The Python client stops its readers when the store lists no ownerships.
 	s.await("py has stopped all readers", func() bool { return py.readers == 0 })
 	// The JavaScript client stops reading a partition after an error, so there may be only one error.
 	s.awaitMessage(node, "that its lease is lost or an outcome is unknown", func(m message) bool {
 		return m.Error == "lease_lost" || m.Error == "outcome_unknown"
 	})
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	s.awaitAll()
 	s.awaitShares(even)
 	node.close()

@@ -112,12 +112,12 @@ func TestChart_RunsGoProgram(t *testing.T) {
 		return body
 	}
 
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	require.NoError(t, service.Start())
 	t.Cleanup(func() { _ = service.Wait() }) // The test has waited already, unless it has failed.
 	await(c.LivenessProbe.HTTPGet.Path, http.StatusOK)
 	await(c.ReadinessProbe.HTTPGet.Path, http.StatusServiceUnavailable)
-	etcd.Member(0).Restart()
+	etcd.Node(0).Restart()
 	await(c.ReadinessProbe.HTTPGet.Path, http.StatusOK)
 	require.Contains(t, await("/metrics", http.StatusOK), `owner_id="orders-0"`)
 	printed := bufio.NewScanner(stdout)

@@ -46,9 +46,9 @@ func TestFleet_StartJoinKillOutageAndStop(t *testing.T) {
 		b := f.serve("b", client)
 		f.awaitBalanced(a, b)
 
-		f.etcd.Member(0).Stop()
+		f.etcd.Node(0).Stop()
 		<-time.After(outage)
-		f.etcd.Member(0).Restart()
+		f.etcd.Node(0).Restart()
 		f.verify() // Handlers catch up with the events of the outage.
 		f.awaitBalanced(a, b)
 

@@ -288,10 +288,10 @@ func TestPage_LargeGroupFitsPhone(t *testing.T) {
 // The page warns that its data may be stale if it lost its connection to the monitor, or the monitor lost etcd.
 func TestPage_WarnsWhenDisconnected(t *testing.T) {
 	_, b, etcd, process := start(t, 4)
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	b.Shows("#cut", "etcd has not answered for ")
 	b.Await(`stopped > 0 && now() === stopped`) // Times stand still.
-	etcd.Member(0).Restart()
+	etcd.Node(0).Restart()
 	b.Await(`document.querySelector("#cut").hidden`)
 	require.NoError(t, process.Kill())
 	b.Shows("#cut", "Disconnected from the monitor since")

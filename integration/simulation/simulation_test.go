@@ -301,11 +301,11 @@ func (r *simulation) finish() result {
 	r.sleep(time.Second)
 	changes, gaps := r.recorder.Changes(memberPrefix)
 	calls, _ := r.recorder.Changes(callerPrefix)
-	stats, violations := checker.Check(checker.Run{
+	stats, violations := checker.Check(checker.Recording{
 		Partitions: harness.Partitions(partitions), Reports: r.reports[0], Changes: changes, Gaps: gaps,
 		TTL: ttl, Revoked: r.revoked, NoSpace: r.noSpace, Left: r.left(), Drain: drainTimeout + time.Second,
 	})
-	callStats, more := checker.CheckCalls(checker.Run{
+	callStats, more := checker.CheckCalls(checker.Recording{
 		Partitions: harness.Partitions(callersPartitions), Reports: r.reports[1], Changes: calls,
 	})
 	all := slices.Concat(changes, calls)

@@ -114,8 +114,8 @@ func TestOpen_RejectsInvalidSettings(t *testing.T) {
 func TestOpen_WithoutTLS(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
-	endpoint := etcd.Member(0).Endpoint()
-	bare := etcd.Member(0).Address()
+	endpoint := etcd.Node(0).Endpoint()
+	bare := etcd.Node(0).Address()
 	for _, written := range []string{endpoint, bare} {
 		connected, err := open(t, connect.Settings{Endpoints: []string{written}})
 		require.NoError(t, err)
@@ -160,7 +160,7 @@ func TestOpen_Learners(t *testing.T) {
 	_, err := open(t, connect.Settings{Endpoints: []string{learner}})
 	requireProblem(t, err, tenure.ErrUnsupported, learner+" is a learner", "etcdctl member promote")
 
-	connected, err := open(t, connect.Settings{Endpoints: []string{learner, etcd.Member(0).Endpoint()}})
+	connected, err := open(t, connect.Settings{Endpoints: []string{learner, etcd.Node(0).Endpoint()}})
 	require.NoError(t, err)
 	for range 10 { // The client uses its endpoints in turn.
 		_, err := connected.Client.Txn(t.Context()).Then(clientv3.OpPut(prefix+"/key", "")).Commit()
@@ -173,8 +173,8 @@ func TestOpen_Learners(t *testing.T) {
 func deadEndpoint(t *testing.T) string {
 	t.Helper()
 	etcd := etcdtest.Start(t)
-	etcd.Member(0).Stop()
-	return etcd.Member(0).Endpoint()
+	etcd.Node(0).Stop()
+	return etcd.Node(0).Endpoint()
 }
 
 func TestOpen_ReportsUnreachableEtcd(t *testing.T) {
@@ -222,17 +222,17 @@ func TestOpen_LogsReasonForWaiting(t *testing.T) {
 func TestOpen_WaitRetriesUnlessRejected(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	restarted := make(chan struct{})
 	time.AfterFunc(500*time.Millisecond, func() {
 		defer close(restarted)
-		etcd.Member(0).Restart()
+		etcd.Node(0).Restart()
 	})
 	defer func() { <-restarted }() // etcd responds before Restart returns.
 	settings := connect.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 100 * time.Millisecond, Wait: true}
 	_, err := open(t, settings)
 	require.NoError(t, err)
-	settings.Endpoints = []string{"https://" + etcd.Member(0).Address()}
+	settings.Endpoints = []string{"https://" + etcd.Node(0).Address()}
 	_, err = open(t, settings)
 	requireProblem(t, err, tenure.ErrPermissionDenied, "does not speak TLS")
 }
@@ -240,8 +240,8 @@ func TestOpen_WaitRetriesUnlessRejected(t *testing.T) {
 func TestOpen_ReportsLostQuorum(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.StartCluster(t, 3)
-	etcd.Member(0).Stop()
-	etcd.Member(2).Stop()
+	etcd.Node(0).Stop()
+	etcd.Node(2).Stop()
 	_, err := open(t, connect.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 3 * time.Second})
 	requireProblem(t, err, tenure.ErrUnreachable, "does not answer", "nothing listens at", "a leader")
 }
@@ -275,8 +275,8 @@ func TestOpen_TLS(t *testing.T) {
 	speakTLS(t, other, false)
 	cert, _ := certificateIn(t, dir)
 	foreign, _ := certificateIn(t, other)
-	endpoint := etcd.Member(0).Endpoint()
-	bare := etcd.Member(0).Address()
+	endpoint := etcd.Node(0).Endpoint()
+	bare := etcd.Node(0).Address()
 	port := bare[strings.LastIndex(bare, ":"):]
 	require.Equal(t, "https://"+bare, endpoint)
 
@@ -331,7 +331,7 @@ func TestOpen_ReloadsRotatedCertificates(t *testing.T) {
 	cert, key := certificateIn(t, dir)
 	newCert, newKey := certificateIn(t, other)
 	replace(authorities, cert)
-	proxy := faultproxy.New(t, etcd.Member(0).Address())
+	proxy := faultproxy.New(t, etcd.Node(0).Address())
 	connected, err := open(t, connect.Settings{Endpoints: []string{"https://" + proxy.Addr()}, CACert: authorities})
 	require.NoError(t, err)
 
@@ -450,7 +450,7 @@ func TestOpen_ReloadsRotatedPassword(t *testing.T) {
 // cluster.
 func TestOpen_UsesAdvertisedEndpoints(t *testing.T) {
 	t.Parallel()
-	foreign := etcdtest.Start(t).Member(0).Endpoint()
+	foreign := etcdtest.Start(t).Node(0).Endpoint()
 	etcd := etcdtest.StartCluster(t, 3, func(cfg *embed.Config) {
 		if cfg.Name == "member1" {
 			address, err := url.Parse(foreign)
@@ -460,7 +460,7 @@ func TestOpen_UsesAdvertisedEndpoints(t *testing.T) {
 	})
 	connected, err := open(t, connect.Settings{Endpoints: etcd.Endpoints()[:1]})
 	require.NoError(t, err)
-	etcd.Member(0).Stop()
+	etcd.Node(0).Stop()
 	require.Eventually(t, func() bool {
 		_, err := connected.Client.Put(t.Context(), prefix+"/key", "")
 		return err == nil

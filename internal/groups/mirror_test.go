@@ -238,7 +238,7 @@ func TestMirror_SnapshotsAreImmutable(t *testing.T) {
 func startRemote(t *testing.T) (*stores, *faultproxy.Proxy, *randomWrites) {
 	t.Helper()
 	random, cluster := harness.Random(t), etcdtest.Start(t)
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	s := startStore(t, etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, network.FastReconnect), nil, nil)
 	return s, proxy, newRandomWrites(t, random, cluster.Client(t))
 }
@@ -274,14 +274,14 @@ func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
 	all := cluster.Client(t)
 	lines := make(lineChannel, 100)
 	log := zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), lines, zap.WarnLevel))
-	s := startStore(t, etcdtest.NewClient(t, []string{cluster.Member(0).Endpoint()}, network.FastReconnect), nil,
+	s := startStore(t, etcdtest.NewClient(t, []string{cluster.Node(0).Endpoint()}, network.FastReconnect), nil,
 		&etcdstore.Options{Logger: log})
 	w := newRandomWrites(t, random, all)
 	m, err := s.Watch(harness.Context(t), w.group, nil)
 	require.NoError(t, err)
 	w.write(t)
-	cluster.Member(1).Stop()
-	cluster.Member(2).Stop()
+	cluster.Node(1).Stop()
+	cluster.Node(2).Stop()
 	select {
 	case line := <-lines:
 		require.Contains(t, line, "watch lost")
@@ -290,7 +290,7 @@ func TestMirror_LeavesNodeWithoutLeader(t *testing.T) {
 		t.Fatal("the watch goes on without a leader")
 	}
 	require.NoError(t, m.Err())
-	cluster.Member(1).Restart()
+	cluster.Node(1).Restart()
 	w.write(t)
 	end, err := all.Put(harness.Context(t), w.keys.Key(w.group, record.KindControl, "last"), "")
 	require.NoError(t, err)
@@ -359,7 +359,7 @@ func TestMirror_PermissionDenied(t *testing.T) {
 		return func(cfg *clientv3.Config) { cfg.Username, cfg.Password = user, "secret" }
 	}
 	root = cluster.Client(t, login("root"))
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	denied := make(chan struct{}, 9)
 	client := etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, login("reader"), network.FastReconnect)
 	s := startStore(t, client, nil, &etcdstore.Options{

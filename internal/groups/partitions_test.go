@@ -38,7 +38,7 @@ func TestAddPartitions_ConcurrentCallsLoseNothing(t *testing.T) {
 	random := harness.Random(t)
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	before := revisionNow(t, direct)
 	stop := make(chan struct{})
 	var faults, adding sync.WaitGroup

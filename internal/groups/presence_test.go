@@ -247,7 +247,7 @@ func TestJoin_DoesNotMistakeElectionForRenewal(t *testing.T) {
 		}
 	}
 	awaitTTL(t, client, id, func(ttl int64) bool { return ttl <= 2 })
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	awaitTTL(t, client, id, func(ttl int64) bool { return ttl >= 4 })
 	joining.Wait()
 	require.NoError(t, err)
@@ -328,9 +328,9 @@ func TestPresence_MovesToNewLeaseBeforePartitions(t *testing.T) {
 	require.NoError(t, err)
 	canary, err := client.Put(harness.Context(t), "/canary", "", clientv3.WithLease(old.ID()))
 	require.NoError(t, err)
-	cluster.Member(0).Stop()
+	cluster.Node(0).Stop()
 	<-old.Done()
-	cluster.Member(0).Restart()
+	cluster.Node(0).Restart()
 	id := leaseOf(t, s)
 	require.NotEqual(t, old.ID(), id)
 
@@ -364,7 +364,7 @@ func TestPresence_YieldsToSuccessorAfterExpiry(t *testing.T) {
 	t.Parallel()
 	cluster, group := etcdtest.Start(t), harness.Group(t)
 	direct := cluster.Client(t)
-	proxy := faultproxy.New(t, cluster.Member(0).Address())
+	proxy := faultproxy.New(t, cluster.Node(0).Address())
 	s := startMember(t, etcdtest.NewClient(t, []string{"http://" + proxy.Addr()}, network.FastReconnect), time.Second)
 	key := s.Keys.Key(group, record.KindMember, "a")
 	p := join(t, s, group, memberNamed("a", "first"))

@@ -30,7 +30,7 @@ func TestVectors_Members(t *testing.T) {
 	t.Parallel()
 	all := vectors.Read(t)
 	vectors.RequireValues(t, all.Members, decodeMember, record.Encode[MemberRecord],
-		func(v vectors.Member) MemberRecord {
+		func(v vectors.MemberRecord) MemberRecord {
 			return MemberRecord{
 				OwnerID: v.OwnerID, Instance: v.Instance, Weight: v.Weight, Capacity: v.Capacity, StartedAt: v.StartedAt,
 				Leaving: v.Leaving, Health: Health(v.Health), Job: v.Job, Command: v.Command, Lacks: v.Lacks,

@@ -47,7 +47,7 @@ func (a *CallStats) Add(b CallStats) {
 // must be an order of all calls, lease expiries and reclaims that follows etcd's revisions, places each call between
 // its start and its return, and explains each response. If the outcome of a call is unknown, etcd's history shows
 // whether it was applied, possibly much later.
-func CheckCalls(run Run) (CallStats, Violations) {
+func CheckCalls(run Recording) (CallStats, Violations) {
 	var stats CallStats
 	var found Violations
 	for _, gap := range run.Gaps {
@@ -73,7 +73,7 @@ func CheckCalls(run Run) (CallStats, Violations) {
 }
 
 // callsOf returns all calls in a run.
-func callsOf(run Run) (calls []*call) {
+func callsOf(run Recording) (calls []*call) {
 	for name, reports := range run.Reports {
 		open := make(map[int64]*call)
 		add := func(r member.Report) {

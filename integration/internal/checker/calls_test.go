@@ -45,7 +45,7 @@ func TestCheckCalls_DetectsFalseResponses(t *testing.T) {
 		return member.Call{Do: member.ListOwnership, Listed: map[string]member.Listed{"0": listed}}
 	}
 	check := func(more []member.Report) Violations {
-		_, violations := CheckCalls(Run{
+		_, violations := CheckCalls(Recording{
 			Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{"c": slices.Concat(truth, more)},
 		})
 		return violations
@@ -88,7 +88,7 @@ func TestCheckCalls_AllowsClaimAppliedTwice(t *testing.T) {
 	}
 	deleted := Change{Kind: Ownership, Partition: "0", Revision: 4, Deleted: true, Received: 35}
 	check := func(etag, won string, changes ...Change) Violations {
-		_, violations := CheckCalls(Run{Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{
+		_, violations := CheckCalls(Recording{Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{
 			"c": callReports(1, 10, 50, member.Call{
 				Do: member.Claim, Partition: "0", Owner: "c.1", ETag: etag, Won: won, Start: -1,
 			}, ""),
@@ -112,7 +112,7 @@ func TestCheckCalls_AllowsReplacingOwnReleasedRecord(t *testing.T) {
 		claim := func(owner, won string) member.Call {
 			return member.Call{Do: member.Claim, Partition: "0", Owner: owner, Won: won, Start: -1}
 		}
-		_, violations := CheckCalls(Run{Partitions: []string{"0"}, Changes: []Change{
+		_, violations := CheckCalls(Recording{Partitions: []string{"0"}, Changes: []Change{
 			{Kind: Ownership, Partition: "0", Revision: 2, Leased: true, OwnerID: "c.1", Received: 15},
 			{Kind: Ownership, Partition: "0", Revision: 3, Leased: true, OwnerID: next, Received: 45},
 		}, Reports: map[string][]member.Report{"c": slices.Concat(
@@ -135,7 +135,7 @@ func TestCheckCalls_DetectsLateCheckpoint(t *testing.T) {
 		{Kind: Checkpoint, Partition: "0", Revision: 3, SequenceNumber: 20, Received: 45},
 		{Kind: Checkpoint, Partition: "0", Revision: 4, SequenceNumber: 10, Received: 55},
 	}
-	_, violations := CheckCalls(Run{Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{
+	_, violations := CheckCalls(Recording{Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{
 		"c": slices.Concat(
 			callReports(1, 10, 14, member.Call{Do: member.Claim, Partition: "0", Owner: "c.1", Won: "2", Start: -1}, ""),
 			callReports(2, 20, 30, member.Call{Do: member.Update, Partition: "0", Owner: "c.1", ETag: "2", Sequence: 10},

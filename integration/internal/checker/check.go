@@ -39,7 +39,7 @@ type partition struct {
 	changes     []Change
 	checkpoints []checkpointWrite
 	tenures     []*Tenure
-	run         *Run
+	run         *Recording
 	violations  Violations
 }
 
@@ -58,7 +58,7 @@ func (p *partition) foundf(check, format string, args ...any) {
 
 // Check checks a run of members whose handlers respect their contexts. At the end of the run, all handled events must
 // be checkpointed.
-func Check(run Run) (Stats, Violations) {
+func Check(run Recording) (Stats, Violations) {
 	var total Stats
 	var all Violations
 	for _, gap := range run.Gaps {

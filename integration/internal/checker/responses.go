@@ -8,7 +8,7 @@ import (
 )
 
 // checkDrains checks that handlers stop within the drain timeout.
-func checkDrains(run Run) (found Violations) {
+func checkDrains(run Recording) (found Violations) {
 	type id struct {
 		partition string
 		fence     int64
@@ -35,7 +35,7 @@ func checkDrains(run Run) (found Violations) {
 
 // checkAcknowledged checks that each acknowledged checkpoint is in etcd's history under its fence, and that later reads
 // return it or a newer one.
-func checkAcknowledged(run Run) (stats Stats, found Violations) {
+func checkAcknowledged(run Recording) (stats Stats, found Violations) {
 	type fence struct {
 		partition string
 		revision  int64

@@ -21,7 +21,7 @@ type transaction struct {
 // checkTransactions checks that the transactions of members are linearizable in the order of etcd's revisions. Each
 // response must be true at its revision, etcd's history must contain the changes, and no response may have a lower
 // revision than one that arrived before the request.
-func checkTransactions(run Run) (transactions int, found Violations) {
+func checkTransactions(run Recording) (transactions int, found Violations) {
 	var all []transaction
 	for name, reports := range run.Reports {
 		for _, r := range reports {

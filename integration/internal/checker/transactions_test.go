@@ -40,7 +40,7 @@ func TestCheckTransactions_DetectsImpossibleResponses(t *testing.T) {
 	}
 	release := member.Part{If: []member.Record{owned(2)}, Succeeded: true, Then: []member.Record{deleted}}
 	check := func(reports ...member.Report) int {
-		n, found := checkTransactions(Run{Changes: changes, Reports: map[string][]member.Report{"a": reports}})
+		n, found := checkTransactions(Recording{Changes: changes, Reports: map[string][]member.Report{"a": reports}})
 		require.Equal(t, len(reports), n)
 		return len(found)
 	}

@@ -26,7 +26,7 @@ const (
 type Cluster struct {
 	nodes
 
-	all []*Member
+	all []*Node
 }
 
 // Start runs a single-node etcd until the test ends.
@@ -59,8 +59,8 @@ func StartCluster(tb testing.TB, n int, options ...Option) *Cluster {
 	}
 }
 
-func (c *Cluster) add(cfg *embed.Config) *Member {
-	m := &Member{tb: c.tb, cfg: cfg}
+func (c *Cluster) add(cfg *embed.Config) *Node {
+	m := &Node{tb: c.tb, cfg: cfg}
 	c.all, c.endpoints = append(c.all, m), append(c.endpoints, m.Endpoint())
 	return m
 }
@@ -69,7 +69,7 @@ func (c *Cluster) add(cfg *embed.Config) *Member {
 // the recipient is stopping too.
 func (c *Cluster) stop() {
 	var stopping sync.WaitGroup
-	var leaders []*Member
+	var leaders []*Node
 	for _, m := range c.all {
 		if m.isLeader() {
 			leaders = append(leaders, m)
@@ -83,47 +83,47 @@ func (c *Cluster) stop() {
 	}
 }
 
-// Member returns the i-th etcd node.
-func (c *Cluster) Member(i int) *Member {
+// Node returns the i-th etcd node.
+func (c *Cluster) Node(i int) *Node {
 	return c.all[i]
 }
 
-// Member is an etcd node.
-type Member struct {
+// Node is an etcd node.
+type Node struct {
 	tb     testing.TB
 	cfg    *embed.Config
 	server *embed.Etcd
 }
 
 // Endpoint returns the node's client URL.
-func (m *Member) Endpoint() string {
+func (m *Node) Endpoint() string {
 	return m.cfg.ListenClientUrls[0].String()
 }
 
 // Address returns the host and port of the node's client URL.
-func (m *Member) Address() string {
+func (m *Node) Address() string {
 	return m.cfg.ListenClientUrls[0].Host
 }
 
 // Server returns the running server.
-func (m *Member) Server() *embed.Etcd {
+func (m *Node) Server() *embed.Etcd {
 	return m.server
 }
 
 // Stop stops the node. Calling it again has no effect.
-func (m *Member) Stop() {
+func (m *Node) Stop() {
 	if m.server != nil {
 		m.server.Close()
 		m.server = nil
 	}
 }
 
-func (m *Member) isLeader() bool {
+func (m *Node) isLeader() bool {
 	return m.server != nil && m.server.Server.Leader() == m.server.Server.MemberID()
 }
 
 // Restart stops the node if it is running, and starts it again with the same data and ports.
-func (m *Member) Restart() {
+func (m *Node) Restart() {
 	m.tb.Helper()
 	m.Stop()
 	if err := m.start(); err != nil {
@@ -131,7 +131,7 @@ func (m *Member) Restart() {
 	}
 }
 
-func (m *Member) start() error {
+func (m *Node) start() error {
 	cfg := *m.cfg
 	server, err := embed.StartEtcd(&cfg)
 	if err != nil {
@@ -149,7 +149,7 @@ func (m *Member) start() error {
 }
 
 // AddLearner adds a learner, a non-voting etcd node, and runs it until the test ends.
-func (c *Cluster) AddLearner() *Member {
+func (c *Cluster) AddLearner() *Node {
 	c.tb.Helper()
 	cfg := configure(c.tb, 1, nil)[0]
 	first := c.all[0].cfg

@@ -36,9 +36,9 @@ func TestCluster_RestartKeepsDataAndPort(t *testing.T) {
 	c := Start(t, func(cfg *embed.Config) { cfg.MaxTxnOps = 3 })
 	client := c.Client(t)
 	roundTrip(t, client, "a")
-	c.Member(0).Stop()
-	c.Member(0).Stop()
-	c.Member(0).Restart()
+	c.Node(0).Stop()
+	c.Node(0).Stop()
+	c.Node(0).Restart()
 	requireKey(t, client, "a")
 	require.Equal(t, 0, c.Leader())
 	put := clientv3.OpPut("a", "")
@@ -51,11 +51,11 @@ func TestCluster_SurvivesLeaderLoss(t *testing.T) {
 	client := c.Client(t)
 	roundTrip(t, client, "a")
 	old := c.Leader()
-	c.Member(old).Stop()
+	c.Node(old).Stop()
 	roundTrip(t, client, "b")
 	require.NotEqual(t, old, c.Leader())
-	c.Member(old).Restart()
-	requireKey(t, NewClient(t, []string{c.Member(old).Endpoint()}), "b")
+	c.Node(old).Restart()
+	requireKey(t, NewClient(t, []string{c.Node(old).Endpoint()}), "b")
 }
 
 func TestProcesses_PauseAndKill(t *testing.T) {

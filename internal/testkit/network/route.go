@@ -54,8 +54,8 @@ type firstConn struct {
 func NewRoute(t *testing.T, cluster *etcdtest.Cluster, changes ...func(*clientv3.Config)) *Route {
 	t.Helper()
 	r := &Route{
-		Proxy:  faultproxy.New(t, cluster.Member(0).Address()),
-		direct: cluster.Member(0).Address(),
+		Proxy:  faultproxy.New(t, cluster.Node(0).Address()),
+		direct: cluster.Node(0).Address(),
 		sent:   make(chan struct{}),
 	}
 	t.Cleanup(func() {

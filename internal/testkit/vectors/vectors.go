@@ -34,7 +34,7 @@ type Vectors struct {
 	BadCheckpoints []BadExample `json:"bad_checkpoints"`
 	Failures       []Example[Failure]
 	BadFailures    []BadExample `json:"bad_failures"`
-	Members        []Example[Member]
+	Members        []Example[MemberRecord]
 	BadMembers     []BadExample        `json:"bad_members"`
 	Lists          []Example[[]string] `json:"partition_lists"`
 	BadLists       []BadExample        `json:"bad_partition_lists"`
@@ -87,8 +87,8 @@ type Checkpoint struct {
 	Arrivals         *int64    `json:"arrivals"`
 }
 
-// Member is the content of a member record.
-type Member struct {
+// MemberRecord is the content of a member record.
+type MemberRecord struct {
 	OwnerID   string    `json:"owner_id"`
 	Instance  string    `json:"instance"`
 	Weight    int       `json:"weight"`

@@ -44,7 +44,7 @@ func TestForecast_PredictsGrowthFromCheckpoints(t *testing.T) {
 	require.NoError(t, err)
 	defer store.Close()
 	take := func() Sample {
-		etcd.Member(0).Server().Server.Backend().ForceCommit()
+		etcd.Node(0).Server().Server.Backend().ForceCommit()
 		all, err := store.ListGroups(t.Context())
 		require.NoError(t, err)
 		s, err := TakeSample(t.Context(), client, "/tenure/v1/", all, Sample{})

@@ -9,8 +9,8 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/member"
 )
 
-// Run is the recorded history of a group.
-type Run struct {
+// Recording is the recorded history of a group.
+type Recording struct {
 	Partitions []string
 	Reports    map[string][]member.Report // by member
 	Changes    []Change                   // of the group
