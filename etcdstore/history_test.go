@@ -28,7 +28,8 @@ import (
 // Then it compares what the calls have returned with etcd's history. Each subtest is named after its seed.
 func TestStore_RandomHistories(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testkit.SoakTrials(t, 6)) {
+	for i := range testkit.SoakTrials(t, 6) {
+		seed := uint64(i)
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			simulate(t, seed, func(t *simulation) {

@@ -75,7 +75,9 @@ type openReader struct {
 func TestFence_RandomHistories(t *testing.T) {
 	t.Parallel()
 
-	for seed := range uint64(testkit.SoakTrials(t, 300)) {
+	const historiesPerTrial = 50
+	for i := range historiesPerTrial * testkit.SoakTrials(t, 6) {
+		seed := uint64(i)
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			t.Cleanup(func() {

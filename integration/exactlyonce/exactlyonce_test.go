@@ -172,7 +172,7 @@ func (d *database) migrate() error {
 //nolint:gocognit // The faults read best as one script.
 func TestExactlyOnce_HoldsUnderChaos(t *testing.T) {
 	duration := testkit.SoakDuration(t, 0) // There is always one round of faults.
-	pgtest.Shared(t)                   // fails the test without Postgres
+	pgtest.Shared(t)                       // fails the test without Postgres
 	d := &database{}
 	t.Cleanup(func() { require.NoError(t, d.close()) })
 	var err error

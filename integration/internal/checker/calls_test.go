@@ -88,7 +88,8 @@ func TestCheckCalls_AllowsClaimAppliedTwice(t *testing.T) {
 	}
 	deleted := Change{Kind: Ownership, Partition: "0", Revision: 4, Deleted: true, Received: 35}
 	check := func(etag, won string, changes ...Change) Violations {
-		_, violations := CheckCalls(Recording{Partitions: []string{"0"}, Changes: changes, Reports: map[string][]member.Report{
+		partitions := []string{"0"}
+		_, violations := CheckCalls(Recording{Partitions: partitions, Changes: changes, Reports: map[string][]member.Report{
 			"c": callReports(1, 10, 50, member.Call{
 				Do: member.Claim, Partition: "0", Owner: "c.1", ETag: etag, Won: won, Start: -1,
 			}, ""),

@@ -73,13 +73,16 @@ func TestCheck_DetectsTrustOutlivingOwnership(t *testing.T) {
 	moved := []Change{owns("a", 1, 1), checkpoint("a", 2), deleted(3), owns("b", 4, 50)}
 	require.Len(t, check(Recording{}, moved...), 1, "the lease ended early")
 	require.Empty(t, check(Recording{LeaderResumed: []Interval{{40, 40}}}, moved...), "a leader resumed")
-	killed := func(from, to time.Duration) Recording { return Recording{Killed: map[string][]Interval{"a": {{from, to}}}} }
+	killed := func(from, to time.Duration) Recording {
+		return Recording{Killed: map[string][]Interval{"a": {{from, to}}}}
+	}
 	require.Empty(t, check(killed(40, 41), moved...), "a dead process trusts nothing")
 	require.Empty(t, check(killed(10, 60), moved...), "it handled an event before the signal arrived")
 	require.Len(t, check(killed(60, 61), moved...), 1, "killed too late")
 	require.Len(t, check(killed(5, 6), moved...), 1, "killed before, and started again")
 	late := []Change{owns("a", 1, 1), checkpoint("a", 2), deleted(3), owns("b", 4, 99)}
-	require.Len(t, check(Recording{TTL: 10, LeaderResumed: []Interval{{40, 40}}}, late...), 1, "a leader resumed long before")
+	require.Len(t, check(Recording{TTL: 10, LeaderResumed: []Interval{{40, 40}}}, late...), 1,
+		"a leader resumed long before")
 	require.Empty(t, check(Recording{TTL: 10, LeaderResumed: []Interval{{40, 95}}}, late...), "its requests were delayed")
 	require.Len(t, check(Recording{}, owns("a", 1, 1), checkpoint("b", 3), deleted(3), owns("b", 4, 50)), 1,
 		"another member wrote the checkpoint")

@@ -66,7 +66,7 @@ func TestPrinter_PrintsNothingAfterLeaseExpiry(t *testing.T) {
 		pass(time.Second)
 
 		p.Drain()
-		<-p.ended
+		require.ErrorIs(t, <-p.ended, context.Canceled)
 		require.Equal(t, 1, strings.Count(p.stdout.String(), "\n"))
 	})
 }

@@ -91,6 +91,7 @@ func Serve(ctx context.Context, dir string, linger time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer etcd.Close()
 
 	if err := os.Rename(starting, f.socket()); err != nil {
