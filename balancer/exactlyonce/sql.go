@@ -64,8 +64,8 @@ type sqlConnection struct {
 }
 
 // isAbandoned reports whether database/sql may have taken the connection over. When a transaction's context is
-// canceled, a goroutine of database/sql rolls it back and decides whether to discard the connection. From then on, we
-// only call Close.
+// canceled, a goroutine of database/sql rolls it back, and may close the connection. From then on, we only call Close.
+// If the rollback fails, it is up to the driver to keep the connection out of the pool, as pgx does.
 //
 // Call it after Commit or Rollback. If the context is still live then, that goroutine will find the transaction ended,
 // and do nothing.
