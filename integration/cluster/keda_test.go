@@ -210,6 +210,10 @@ func (s *scaling) run(c *cluster) {
 	})
 	s.rate = 0
 	s.follow("no replica and no lag", -1, 0, func(now sample) bool { return now.replicas == 0 && now.lag == 0 })
+
+	// Once the partitions are owned, the monitor does not count the last half minute's events as a backlog, and asks for
+	// one replica. That is below our activationTargetValue, so with the short cooldown KEDA would stop a busy fleet.
+	c.sh(`kubectl patch scaledobject/printer-fleet --type=merge --patch='{"spec":{"cooldownPeriod":300}}'`)
 	s.hub.Append("", 5_000)
 	s.follow("replicas again, and no lag", 1, 0, func(now sample) bool { return now.replicas > 1 && now.lag == 0 })
 	c.sh("helm uninstall printer --wait")
