@@ -37,7 +37,16 @@ func (d sqlDriver) exec(ctx context.Context, text string) error {
 }
 
 func (d sqlDriver) row(ctx context.Context, s statement, into ...any) error {
-	return scannedSQL(d.pool.QueryRowContext(ctx, s.sql, s.args...).Scan(into...))
+	err := d.pool.QueryRowContext(ctx, s.sql, s.args...).Scan(into...)
+
+	// A read that times out closes its connection, which database/sql then hands to a waiting statement. If many time out
+	// together, that statement gets three such connections and fails unsent. It may belong to the takeover that would
+	// unblock those reads, so it needs the extra tries that stale connections get.
+	if errors.Is(err, sqldriver.ErrBadConn) {
+		return connectionFailed(err)
+	}
+
+	return scannedSQL(err)
 }
 
 func scannedSQL(err error) error {

@@ -43,12 +43,39 @@ func TestSQL_LeavesCanceledConnectionToPool(t *testing.T) {
 	w.requireEffects(0)
 }
 
+// database/sql tries three connections for each of our tries, and all may have been closed by reads that timed out.
+func TestSQL_RetriesReadAfterStaleConnections(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, clients()[1])
+	config, err := pgx.ParseConfig(w.url())
+	require.NoError(t, err)
+
+	connector := &countingConnector{Connector: stdlib.GetConnector(*config)}
+	pool := sql.OpenDB(connector)
+	defer func() { _ = pool.Close() }()
+
+	db, err := SQL(t.Context(), pool)
+	require.NoError(t, err)
+	a := &process{world: w, db: databaseOf[*sql.Tx]{db, useSQL}}
+	a.use("0", a.apply)
+
+	for range 3 * maxTries {
+		busy, err := pool.Conn(t.Context())
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = busy.Close() })
+	}
+
+	connector.stale.Store(3 * maxTries)
+	require.NoError(t, a.ledger.Resume(t.Context(), ""))
+}
+
 // countingConnector counts what is done with its connections.
 type countingConnector struct {
 	sqldriver.Connector
 
 	statements atomic.Int64
 	closes     atomic.Int64
+	stale      atomic.Int64 // how many more queries find their connection closed
 }
 
 func (c *countingConnector) Connect(ctx context.Context) (sqldriver.Conn, error) {
@@ -71,6 +98,15 @@ func (c countingConn) ExecContext(
 ) (sqldriver.Result, error) {
 	c.counts.statements.Add(1)
 	return c.Conn.ExecContext(ctx, query, args)
+}
+
+func (c countingConn) QueryContext(
+	ctx context.Context, query string, args []sqldriver.NamedValue,
+) (sqldriver.Rows, error) {
+	if c.counts.stale.Add(-1) >= 0 {
+		return nil, sqldriver.ErrBadConn
+	}
+	return c.Conn.QueryContext(ctx, query, args)
 }
 
 func (c countingConn) Close() error {
