@@ -46,13 +46,15 @@ func (w *write) transaction(limits *txn.Limits) txn.Cond {
 
 	// If a compare fails, both records show which one. The checkpoint may also turn out to be this write's own, if an
 	// earlier copy was applied and its response was lost.
-	otherwise := []clientv3.Op{clientv3.OpGet(claim.key), clientv3.OpGet(claim.checkpointKey)}
+	otherwise := func() []clientv3.Op {
+		return []clientv3.Op{clientv3.OpGet(claim.key), clientv3.OpGet(claim.checkpointKey)}
+	}
 
 	// The caller's own compares and operations, if any, follow the store's.
 	return txn.Cond{
 		If:     append([]clientv3.Cmp{isOwner, isUnchanged}, w.user.compares...),
 		Then:   append(then, limits.Nest(w.user.ops)...),
-		Else:   func() []clientv3.Op { return slices.Concat(otherwise, w.user.checks()) },
+		Else:   func() []clientv3.Op { return slices.Concat(otherwise(), w.user.checks()) },
 		Likely: w.isPlain(),
 	}
 }
