@@ -25,6 +25,8 @@ func mustAcquire(t *testing.T) *Lock {
 }
 
 // process starts a process that inherits a lock, and closes this process's copy.
+//
+// Its callers must not be parallel. Between fork and exec, the child holds the locks of all other tests too.
 func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
 	t.Helper()
 	l := mustAcquire(t)
@@ -40,7 +42,6 @@ func process(t *testing.T) (name string, child *exec.Cmd, input io.Closer) {
 }
 
 func TestIsDead_TrueAfterAllLockHoldersExit(t *testing.T) {
-	t.Parallel()
 	killed, child, _ := process(t)
 	ended, ending, input := process(t)
 	require.False(t, IsDead(killed), "a child has inherited the lock")
@@ -55,7 +56,6 @@ func TestIsDead_TrueAfterAllLockHoldersExit(t *testing.T) {
 }
 
 func TestIsDead_FalseForPausedProcess(t *testing.T) {
-	t.Parallel()
 	name, child, _ := process(t)
 	require.NoError(t, child.Process.Signal(syscall.SIGSTOP))
 	var state syscall.WaitStatus
