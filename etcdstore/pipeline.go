@@ -82,7 +82,8 @@ func (p *pipeline) enqueue(w *write) bool {
 	return true
 }
 
-// withdraw removes a write from its queue. It returns false if the write was sent, or superseded by one that was.
+// withdraw removes a write from its queue. It returns false if the write was sent, was superseded by one that was, or
+// already has its outcome.
 func (p *pipeline) withdraw(w *write) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,6 +151,12 @@ func (p *pipeline) take() []*write {
 
 	p.taking--
 
+	// Closing cancels a request, which unblocks the writes behind it. If we took those, their callers would get an
+	// unknown outcome for a checkpoint that was never sent.
+	if p.lifetime.Err() != nil {
+		p.rejectReady()
+	}
+
 	var batch []*write
 	superseded := 0
 
@@ -187,6 +194,20 @@ func (p *pipeline) take() []*write {
 	p.dispatch()
 
 	return batch
+}
+
+// rejectReady fails the writes of all ready queues with [tenure.ErrClosed]. The caller must hold the mutex.
+func (p *pipeline) rejectReady() {
+	for _, q := range p.ready {
+		for _, w := range q.waiting {
+			w.done <- tenure.ErrClosed
+		}
+
+		q.waiting = nil
+		p.active--
+	}
+
+	p.ready = nil
 }
 
 // next returns the write to send next, and records which writes it supersedes.

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
 )
 
@@ -153,6 +154,29 @@ func TestPipeline_WithdrawsOnlyUnsentWrites(t *testing.T) {
 		require.Zero(t, p.inFlight)
 		p.close()
 		require.False(t, p.enqueue(&write{queue: owner}))
+	})
+}
+
+func TestPipeline_CloseRejectsUnsentWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPipeline(pipelineEnv{
+			sent: func(int, int) {},
+			commit: func(ctx context.Context, _ []*write) []error {
+				<-ctx.Done()
+				return []error{tenure.ErrOutcomeUnknown}
+			},
+		})
+
+		sent := &write{queue: new(queue)}
+		unsent := &write{queue: sent.queue}
+		require.True(t, p.enqueue(sent))
+		synctest.Wait()
+		require.True(t, p.enqueue(unsent))
+
+		p.close()
+		require.Equal(t, tenure.ErrOutcomeUnknown, <-sent.done)
+		require.Equal(t, tenure.ErrClosed, <-unsent.done)
 	})
 }
 
