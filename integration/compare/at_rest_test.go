@@ -154,7 +154,7 @@ func benchRest(t *testing.T, m mode) figures {
 func TestGroup_IdleCost(t *testing.T) {
 	text := os.Getenv("TENURE_AT_REST")
 	if text == "" {
-		testkit.SkipUnlessSoak(t)
+		testkit.SkipUnlessSoak(t) // It keeps 2,000 members idle for minutes.
 		text = fmt.Sprintf(`{"Members":2000,"For":%q}`, testkit.SoakDuration(t, time.Minute))
 	}
 	var size struct {
