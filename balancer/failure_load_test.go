@@ -170,6 +170,7 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 				lasts, sent, settleTime, 2*settleTime, after)
 			t.Logf("99th percentile of other clients' writes: %v before the failures, %v during them (%.1f times, limit 2.0)",
 				atRest, during, float64(during)/float64(atRest))
+			require.Less(t, sent.claims, few, "handlers that fail together restart together")
 			require.Less(t, sent.others, few, "each member sends only a few transactions of each kind")
 			require.Less(t, after.others, int64(100))
 			if full && test.handlers {

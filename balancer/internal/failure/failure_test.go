@@ -11,7 +11,7 @@ import (
 // that has worked for 15 s is restarted soon, and so is one without checkpoints that has run for a minute.
 func TestPolicy_RestartBackoff(t *testing.T) {
 	t.Parallel()
-	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute}
+	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute, Origin: time.Now()}
 	var h History
 	progress, move := true, false
 	fail := func(lasted time.Duration) (delay time.Duration) {
@@ -39,6 +39,30 @@ func TestPolicy_RestartBackoff(t *testing.T) {
 	require.Equal(t, 1, h.Count)
 	fail(24 * time.Hour)
 	require.False(t, move, "it fails once a day")
+}
+
+// A thousand handlers fail within a second, and then again right after each restart.
+func TestPolicy_AlignsRestarts(t *testing.T) {
+	t.Parallel()
+	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute, Origin: time.Unix(0, 0)}
+	delays := []float64{1, 2, 4, 8, 16, 32, 60, 60}
+
+	restarts := make(map[time.Time]bool)
+	for i := range 1000 {
+		var h History
+		now := policy.Origin.Add(time.Duration(i) * time.Millisecond)
+
+		for _, seconds := range delays {
+			delay := policy.Delay(&h, now)
+			require.Greater(t, delay.Seconds(), seconds/2)
+			require.LessOrEqual(t, delay.Seconds(), seconds)
+
+			restarts[now.Add(delay)] = true
+			now = now.Add(delay + time.Duration(i)*time.Microsecond)
+		}
+	}
+
+	require.LessOrEqual(t, len(restarts), 2*len(delays))
 }
 
 // A member that fails again as soon as it is assigned partitions gets none for longer each time.
