@@ -371,6 +371,16 @@ func TestStore_WithoutKeeper(t *testing.T) {
 	require.Len(t, listed, 1)
 }
 
+func TestNew_ReportsAllInvalidOptions(t *testing.T) {
+	t.Parallel()
+	_, err := New(t.Context(), new(clientv3.Client), &Options{LeaseTTL: 1500 * time.Millisecond})
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+
+	_, err = New(t.Context(), new(clientv3.Client), &Options{Prefix: "//", LeaseTTL: -time.Second})
+	require.ErrorContains(t, err, "Prefix")
+	require.ErrorContains(t, err, `Options.LeaseTTL is "-1s"`)
+}
+
 func TestNewWithKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	t.Parallel()
 	_, err := NewWithKeeper(nil, nil, &Options{Prefix: "//"})

@@ -18,6 +18,7 @@ import (
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/txn"
+	"github.com/tenure-go/tenure/internal/validate"
 	"github.com/tenure-go/tenure/lease"
 )
 
@@ -74,8 +75,11 @@ func New(ctx context.Context, client *clientv3.Client, options *Options) (*Store
 	}
 
 	// Validate the arguments before a lease is granted.
+	problems := new(validate.Problems).At("Options")
+	problems.LeaseTTL("LeaseTTL", options.LeaseTTL)
+
 	keys, err := session.KeysFor(client, options.Prefix)
-	if err != nil {
+	if err := errors.Join(err, problems.Err()); err != nil {
 		return nil, err
 	}
 

@@ -79,8 +79,8 @@ func (k *Keeper) advance(to keeperState) {
 // NewKeeper grants the first lease and starts renewing it. It retries transient failures until ctx is canceled; ctx
 // does not affect the keeper afterwards. The error then wraps both ctx's error and the last failure:
 // [tenure.ErrNoLeader], [tenure.ErrUnreachable] or [tenure.ErrNoSpace]. [tenure.ErrPermissionDenied],
-// [tenure.ErrUnsupported] and invalid options are returned immediately, with all invalid options in one error.
-// Permission is denied if the client's credentials are invalid, or if its user may not read [Options].ReadKey.
+// [tenure.ErrUnsupported] and [tenure.ErrInvalidArgument] are returned immediately, with all invalid options in one
+// error. Permission is denied if the client's credentials are invalid, or if its user may not read [Options].ReadKey.
 //
 // The client must stay open until the keeper is closed. See the package documentation for a recommended configuration.
 func NewKeeper(ctx context.Context, client *clientv3.Client, options *Options) (*Keeper, error) {

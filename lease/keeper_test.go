@@ -18,10 +18,11 @@ import (
 
 func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	_, err := NewKeeper(t.Context(), nil, &Options{TTL: 1500 * time.Millisecond})
-	require.ErrorContains(t, err, "client is nil")
-	require.ErrorContains(t, err, "Options.TTL is 1.5s: want whole seconds, at least 1s")
+	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	require.ErrorContains(t, err, `client is "nil"`)
+	require.ErrorContains(t, err, `Options.TTL is "1.5s", want whole seconds, at least 1s`)
 	_, err = NewKeeper(t.Context(), &clientv3.Client{}, &Options{TTL: -time.Second})
-	require.ErrorContains(t, err, "Options.TTL is -1s")
+	require.ErrorContains(t, err, `Options.TTL is "-1s"`)
 
 	filled, err := (*Options)(nil).withDefaults(&clientv3.Client{})
 	require.NoError(t, err)

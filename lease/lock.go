@@ -237,8 +237,7 @@ func validateLock(
 	problems.At("fn").Check(fn != nil, "", "nil", "a function")
 	if options != nil {
 		problems.At("options").Text("Holder", options.Holder)
-		problems.Check(options.LeaseTTL == 0 || isValidTTL(options.LeaseTTL), "LeaseTTL", options.LeaseTTL,
-			"whole seconds, at least 1s")
+		problems.LeaseTTL("LeaseTTL", options.LeaseTTL)
 	}
 
 	return problems

@@ -2,7 +2,6 @@ package lease
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/loglimit"
+	"github.com/tenure-go/tenure/internal/validate"
 )
 
 const (
@@ -69,20 +69,12 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 		filled.Clock = machineClock()
 	}
 
-	var problems []error
-	if client == nil {
-		problems = append(problems, errors.New("client is nil: want an etcd client"))
-	}
-
-	if filled.TTL != 0 && !isValidTTL(filled.TTL) {
-		problems = append(problems, fmt.Errorf("Options.TTL is %v: want whole seconds, at least %v", filled.TTL, minTTL))
-	}
-
-	if len(problems) > 0 {
-		return Options{}, fmt.Errorf("lease: %w", errors.Join(problems...))
+	problems := new(validate.Problems)
+	problems.At("client").Check(client != nil, "", "nil", "an etcd client")
+	problems.At("Options").LeaseTTL("TTL", filled.TTL)
+	if err := problems.Err(); err != nil {
+		return Options{}, fmt.Errorf("lease: %w", err)
 	}
 
 	return filled, nil
 }
-
-func isValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl%time.Second == 0 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 	"unicode/utf8"
 
 	"github.com/tenure-go/tenure"
@@ -64,6 +65,11 @@ func (p *Problems) Check(ok bool, field string, value any, want string) {
 	if !ok {
 		p.Add(field, fmt.Sprint(value), want)
 	}
+}
+
+// LeaseTTL rejects TTLs that etcd cannot grant. Zero selects the default.
+func (p *Problems) LeaseTTL(field string, ttl time.Duration) {
+	p.Check(ttl >= 0 && ttl%time.Second == 0, field, ttl, "whole seconds, at least 1s")
 }
 
 // Text rejects strings that are not valid UTF-8, because JSON cannot represent them.
