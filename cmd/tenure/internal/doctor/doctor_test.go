@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -36,4 +37,21 @@ func TestPermissions_AreNotConfirmedWithoutResponse(t *testing.T) {
 
 	require.Len(t, e.findings, 1)
 	require.Equal(t, inspect.Warning, e.findings[0].Severity)
+}
+
+func TestLatency_DoesNotReportRejectedRequestsAsSlow(t *testing.T) {
+	t.Parallel()
+	cluster := etcdtest.Start(t)
+	etcdtest.EnableAuth(t, cluster.Client(t), "secret", etcdtest.Grant{
+		User: "other", Prefix: "/other/", Permission: clientv3.PermissionType(clientv3.PermRead),
+	})
+	client := cluster.Client(t, func(cfg *clientv3.Config) {
+		cfg.Username = "other"
+		cfg.Password = "secret"
+	})
+
+	e := &examination{Config: Config{Client: client, Prefix: "/tenure/v1"}}
+	e.latency(t.Context())
+
+	require.Contains(t, e.findings[0].What, "a linearizable read fails: etcdserver: permission denied")
 }

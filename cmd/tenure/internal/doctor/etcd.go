@@ -88,27 +88,41 @@ func (e *examination) node(endpoint string, status *clientv3.StatusResponse) {
 
 func bytes(n int64) string { return humanize.IBytes(uint64(max(0, n))) }
 
+// samples are the results of several requests of one kind.
+type samples struct {
+	took []time.Duration // of those that have succeeded
+	err  error           // of the latest one that has failed
+}
+
+func (s *samples) add(began time.Time, err error) {
+	if err != nil {
+		s.err = err
+		return
+	}
+
+	s.took = append(s.took, time.Since(began))
+}
+
 // latency measures how long reads and commits take, and the shortest lease that etcd grants.
 func (e *examination) latency(ctx context.Context) {
-	var reads, commits []time.Duration
+	var reads, commits samples
 	var shortest time.Duration
 
-	const samples = 10
+	const rounds = 10
 	deadline := time.Now().Add(2 * requestTimeout)
-	for i := 0; i < samples && time.Now().Before(deadline); i++ {
+	for i := 0; i < rounds && time.Now().Before(deadline); i++ {
 		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 
 		began := time.Now()
 		_, err := e.Client.Get(bounded, e.Prefix+"/", clientv3.WithKeysOnly(), clientv3.WithLimit(1))
-		if err == nil {
-			reads = append(reads, time.Since(began))
-		}
+		reads.add(began, err)
 
 		// A grant is a Raft commit that writes no key. etcd raises the TTL of one second to its minimum.
 		began = time.Now()
 		granted, err := e.Client.Grant(bounded, 1)
+		commits.add(began, err)
+
 		if err == nil {
-			commits = append(commits, time.Since(began))
 			shortest = time.Duration(granted.TTL) * time.Second
 
 			// If this fails, the lease expires.
@@ -123,7 +137,7 @@ func (e *examination) latency(ctx context.Context) {
 
 	e.judgeLatency("a linearizable read", reads, 50*time.Millisecond, "etcd is overloaded, or the network is slow.")
 
-	if len(commits) == 0 && e.Etcd.Blocked != nil {
+	if len(commits.took) == 0 && e.Etcd.Blocked != nil {
 		// Etcd.Blocked explains why there were none.
 		return
 	}
@@ -137,9 +151,16 @@ func (e *examination) latency(ctx context.Context) {
 	}
 }
 
-func (e *examination) judgeLatency(what string, took []time.Duration, slow time.Duration, why string) {
-	if len(took) == 0 {
+func (e *examination) judgeLatency(what string, results samples, slow time.Duration, why string) {
+	took := results.took
+
+	switch {
+	case len(took) == 0 && errors.Is(results.err, context.DeadlineExceeded):
 		e.report(inspect.Problem, "latency", what+" takes more than "+requestTimeout.String(), why)
+		return
+	case len(took) == 0:
+		e.report(inspect.Problem, "latency", fmt.Sprintf("not measured, because %s fails: %v", what, results.err),
+			"Fix that error, and run this command again.")
 		return
 	}
 
