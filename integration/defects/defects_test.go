@@ -70,7 +70,9 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 	if by.Package == "balancer" {
 		run.Args = append(run.Args, "-test.short") // selects virtual time, in which a test that hangs fails immediately
 	}
-	run.Env = append(os.Environ(), "TENURE_SIMULATE="+budget.String())
+
+	// A failing property test would otherwise leave its input in the source tree.
+	run.Env = append(os.Environ(), "TENURE_SIMULATE="+budget.String(), "RAPID_NOFAILFILE=true")
 	run.Dir = "../../" + by.Package
 	out, err := run.CombinedOutput()
 	took = time.Since(began)
