@@ -79,6 +79,6 @@ func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
 		TimeOfListing: true,
 		Etcd:          newClient(),
 		Kill:          func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
-		Lapse:         func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
+		ReplaceLease:  func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
 	})
 }

@@ -48,7 +48,7 @@ var (
 	errLeaderMoved = fmt.Errorf("%w: the leader changed during the renewal", tenure.ErrNoLeader)
 
 	// errNotRenewed is returned for a renewal whose response has less than the lease's full TTL.
-	errNotRenewed = fmt.Errorf("%w: a gRPC proxy answered a renewal that etcd did not get", tenure.ErrUnreachable)
+	errNotRenewed = fmt.Errorf("%w: a gRPC proxy responded to a renewal that etcd did not get", tenure.ErrUnreachable)
 )
 
 // renewer renews the lease of one term. Only the goroutine of [Keeper.renew] changes its fields. Each attempt has its

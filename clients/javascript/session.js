@@ -68,7 +68,7 @@ class Connection {
     return new Promise((resolve, reject) => {
       const expire = () => {
         if (!this.#remove(id)) return;
-        reject(new TenureError('unavailable', `tenure serve did not answer ${method} within ${timeout} ms`, true));
+        reject(new TenureError('unavailable', `tenure serve did not respond to ${method} within ${timeout} ms`, true));
         this.#abort('the service is not responding');
       };
       // If this process was suspended, the response may have arrived. Node reads it before it calls setImmediate.

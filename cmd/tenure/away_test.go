@@ -25,7 +25,7 @@ func TestTop_ReportsUnreachableEtcd(t *testing.T) {
 	top := onTerminal(t, "top", "--endpoints", etcd.Addr(), "orders/billing")
 	top.shows("8 partitions, 4 owned")
 	etcd.Silence()
-	top.shows("etcd has not answered for")
+	top.shows("etcd has not responded for")
 	etcd.Heal(faultproxy.DropHeld)
 	top.shows("8 partitions, 4 owned")
 }
@@ -102,7 +102,7 @@ func TestCommands_WaitForEtcd(t *testing.T) {
 		f.start("serve", "--listen", "unix:"+filepath.Join(t.TempDir(), "socket")): "serving",
 	}
 	for command := range waiting {
-		command.logged("etcd does not answer yet (will retry)", 1)
+		command.logged("etcd does not respond yet (will retry)", 1)
 		if address := addressed.FindStringSubmatch(command.stderr.String()); address != nil {
 			response, err := http.Get("http://" + address[1] + "/readyz")
 			require.NoError(t, err)

@@ -71,7 +71,7 @@ func command(t *testing.T, environment map[string]string, args ...string) result
 }
 
 // slowEtcd matches the warning that etcd is slow to respond, which any command may log on a busy machine.
-var slowEtcd = regexp.MustCompile(`(?m)^.*etcd does not answer yet.*\n`)
+var slowEtcd = regexp.MustCompile(`(?m)^.*etcd does not respond yet.*\n`)
 
 func (r result) require(t *testing.T, status int, words ...string) {
 	t.Helper()

@@ -214,7 +214,7 @@ func (a *app) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&a.etcd.PasswordFile, "password-file", "", "`file` with the password of --user")
 	flags.StringVar(&a.etcd.Prefix, "prefix", defaultPrefix, "`prefix` of all Tenure keys in etcd")
 	flags.DurationVar(&a.etcd.DialTimeout, "dial-timeout", 10*time.Second,
-		"how long to wait for etcd at startup; by default, consume, run, serve and monitor wait until it answers")
+		"how long to wait for etcd at startup; by default, consume, run, serve and monitor wait until it responds")
 	flags.BoolVar(&a.etcd.Dev, "dev", false, "use a development etcd on this machine, and start it if necessary")
 	flags.StringVar(&a.etcd.DevDir, "dev-dir", "",
 		"data `directory` for --dev, initially empty (default: tenure/dev in your cache directory)")

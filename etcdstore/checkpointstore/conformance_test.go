@@ -115,7 +115,7 @@ func TestConformance(t *testing.T) {
 					t.Helper()
 					process(t, store).Kill(t)
 				},
-				Lapse: func(t *testing.T, store storetest.CheckpointStore) {
+				ReplaceLease: func(t *testing.T, store storetest.CheckpointStore) {
 					t.Helper()
 					process(t, store).ReplaceLease(t)
 				},

@@ -95,7 +95,7 @@ exit $?
 			claims[i] = tenure.Ownership{Group: group, PartitionID: strconv.Itoa(i), OwnerID: "a"}
 		}
 		_, err := s.ClaimOwnership(ctx, claims)
-		require.ErrorContains(t, err, "did not answer claim_ownership")
+		require.ErrorContains(t, err, "did not respond to claim_ownership")
 		require.Eventually(t, works, awaitTimeout, time.Millisecond)
 	})
 }

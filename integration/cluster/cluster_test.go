@@ -188,7 +188,7 @@ func TestCluster(t *testing.T) {
 		c.sh(`kubectl create -f - <<< '{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny},
 			spec: {podSelector: {}, policyTypes: [Ingress, Egress]}}'`)
 		c.sh("kubectl rollout restart " + fleet)
-		c.await("true", "kubectl logs $("+newest+") | grep 'etcd does not answer yet' > /dev/null && echo true || true")
+		c.await("true", "kubectl logs $("+newest+") | grep 'etcd does not respond yet' > /dev/null && echo true || true")
 		c.sh("grep '^kubectl apply .*networkpolicies' deploy/README.md | sh")
 		c.sh("kubectl rollout status " + fleet)
 		c.awaitProgress()
@@ -231,7 +231,7 @@ func TestCluster(t *testing.T) {
 		c.sh("kubectl wait --for=delete pod -l app.kubernetes.io/name=etcd --timeout=2m")
 		node := c.sh("kubectl get pods -l app.kubernetes.io/name=tenure-fleet -o jsonpath='{.items[0].spec.nodeName}'")
 		c.sh("kubectl drain " + node + " --delete-emptydir-data --timeout=3m && kubectl uncordon " + node)
-		c.await("true", "kubectl logs $("+newest+") | grep 'etcd does not answer yet' > /dev/null && echo true || true")
+		c.await("true", "kubectl logs $("+newest+") | grep 'etcd does not respond yet' > /dev/null && echo true || true")
 		c.sh("kubectl scale statefulset/etcd --replicas=3 && kubectl rollout status " + fleet + " deployment/billing-monitor")
 		require.Equal(c, "0", c.sh("kubectl get $("+newest+") -o jsonpath='{.status.containerStatuses[0].restartCount}'"))
 		c.awaitProgress()

@@ -289,7 +289,7 @@ func TestPage_LargeGroupFitsPhone(t *testing.T) {
 func TestPage_WarnsWhenDisconnected(t *testing.T) {
 	_, b, etcd, process := start(t, 4)
 	etcd.Node(0).Stop()
-	b.Shows("#cut", "etcd has not answered for ")
+	b.Shows("#cut", "etcd has not responded for ")
 	b.Await(`stopped > 0 && now() === stopped`) // Times stand still.
 	etcd.Node(0).Restart()
 	b.Await(`document.querySelector("#cut").hidden`)
@@ -457,7 +457,7 @@ func TestPage_CanceledChangeHasNoEffect(t *testing.T) {
 	// The dialog opens again before the cancelled request has failed.
 	b.Run(`document.querySelector("#act").close(); timeout = 100`, nil)
 	drain()
-	b.Shows("#act", "the monitor has not answered within 0.1 s")
+	b.Shows("#act", "the monitor has not responded within 0.1 s")
 	b.Press("Escape")
 	b.Run("timeout = 60000", nil)
 	etcd.Heal(faultproxy.DeliverHeld)

@@ -250,7 +250,7 @@ func (c *Connection) warnIfSlow(ctx context.Context) (stop func()) {
 		}
 
 		if reasons, rejected := c.diagnose(ctx, nil); ctx.Err() == nil {
-			c.log.Warn("etcd does not answer yet (will retry)", zap.Strings("reasons", reasons), zap.Error(rejected))
+			c.log.Warn("etcd does not respond yet (will retry)", zap.Strings("reasons", reasons), zap.Error(rejected))
 		}
 	})
 }
@@ -325,7 +325,7 @@ func (c *Connection) requestStatus(ctx context.Context, endpoints []string) <-ch
 			status, err := c.Client.Status(ctx, endpoint)
 			switch {
 			case err != nil:
-				err = fmt.Errorf("%s does not answer: %w", endpoint, err)
+				err = fmt.Errorf("%s does not respond: %w", endpoint, err)
 			case status.Header.GetClusterId() == 0:
 				err = c.settings.problem(tenure.ErrUnsupported,
 					endpoint+" is kine (k3s) and not etcd: it lacks the transactions and leases that Tenure needs",

@@ -186,10 +186,10 @@ func TestOpen_ReportsUnreachableEtcd(t *testing.T) {
 	require.NoError(t, err)
 	defer silent.Close() //nolint:errcheck // It has accepted no connection.
 	_, err = open(t, connect.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond})
-	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not answer", "that etcd runs")
+	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not respond", "that etcd runs")
 	_, err = open(t, connect.Settings{Endpoints: []string{silent.Addr().String()}, DialTimeout: 500 * time.Millisecond,
 		User: "me", Password: "secret"})
-	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not answer")
+	requireProblem(t, err, tenure.ErrUnreachable, "accepts connections but does not respond")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -214,7 +214,7 @@ func TestOpen_LogsReasonForWaiting(t *testing.T) {
 	require.Error(t, err)
 	require.Equal(t, 1, logged.Len())
 	entry := logged.All()[0]
-	require.Equal(t, "etcd does not answer yet (will retry)", entry.Message)
+	require.Equal(t, "etcd does not respond yet (will retry)", entry.Message)
 	require.Equal(t, []any{"nothing listens at " + strings.TrimPrefix(dead, "http://")}, entry.ContextMap()["reasons"])
 }
 
@@ -243,7 +243,7 @@ func TestOpen_ReportsLostQuorum(t *testing.T) {
 	etcd.Node(0).Stop()
 	etcd.Node(2).Stop()
 	_, err := open(t, connect.Settings{Endpoints: etcd.Endpoints(), DialTimeout: 3 * time.Second})
-	requireProblem(t, err, tenure.ErrUnreachable, "does not answer", "nothing listens at", "a leader")
+	requireProblem(t, err, tenure.ErrUnreachable, "does not respond", "nothing listens at", "a leader")
 }
 
 // speakTLS makes an etcd node serve TLS with a new self-signed certificate, which is in cert.pem and key.pem in dir.

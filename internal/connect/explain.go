@@ -96,7 +96,7 @@ func (s Settings) Rejection(err error) error {
 // probe connects to an unresponsive endpoint without gRPC. It returns the reason and, if there is a clear one, the fix.
 func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do string) {
 	if strings.HasPrefix(endpoint, "unix") {
-		return endpoint + " does not answer", ""
+		return endpoint + " does not respond", ""
 	}
 
 	address := endpoint
@@ -138,7 +138,7 @@ func probe(ctx context.Context, endpoint string, config *tls.Config) (reason, do
 }
 
 // acceptsSilently follows the address of an endpoint whose probe has found nothing wrong.
-const acceptsSilently = " accepts connections but does not answer"
+const acceptsSilently = " accepts connections but does not respond"
 
 // explainHandshake returns the result of [probe] for the outcome of its TLS handshake. isPlain means that the client
 // itself does not use TLS.

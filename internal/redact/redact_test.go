@@ -71,7 +71,7 @@ func TestEnvironment_HidesSecrets(t *testing.T) {
 	}
 	for _, harmless := range []string{
 		"no column created_at in westeurope, exit status 1234 in /srv/billing",
-		"sb://shop.servicebus.windows.net does not answer, policy listen",
+		"sb://shop.servicebus.windows.net does not respond, policy listen",
 	} {
 		require.Equal(t, harmless, e.Hide(harmless))
 	}

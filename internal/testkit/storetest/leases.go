@@ -44,7 +44,7 @@ var leases = []test{
 		require.Error(t, dead.UpdateCheckpoint(soon(), t.checkpoint("0", 1)))
 		require.Empty(t, t.positions())
 	}},
-	{name: "what a store still holds survives a lapse, and nothing else", needs: []need{lapse}, run: func(t *scope) {
+	{name: "only held partitions survive a lost lease", needs: []need{replaceLease}, run: func(t *scope) {
 		store := t.open(t.T)
 		held := t.win(store, t.ownerships("ann", harness.Partitions(100)...)...)
 		require.NoError(t, t.update(store, "99", 1))
@@ -52,7 +52,7 @@ var leases = []test{
 		t.winOne(store, as("", held[1]))
 		kept := held[2:]
 
-		t.Lapse(t.T, store)
+		t.ReplaceLease(t.T, store)
 		listed := t.list(store, t.group)
 		require.ElementsMatch(t, append(partitionsOf(kept), stolen.PartitionID), partitionsOf(listed))
 		before := make(map[string]string, len(held))

@@ -43,9 +43,9 @@ type Capabilities struct {
 	// the store does not support this.
 	Kill func(t *testing.T, store CheckpointStore)
 
-	// Lapse revokes a store's lease while its process is alive, and returns when the store has a new one. It is nil if the
-	// store does not support this.
-	Lapse func(t *testing.T, store CheckpointStore)
+	// ReplaceLease revokes a store's lease while its process is alive, and returns when the store has a new one. It is nil
+	// if the store does not support this.
+	ReplaceLease func(t *testing.T, store CheckpointStore)
 }
 
 // need returns the name of a required capability that the store lacks, or "".
@@ -58,10 +58,10 @@ func missing(is bool, name string) string {
 	return name
 }
 
-func kill(c Capabilities) string    { return missing(c.Kill != nil, "Kill") }
-func lapse(c Capabilities) string   { return missing(c.Lapse != nil, "Lapse") }
-func adapted(c Capabilities) string { return missing(c.Adapted, "Adapted") }
-func exact(c Capabilities) string   { return missing(!c.Adapted, "exact names") }
+func kill(c Capabilities) string         { return missing(c.Kill != nil, "Kill") }
+func replaceLease(c Capabilities) string { return missing(c.ReplaceLease != nil, "ReplaceLease") }
+func adapted(c Capabilities) string      { return missing(c.Adapted, "Adapted") }
+func exact(c Capabilities) string        { return missing(!c.Adapted, "exact names") }
 
 // test tests one behavior of a store.
 type test struct {

@@ -380,7 +380,7 @@ class Session:
 def abort_call(connection: Connection, method: str, timeout: float) -> TenureError:
     """Closes the connection to a service that has not responded, and returns the error for the call."""
     connection.kill()
-    return TenureError("unavailable", f"tenure serve did not answer {method} within {timeout:.1f} s", True)
+    return TenureError("unavailable", f"tenure serve did not respond to {method} within {timeout:.1f} s", True)
 
 
 def wait(connection: Connection, method: str, params: Record, timeout: float) -> Any:

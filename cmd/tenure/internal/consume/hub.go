@@ -130,7 +130,7 @@ func (c *Client) explain(err error) error {
 		return hubError(c.Endpoint+" cannot be reached", "Check the namespace, and that no firewall blocks the connection. "+
 			"With TransportType=AmqpWebSockets in the connection string, only port 443 is needed, and HTTPS_PROXY is used.")
 	case errors.Is(err, context.DeadlineExceeded):
-		return hubError(fmt.Sprintf("%s accepts connections but did not answer within %v", c.Endpoint, hubTimeout),
+		return hubError(fmt.Sprintf("%s accepts connections but did not respond within %v", c.Endpoint, hubTimeout),
 			"Check the network, and that Event Hubs listens there. --log-level debug logs what the SDK tries.")
 	}
 

@@ -44,7 +44,7 @@ func TestHub_ExplainsServiceErrors(t *testing.T) {
 		`there is no event hub "orders" in ns.servicebus.windows.net`: answered{404},
 		"Check the name of the group":                                 errors.New("*Error{Condition: amqp:not-found}"),
 		"cannot be resolved":                                          &net.DNSError{Err: "no such host", Name: "ns"},
-		"did not answer within 30s":                                   context.DeadlineExceeded,
+		"did not respond within 30s":                                  context.DeadlineExceeded,
 		"nothing listens at ns:5671":                                  &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED},
 		"ns:5671 cannot be reached":                                   &net.OpError{Op: "dial", Err: errors.New("no route")},
 		"az login": errors.New(

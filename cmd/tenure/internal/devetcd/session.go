@@ -85,7 +85,7 @@ func (s *Session) connect(ctx context.Context) error {
 		}
 
 		if !background.Pause(ctx, lockInterval) {
-			return fmt.Errorf("the --dev etcd in %s does not answer (its log: %s): %w",
+			return fmt.Errorf("the --dev etcd in %s does not respond (its log: %s): %w",
 				s.folder, s.folder.logFile(), ctx.Err())
 		}
 	}

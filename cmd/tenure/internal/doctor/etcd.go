@@ -32,7 +32,7 @@ func (e *examination) nodes(ctx context.Context) {
 		status, err := e.Client.Status(bounded, endpoint)
 		cancel()
 		if err != nil {
-			e.report(inspect.Warning, endpoint, "does not answer: "+err.Error(),
+			e.report(inspect.Warning, endpoint, "does not respond: "+err.Error(),
 				"Clients use the other nodes. To investigate: ETCDCTL_ENDPOINTS="+endpoint+" etcdctl endpoint status")
 			continue
 		}
@@ -174,7 +174,7 @@ func (e *examination) judgeLatency(what string, results samples, slow time.Durat
 	switch {
 	case longest > e.TTL/6:
 		e.report(inspect.Problem, "latency", text, fmt.Sprintf("%s Members renew leases of %v with two requests "+
-			"every %v. A longer --ttl tolerates slower answers.", why, e.TTL, e.TTL/3))
+			"every %v. A longer --ttl tolerates slower responses.", why, e.TTL, e.TTL/3))
 	case median > slow:
 		e.report(inspect.Warning, "latency", text, why)
 	default:

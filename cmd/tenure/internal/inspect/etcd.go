@@ -42,7 +42,7 @@ func (e Etcd) Banner(now time.Time, all ...*View) Finding {
 
 		f.What += ". No checkpoint is stored, and no partition moves."
 	case e.Unavailable != nil:
-		f.What = fmt.Sprintf("etcd has not answered for %v. This is how it was at %s.",
+		f.What = fmt.Sprintf("etcd has not responded for %v. This is how it was at %s.",
 			now.Sub(e.Last).Truncate(time.Second), e.Last.Format(time.TimeOnly))
 		f.Do = "Handlers stop when their leases expire, and resume when etcd is back. For details: tenure doctor"
 	case e.ReadOnly != nil && slices.ContainsFunc(all, lacksMembers):

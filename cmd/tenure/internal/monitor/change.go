@@ -129,13 +129,13 @@ func (p *Page) change(who string, request *http.Request) error {
 		defer cancel()
 
 		if undoErr := r.Undo(undoing, p.Store, now.Snapshot); undoErr != nil {
-			return fmt.Errorf("etcd has not answered, and may still make the change: %w", undoErr)
+			return fmt.Errorf("etcd has not responded, and may still make the change: %w", undoErr)
 		}
 	}
 
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("etcd has not answered within %v; nothing was changed", changeTimeout)
+		return fmt.Errorf("etcd has not responded within %v; nothing was changed", changeTimeout)
 	case err != nil:
 		return err
 	}

@@ -180,4 +180,4 @@ func (g *Groups) live(group tenure.Group, lags map[string]*int64, at time.Time) 
 }
 
 // errNotCurrent means that the snapshots may be stale.
-var errNotCurrent = errors.New("etcd does not answer, and the state of the groups may be stale")
+var errNotCurrent = errors.New("etcd does not respond, and the state of the groups may be stale")

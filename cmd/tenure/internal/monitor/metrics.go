@@ -23,7 +23,7 @@ func (*Metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (m *Metrics) Collect(to chan<- prometheus.Metric) {
-	gauge(to, "etcd_up", "1 if etcd has answered within the last 15 s. Otherwise the other metrics are stale.",
+	gauge(to, "etcd_up", "1 if etcd has responded within the last 15 s. Otherwise the other metrics are stale.",
 		flag(m.Pulse.Err() == nil), nil)
 	m.Quota.collect(to)
 

@@ -94,7 +94,7 @@ func problemOf(e inspect.Etcd) string {
 	case e.Blocked != nil:
 		return e.Blocked.What
 	case e.Unavailable != nil:
-		return "etcd does not answer"
+		return "etcd does not respond"
 	}
 
 	return ""
@@ -106,7 +106,7 @@ func (p *Pulse) Err() error {
 	defer p.mu.Unlock()
 
 	if time.Since(p.state.Last) > staleAfter {
-		return fmt.Errorf("%w: its last answer was at %s", errNotCurrent, p.state.Last.Format(time.TimeOnly))
+		return fmt.Errorf("%w: its last response was at %s", errNotCurrent, p.state.Last.Format(time.TimeOnly))
 	}
 
 	return nil

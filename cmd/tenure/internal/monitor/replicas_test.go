@@ -305,7 +305,7 @@ func TestReplicas_ErrorWhenUnknown(t *testing.T) {
 		require.Equal(t, http.StatusServiceUnavailable, status)
 		require.Contains(t, body, why)
 	}
-	t.Run("the hub does not answer", func(t *testing.T) {
+	t.Run("the hub does not respond", func(t *testing.T) {
 		t.Parallel()
 		w := watch(t, &fakeHub{failure: errors.New("no way there")})
 		core, logs := observer.New(zap.WarnLevel)
@@ -322,12 +322,12 @@ func TestReplicas_ErrorWhenUnknown(t *testing.T) {
 		require.Eventually(t, func() bool { return w.page.Groups.Of(hubGroup) != nil }, time.Minute, time.Millisecond)
 		requireUnknown(t, w, scalingQuery, "the checkpoint of partition 0 cannot be read")
 	})
-	t.Run("etcd does not answer", func(t *testing.T) {
+	t.Run("etcd does not respond", func(t *testing.T) {
 		t.Parallel()
 		w := watch(t, &fakeHub{lasts: []int64{100}})
 		requireUnknown(t, w, scalingQuery+"&loadPerReplica=100", "the rate of arriving events")
 		w.page.Pulse.state.Last = time.Now().Add(-time.Minute)
-		requireUnknown(t, w, scalingQuery, "etcd does not answer")
+		requireUnknown(t, w, scalingQuery, "etcd does not respond")
 	})
 }
 

@@ -81,7 +81,7 @@ func TestModel_KeyBindings(t *testing.T) {
 	require.Contains(t, press("/", "n", "o", "n", "e", "enter", "enter", "down"), "only with none")
 }
 
-// While etcd does not answer, the view reports that and freezes its times.
+// While etcd does not respond, the view reports that and freezes its times.
 func TestModel_ReportsUnreachableEtcd(t *testing.T) {
 	t.Parallel()
 	m := newModel(t, 1)
@@ -89,7 +89,7 @@ func TestModel_ReportsUnreachableEtcd(t *testing.T) {
 	m.config.Pulse = func() inspect.Etcd { return inspect.Etcd{Unavailable: tenure.ErrUnreachable, Last: last} }
 	m.refresh(last.Add(70 * time.Second))
 	shown := m.frame.render(80, 24, m.ink())
-	require.Contains(t, shown, "etcd has not answered for 1m10s. This is how it was at "+last.Format(time.TimeOnly))
+	require.Contains(t, shown, "etcd has not responded for 1m10s. This is how it was at "+last.Format(time.TimeOnly))
 	require.NotContains(t, shown, "1 partition,")
 	require.Equal(t, last, m.frame.at)
 }

@@ -381,12 +381,12 @@ const words = { uncordon: "Uncordon", drain: "Drain", pause: "Pause", resume: "R
 // ask sends a request, and cancels it after a timeout. The monitor undoes the changes of a cancelled request.
 let timeout = 15000;
 const ask = async (path, options, cancel = new AbortController()) => {
-  const late = setTimeout(() => cancel.abort(new Error(`the monitor has not answered within ${timeout / 1000} s`)), timeout);
+  const late = setTimeout(() => cancel.abort(new Error(`the monitor has not responded within ${timeout / 1000} s`)), timeout);
   try {
-    const answer = await fetch(path, { ...options, signal: cancel.signal });
-    if (answer.status === 401 && user) loggedOut();
-    if (!answer.ok) throw new Error((await answer.text()).trim());
-    return await answer.json();
+    const response = await fetch(path, { ...options, signal: cancel.signal });
+    if (response.status === 401 && user) loggedOut();
+    if (!response.ok) throw new Error((await response.text()).trim());
+    return await response.json();
   } finally {
     clearTimeout(late);
   }
@@ -524,15 +524,15 @@ const poll = async () => {
   while (mine === polls) {
     try {
       const of = new URLSearchParams({ ...(group !== null && { group }), ...(user && { errors: "" }) });
-      const answer = await fetch(`state?${of}`, { signal: AbortSignal.timeout(12000), headers: user ? authorization() : {} });
-      if (answer.status === 401 && user) { // The login was removed.
+      const response = await fetch(`state?${of}`, { signal: AbortSignal.timeout(12000), headers: user ? authorization() : {} });
+      if (response.status === 401 && user) { // The login was removed.
         loggedOut();
         continue;
       }
-      if (!answer.ok) throw new Error(answer.statusText);
-      const text = await answer.text();
+      if (!response.ok) throw new Error(response.statusText);
+      const text = await response.text();
       if (mine !== polls) return;
-      const date = Date.parse(answer.headers.get("Date")), passed = date - Date.now();
+      const date = Date.parse(response.headers.get("Date")), passed = date - Date.now();
       if (Math.abs(passed) > 2000) ahead = passed; // The header has a resolution of one second.
       heard = Date.now();
       cut = false;
