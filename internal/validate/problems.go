@@ -69,7 +69,7 @@ func (p *Problems) Check(ok bool, field string, value any, want string) {
 
 // LeaseTTL rejects TTLs that etcd cannot grant. Zero selects the default.
 func (p *Problems) LeaseTTL(field string, ttl time.Duration) {
-	p.Check(ttl >= 0 && ttl%time.Second == 0, field, ttl, "whole seconds, at least 1s")
+	p.Check(ttl >= 0 && ttl%time.Second == 0, field, ttl, "whole seconds, at least 1s, or 0 for the default")
 }
 
 // Text rejects strings that are not valid UTF-8, because JSON cannot represent them.
