@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
@@ -138,7 +140,8 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			lasts, restartFirst, few := 10*time.Second, defaultTiming().restartFirst, int64(30*test.members)
+			lasts := 10 * time.Second
+			restartFirst := defaultTiming().restartFirst
 			if full {
 				lasts = 30 * time.Second
 			} else {
@@ -146,8 +149,12 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 				restartFirst /= 4 // so that members ask for moves within the test's time
 				test.partitions /= 5
 				test.members = min(test.members, 8)
-				few = int64(40 * test.members) // Handlers restart four times as often, for a third of the time.
 			}
+
+			// Failures cause four kinds of housekeeping: a member reads failure records, writes them, and tells the planner,
+			// which then writes a plan. Pacing keeps each to about ten. Restarts take up to eight batches in each round.
+			few := int64(40 * test.members)
+
 			g := newFailingGroup(t, test.members, test.partitions, restartFirst)
 			g.awaitBalanced(g.number)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -180,6 +187,68 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 		})
 	}
 }
+
+// Handlers end one after the other, again and again. The member still claims at most eight times a second.
+func TestRestart_SharesClaims(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []string{"error", "conflict"} {
+		t.Run(cause, func(t *testing.T) {
+			simulate(t, 100, func(t *testing.T, f *fleet) {
+				f.ttl = longTTL
+
+				var sent traffic
+				var runs atomic.Int64
+				f.makeWith(f.connect(sent.count), "a", Fixed(f.ids...), func(ctx context.Context, p *Partition) error {
+					runs.Add(1)
+					n, _ := strconv.Atoi(p.ID())
+					<-time.After(time.Second + time.Duration(n)*10*time.Millisecond)
+
+					if cause == "error" {
+						return errBroken
+					}
+
+					_, err := f.client.Put(ctx, f.key("checkpoint", p.ID()), `{"sequence_number":1}`)
+					return errors.Join(err, p.Checkpoint(tenure.At(2)))
+				}, withoutLog).run()
+
+				<-time.After(30 * time.Second)
+				require.GreaterOrEqual(t, runs.Load(), int64(400))
+				require.LessOrEqual(t, sent.claims.Load(), int64(8*30))
+			})
+		})
+	}
+}
+
+// A healthy service accepts only ten concurrent handshakes. If all handlers that it has rejected always restarted at
+// the same instant, only ten would get through in each round, and the last ones after 14 minutes.
+func TestRestart_SpreadsCompetingHandlers(t *testing.T) {
+	const partitions = 200
+
+	simulate(t, partitions, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+
+		handshakes := make(chan struct{}, 10)
+		var connected atomic.Int64
+		f.start("a", func(ctx context.Context, p *Partition) error {
+			select {
+			case handshakes <- struct{}{}:
+			default:
+				return errBroken
+			}
+
+			<-time.After(50 * time.Millisecond)
+			<-handshakes
+
+			connected.Add(1)
+			return idleHandler(ctx, p)
+		}, withoutLog)
+
+		<-time.After(3 * time.Minute)
+		require.EqualValues(t, partitions, connected.Load())
+	})
+}
+
+func withoutLog(o *Options) { o.Logger = zap.NewNop() }
 
 // failingGroup is a group whose handlers can be made to fail.
 type failingGroup struct {

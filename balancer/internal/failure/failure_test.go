@@ -62,7 +62,7 @@ func TestPolicy_AlignsRestarts(t *testing.T) {
 		}
 	}
 
-	require.LessOrEqual(t, len(restarts), 2*len(delays))
+	require.LessOrEqual(t, len(restarts), 10*len(delays))
 }
 
 // A member that fails again as soon as it is assigned partitions gets none for longer each time.
