@@ -90,7 +90,7 @@ func lagsOf(ctx context.Context, from consume.Stream, s *groups.Snapshot) (map[s
 	_ = eachPartition(ctx, streamPartitions(s), func(ctx context.Context, _ int, id string) error {
 		c := s.Checkpoints[id]
 
-		// The record was validated.
+		// Decode cannot fail, because the record was validated.
 		processed, _, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 		lag, err := from.Lag(ctx, id, c.Position, processed)
 
@@ -113,7 +113,7 @@ func closeStream(stream consume.Stream) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveLimit)
 	defer cancel()
 
-	// It was only read.
+	// The stream was only read, so an error does not matter.
 	_ = stream.Close(ctx)
 }
 

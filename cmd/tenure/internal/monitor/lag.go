@@ -28,7 +28,7 @@ func lagOf(s *groups.Snapshot, ends *Ends, id string) (int64, error) {
 		checkpoint.Position = checkpoint.Position.WithGeneration(ends.Stream)
 	}
 
-	// The record was validated.
+	// Decode cannot fail, because the record was validated.
 	processed, _, _ := seqset.Decode(checkpoint.Ahead, record.NullableNumber(checkpoint.Position))
 	return hubclient.LagAfter(partition, ends.Stream, checkpoint.Position, processed), nil
 }

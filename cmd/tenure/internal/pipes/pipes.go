@@ -20,7 +20,7 @@ func MaxFiles() int {
 // Control calls f with the descriptor of an open file. Unlike [os.File.Fd], it does not make the descriptor blocking.
 func Control(file syscall.Conn, f func(fd int)) {
 	if conn, err := file.SyscallConn(); err == nil {
-		// The file is open.
+		// This fails only if the file is closed.
 		_ = conn.Control(func(fd uintptr) { f(int(fd)) })
 	}
 }
