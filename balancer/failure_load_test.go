@@ -142,6 +142,7 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			lasts := 10 * time.Second
 			restartFirst := defaultTiming().restartFirst
+			few := int64(30 * test.members)
 			if full {
 				lasts = 30 * time.Second
 			} else {
@@ -149,11 +150,8 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 				restartFirst /= 4 // so that members ask for moves within the test's time
 				test.partitions /= 5
 				test.members = min(test.members, 8)
+				few = int64(40 * test.members) // Handlers restart four times as often, for a third of the time.
 			}
-
-			// Failures cause four kinds of housekeeping: a member reads failure records, writes them, and tells the planner,
-			// which then writes a plan. Pacing keeps each to about ten. Restarts take up to eight batches in each round.
-			few := int64(40 * test.members)
 
 			g := newFailingGroup(t, test.members, test.partitions, restartFirst)
 			g.awaitBalanced(g.number)
@@ -188,7 +186,7 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 	}
 }
 
-// Handlers end one after the other, again and again. The member still claims at most eight times a second.
+// Handlers end one after the other, again and again. The member still claims at most four times a second.
 func TestRestart_SharesClaims(t *testing.T) {
 	t.Parallel()
 	for _, cause := range []string{"error", "conflict"} {
@@ -213,7 +211,7 @@ func TestRestart_SharesClaims(t *testing.T) {
 
 				<-time.After(30 * time.Second)
 				require.GreaterOrEqual(t, runs.Load(), int64(400))
-				require.LessOrEqual(t, sent.claims.Load(), int64(8*30))
+				require.LessOrEqual(t, sent.claims.Load(), int64(4*30))
 			})
 		})
 	}
