@@ -389,9 +389,6 @@ func (w *testbed) changesWhileIdle() []checker.Change {
 	// Members would delete the records of failures when the handlers have worked for a while.
 	w.deleteRecords("control/failed/")
 	w.deleteRecords("condition/")
-	for w.hasStandby() { // It gets its share when it has waited for long enough.
-		sleep(w.t, ttl/2)
-	}
 	revision := func() int64 {
 		now, err := w.client.Get(w.t.Context(), w.prefix)
 		require.NoError(w.t, err)
@@ -408,19 +405,6 @@ func (w *testbed) changesWhileIdle() []checker.Change {
 	defer cancel()
 	require.NoError(w.t, w.processGroup.etcd.Await(ctx, revision()))
 	return w.processGroup.etcd.Since(before)
-}
-
-// hasStandby reports whether a newcomer waits for another member to leave.
-func (w *testbed) hasStandby() bool {
-	w.t.Helper()
-	found, err := w.client.Get(w.t.Context(), w.prefix+"assignment/", clientv3.WithPrefix())
-	require.NoError(w.t, err)
-	for _, kv := range found.Kvs {
-		if strings.Contains(string(kv.Value), `"standby":true`) {
-			return true
-		}
-	}
-	return false
 }
 
 // removeControls removes all controls. No request of an operator has an effect after that.

@@ -5,18 +5,17 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-// requireFewMoves restarts the fleet, and fails if there are more moves than its partitions plus one pod's share.
+// requireFewMoves restarts the fleet, and fails if a pod's replacement moves more than two shares on average: one
+// when the new pod joins, and one when the old pod leaves.
 func requireFewMoves(c *cluster, fleet string) {
 	c.Helper()
 	const partitions = 12
 	pods, err := strconv.Atoi(c.sh("kubectl get " + fleet + " -o jsonpath={.spec.replicas}"))
 	require.NoError(c, err)
-	<-time.After(90 * time.Second) // A pod that leaves within a minute and the TTL of its start may have crashed.
 	before := c.moves()
 	c.sh("kubectl rollout restart " + fleet + " && kubectl rollout status " + fleet)
 	c.await(strconv.Itoa(pods), "kubectl get pods -l app.kubernetes.io/name=tenure-fleet -o name | wc -l")
@@ -24,7 +23,8 @@ func requireFewMoves(c *cluster, fleet string) {
 	moves := c.moves() - before
 	c.Logf("%d moves of %d partitions on %d pods", moves, partitions, pods)
 	require.GreaterOrEqual(c, moves, partitions)
-	require.LessOrEqual(c, moves, partitions+(partitions+pods-1)/pods)
+	share := (partitions + pods - 1) / pods
+	require.LessOrEqual(c, moves, 2*share*pods)
 }
 
 // moves counts the events that were printed by a different container than the preceding event.

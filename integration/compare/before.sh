@@ -99,7 +99,7 @@ measure "500 plain handlers with a position every 5 s" TestGroup_PlainHandlerPos
 names=("partition spread, pods started together" "partition spread, pods started one by one")
 measure "4 pods with 3 streams of 2 partitions" TestGroup_SpreadAcrossStreams
 names=("moves")
-rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestGroup_RolloutMoves # It takes two minutes.
+rounds=${ROUNDS:-1} measure "a rollout of 8 pods with 32 partitions" TestGroup_RolloutMoves
 names=("time, s" "time relative to fork and exec")
 rounds=${ROUNDS:-5} measure "starting 1,000 workers with tenure run" TestRun_WorkerStartup
 
@@ -154,7 +154,7 @@ limit "load: a part at the end of a job of 10,000" 3 3 "CPU time relative to a s
 limit "load: an idle partition after 200 events" 1 20 "heap, KiB"
 limit "4 pods with 3 streams of 2 partitions" 1 1 "partition spread, pods started together"
 limit "4 pods with 3 streams of 2 partitions" 2 1 "partition spread, pods started one by one"
-limit "a rollout of 8 pods with 32 partitions" 1 36 "moves"
+limit "a rollout of 8 pods with 32 partitions" 1 56 "moves"
 
 if [ ${#slower[@]} -gt 0 ]; then
 	printf '\nRegressions:\n\n'

@@ -126,7 +126,7 @@ func TestGroup_RolloutMoves(t *testing.T) {
 	for i := range stops {
 		r.awaitMember(fmt.Sprint("old-", i), 1)
 	}
-	<-time.After(75 * time.Second) // A member that leaves earlier may have crashed.
+	awaitRest(t, r.client)
 	before := r.countStarts()
 	for i, stop := range stops {
 		r.start("stream", fmt.Sprint("new-", i), partitions)

@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// planning returns the defects in the planner's rules for multiple streams, rollouts and failing partitions.
+// planning returns the defects in the planner's rules for multiple streams and failing partitions.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{
@@ -10,12 +10,6 @@ func planning() []Defect {
 			edit(planner, "planner.go", `Tally: p.tally(in, owners)}`,
 				`Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
 		}, Finder{simulated, "TestStreams_UnownedPartitionsDoNotWaitForTurn"}},
-		{"The first pod of a rollout is a standby", []build.Edit{
-			edit(planner, "rollout.go", `len(in.consumers) > 0 || !p.isReplacing()`, `len(in.consumers) > 0`),
-		}, Finder{simulated, "TestRollout_BadReleaseStopsAtFirstPod"}},
-		{"A standby waits although partitions are unowned", []build.Edit{
-			edit("internal/plan", "standby.go", `return !in.lacksMember(Assign(in))`, `return true`),
-		}, Finder{simulated, "TestRollout_StandbyConditions"}},
 		{"A partition's failures are forgotten although it still fails", []build.Edit{
 			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
 		}, Finder{"balancer", "TestPoisonPartition_MovesNoOtherPartition"}},

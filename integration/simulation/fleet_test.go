@@ -26,9 +26,8 @@ import (
 
 // Times in a fleet, whose members have the default options.
 const (
-	fleetTTL    = 10 * time.Second
-	settled     = 10 * time.Second // after a change, until the pods are balanced across streams
-	established = 80 * time.Second // after its start, until a pod that leaves counts as replaced
+	fleetTTL = 10 * time.Second
+	settled  = 10 * time.Second // after a change, until the pods are balanced across streams
 )
 
 // fleet is a set of pods on a simulated etcd. Each pod consumes several streams under the same group name.

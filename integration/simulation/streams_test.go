@@ -154,7 +154,7 @@ func TestSimulatedFleets(t *testing.T) {
 				story = append(story, f.changeRandomly(equal))
 			}
 			f.start(release{})
-			f.wait(2*fleetTTL + 30*time.Second + settled) // Leases expire, and a standby stops waiting.
+			f.wait(2*fleetTTL + settled) // The leases of crashed pods expire.
 			if f.requireHandled("in the end"); equal {
 				f.requireEven("in the end")
 			}

@@ -63,7 +63,7 @@ func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 	})
 }
 
-// A copy from another etcd has the tally without its lease. It is deleted with the group, and so is the turnover.
+// A copy from another etcd has the tally without its lease. It is deleted with the group.
 func TestDeleteGroup_DeletesTally(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
@@ -72,7 +72,7 @@ func TestDeleteGroup_DeletesTally(t *testing.T) {
 	sibling.Stream += "-2"
 	for key, value := range map[string]string{
 		s.Keys.Tally(group): `{"pods":{"a":1}}`, s.Keys.Tally(sibling): `{"pods":{"a":1}}`,
-		s.Keys.Group(group) + "turnover/current": `{"established":1,"replaced":0}`,
+		s.Keys.Group(group) + "checkpoint/0": `{"sequence_number":1}`,
 	} {
 		_, err := client.Put(ctx, key, value)
 		require.NoError(t, err)

@@ -195,7 +195,7 @@ const members = new Table($("#members"), [
     cell.replaceChildren(m.state);
     if (can) cell.append(" ", actButton(drained ? "uncordon" : "drain", m.owner_id));
   } },
-  { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? m.standby ?? "" },
+  { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? "" },
   { title: "Host", wide: true, text: (m) => (m.owner_id.startsWith(m.host) || nameOf(m.owner_id).includes("/") ? "" : m.host ?? "") },
   { title: "Version", wide: true, text: (m) => m.program_version ?? "" },
   { title: "Tenure", wide: true, text: (m) => m.tenure_version ?? "" },
