@@ -9,11 +9,14 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit"
@@ -101,16 +104,11 @@ func failAtFour(_ context.Context, event hubEvent) error {
 	return nil
 }
 
-// "tenure event replay" prints skipped events and deletes their records. With --force it does so while a
-// member handles the partition.
-func TestEventReplay_PrintsEventsAndDeletesRecords(t *testing.T) {
+// While a member handles the partition, an operator finds a skipped event, prints it, and removes its record.
+func TestPeek_PrintsSkippedEvent(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
-	p := program{handle: failAtFour}
-	p.options.SkipAfter = 1
-	a := s.join("a", p)
-	s.awaitAll()
 	group := record.FoldGroup(s.group()).String()
 	run := func(arguments ...string) string {
 		t.Helper()
@@ -118,15 +116,56 @@ func TestEventReplay_PrintsEventsAndDeletesRecords(t *testing.T) {
 		require.NoError(t, err)
 		return out
 	}
+
+	// The member skips event 4.
+	p := program{handle: failAtFour}
+	p.options.SkipAfter = 1
+	a := s.join("a", p)
+	s.awaitAll()
 	require.Contains(t, run("event", "list", group), errHandler.Error())
+
+	// The operator reads it through another consumer group, and then removes its record.
+	peeked := run("peek", "--group", s.hub.Hub()+"/support", "--partition", "0", "--from", "sequence:4", "--count", "1")
 	var event printedEvent
-	require.NoError(t, json.Unmarshal([]byte(run("event", "replay", group, "--force")), &event))
+	require.NoError(t, json.Unmarshal([]byte(peeked), &event))
 	require.Equal(t, printedEvent{Partition: "0", SequenceNumber: 4, Body: `{"partition":"0","n":4}`}, event)
+
+	require.Equal(t, "1 record removed\n", run("event", "forget", group, "0", "4"))
 	require.NotContains(t, run("event", "list", group), errHandler.Error())
+
+	// The member was not disturbed.
 	s.hub.Append("0", 5)
 	s.awaitAll()
 	a.stop()
 	s.requireAllExcept(4)
+	require.Zero(t, s.steals())
+}
+
+// An operator ends a delay that a running consumer would otherwise wait for.
+func TestPartitionRetry_EndsDelayOfRunningConsumer(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
+	group := record.FoldGroup(s.group()).String()
+
+	// The first call for event 4 asks for an hour.
+	var hasAsked atomic.Bool
+	a := s.join("a", program{handle: func(_ context.Context, event hubEvent) error {
+		if event.SequenceNumber == 4 && !hasAsked.Swap(true) {
+			return tenure.RetryAfter(time.Hour, errHandler)
+		}
+		return nil
+	}})
+
+	// The command succeeds as soon as the delay is stored.
+	require.Eventually(t, func() bool {
+		out, _ := s.command("partition", "retry", group, "0") // It fails until then.
+		return out == "partition 0 is retried\n"
+	}, awaitTimeout, 100*time.Millisecond)
+
+	s.awaitAll()
+	a.stop()
+	s.requireOnceInOrder()
 }
 
 // command runs the tenure command and returns what it prints.

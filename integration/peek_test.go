@@ -151,11 +151,7 @@ func TestForce_RequiredToStealLinks(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 1, Events: 10})
 	a := s.join("a", program{})
 	s.awaitAll()
-	store, group := openStore(t, s), record.FoldGroup(s.group())
-	_, err := store.Client.Do(t.Context(), store.PutSkipped(groups.SkippedEvent{
-		Group: group, PartitionID: "0", SequenceNumber: 4, Time: time.Now(),
-	}))
-	require.NoError(t, err)
+	group := record.FoldGroup(s.group())
 	const source, unknown = " --source eventhubs", "needs a link that has an owner"
 	for line, want := range map[string]struct {
 		status int
@@ -165,7 +161,6 @@ func TestForce_RequiredToStealLinks(t *testing.T) {
 		"peek --follow":                 {4, "Looking needs a consumer group of its own"},
 		"peek --group HUB/support":      {0, `"sequence_number":9`},
 		"consume --group GROUP":         {2, "other programs consume"},
-		"event replay GROUP":            {4, "add --force"},
 		"partition list GROUP" + source: {0, "LAG"},
 
 		"consume --group GROUP --prefix /other":                                         {4, "add --exclusive"},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -37,25 +38,32 @@ func (a *app) groupListCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				defer a.reportEtcd(ctx, store, all...)
 
-				views := lists.Map(all, inspect.New)
-				listed := lists.Map(views, func(v *inspect.View) inspect.Group { return v.Summary })
-				return a.show(&f, listed, func(page *inspect.Page) {
-					if len(listed) == 0 {
-						page.Linef("There are no groups under %s.", a.etcd.Prefix)
-						return
-					}
-
-					page.Table(inspect.GroupTable(listed))
-					page.Problems(time.Now(), views...)
-				})
+				return a.showGroups(ctx, store, &f, all)
 			})
 		},
 	}
 
 	f.define(command)
 	return command
+}
+
+// showGroups prints a table of groups, followed by their problems and those of etcd.
+func (a *app) showGroups(ctx context.Context, store *groups.Store, f *outputFlags, all []*groups.Snapshot) error {
+	defer a.reportEtcd(ctx, store, all...)
+
+	views := lists.Map(all, inspect.New)
+	listed := lists.Map(views, func(v *inspect.View) inspect.Group { return v.Summary })
+
+	return a.show(f, listed, func(page *inspect.Page) {
+		if len(listed) == 0 {
+			page.Linef("There are no groups under %s.", a.etcd.Prefix)
+			return
+		}
+
+		page.Table(inspect.GroupTable(listed))
+		page.Problems(time.Now(), views...)
+	})
 }
 
 func (a *app) groupShowCommand() *cobra.Command {

@@ -2,63 +2,125 @@ package main
 
 import (
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/record"
 )
 
-const retryHelp = `Retry parts of a job. A part that has failed permanently gets a fresh set of attempts. A part whose
-handler has asked for a delay no longer waits, and keeps its attempts. Parts continue from their
-checkpoints: immediately if the job is still running, and otherwise with its next run.
+const retryHelp = `Retry now what has failed permanently, or waits for a delay that its handler has asked for with
+RetryAfter. Such a delay is stored in etcd, so it outlasts moves and deployments.
 
-For the events of a consumer, use "tenure event retry".`
+A consumer's delayed events no longer wait, and keep their attempts. If their partition has an
+owner, its handler restarts and may repeat the events since its last checkpoint.
+
+A job's delayed part no longer waits, and keeps its attempts. A part that has failed permanently
+gets a fresh set of attempts. Parts continue from their checkpoints: immediately if the job is still
+running, and otherwise with its next run.`
 
 func (a *app) partitionRetryCommand() *cobra.Command {
 	return a.operatorCommand(&operatorFlags{}, &cobra.Command{
 		Use:     "retry GROUP PARTITION...",
-		Short:   "Retry parts of a job that have failed or are delayed",
+		Short:   "Retry delayed events, or failed or delayed parts of a job",
 		Long:    retryHelp,
-		Example: "  tenure partition retry invoices/2026-05 eu us",
+		Example: "  tenure partition retry orders/billing 7\n  tenure partition retry invoices/2026-05 eu us",
 	}, (*operation).retry)
 }
 
-func (s *operation) retry(parts []string) error {
+func (s *operation) retry(names []string) error {
 	snapshot := s.mirror.Snapshot()
-	if err := control.Check(snapshot, "partition", parts...); err != nil {
+	if err := control.Check(snapshot, "partition", names...); err != nil {
 		return err
 	}
 
-	if err := s.store.RetryParts(s.bounded, snapshot, parts); err != nil {
-		return fmt.Errorf("retry the parts: %w", err)
+	ids := slices.Compact(slices.Sorted(slices.Values(names)))
+
+	withEvents, err := s.retryEvents(snapshot, ids)
+	if err != nil {
+		return err
 	}
 
-	var retried, others []string
-	for _, id := range parts {
-		wasDelayed, err := s.store.EndDelay(s.bounded, snapshot, id)
-		switch {
-		case err != nil:
-			return fmt.Errorf("end the delay of part %s: %w", id, err)
-		case wasDelayed, snapshot.Controls.Finished[id].Failed:
-			retried = append(retried, id)
-		default:
-			others = append(others, id)
-		}
+	parts, err := s.retryParts(snapshot, ids)
+	if err != nil {
+		return err
 	}
 
 	result := "is retried"
 	if len(snapshot.Members) == 0 {
-		result = "is retried by the next run of the job"
+		result = "is retried when a member starts"
 	}
 
-	if err := s.sayEach(retried, func(string) string { return result }); err != nil || len(others) == 0 {
+	retried := slices.Concat(withEvents, parts)
+	if err := s.sayEach(retried, func(string) string { return result }); err != nil {
 		return err
+	}
+
+	others := lists.Filter(ids, func(id string) bool { return !slices.Contains(retried, id) })
+	if len(others) == 0 {
+		return nil
 	}
 
 	return &problem.Error{
 		What: "these have not failed permanently, and are not delayed: " + inspect.Some(others, 8),
-		Do:   "To see their state: tenure partition list " + inspect.Quoted(s.group.String()),
+		Do: "An event's delay is stored within a checkpoint interval. To see their state: tenure partition list " +
+			inspect.Quoted(s.group.String()),
 	}
+}
+
+// retryEvents ends the delays of a consumer's events, and returns the partitions that had any.
+func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried []string, err error) {
+	var checkpoints []tenure.Checkpoint
+	for _, id := range ids {
+		if c, wasDelayed := withoutDelays(since.Checkpoints[id]); wasDelayed {
+			c.OwnerID = operator()
+			checkpoints = append(checkpoints, c)
+			retried = append(retried, id)
+		}
+	}
+
+	// An owner keeps the delays in memory too, and reads them again only with its next claim.
+	err = s.store.RewriteCheckpoints(s.bounded, since, checkpoints, &groups.RewriteOptions{TakeAway: true})
+	return retried, explainRewrite(err, true)
+}
+
+// withoutDelays returns a checkpoint whose failed events are due, and reports whether any of them had a delay.
+func withoutDelays(c tenure.Checkpoint) (_ tenure.Checkpoint, wasDelayed bool) {
+	// This cannot fail, because the record was validated.
+	failed, _ := record.DecodeRetries(c.Retries)
+
+	for i := range failed {
+		wasDelayed = wasDelayed || !failed[i].Due.IsZero()
+		failed[i].Due = time.Time{}
+	}
+
+	c.Retries = record.EncodeRetries(failed)
+	return c, wasDelayed
+}
+
+// retryParts retries the parts of a job that have failed permanently or are delayed, and returns them.
+func (s *operation) retryParts(since *groups.Snapshot, ids []string) (retried []string, err error) {
+	if err := s.store.RetryParts(s.bounded, since, ids); err != nil {
+		return nil, fmt.Errorf("retry the parts: %w", err)
+	}
+
+	for _, id := range ids {
+		wasDelayed, err := s.store.EndDelay(s.bounded, since, id)
+		if err != nil {
+			return nil, fmt.Errorf("end the delay of part %s: %w", id, err)
+		}
+
+		if wasDelayed || since.Controls.Finished[id].Failed {
+			retried = append(retried, id)
+		}
+	}
+
+	return retried, nil
 }

@@ -7,8 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/consume"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/top"
@@ -16,8 +14,8 @@ import (
 )
 
 const topHelp = `Watch a group live: its partitions with their owners, rates and checkpoints, its members with their
-shares, and recent changes with their reasons. Without GROUP, the command lists all groups; press
-enter to open one. A group's view uses one watch and does not poll etcd.
+shares, and recent changes with their reasons. It uses one watch and does not poll etcd. Without
+GROUP, it shows the only group. If there are several, it lists them and exits.
 
 Keys:
   tab, 1 to 4           partitions, members, changes or problems
@@ -96,7 +94,7 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 	}
 
 	if len(args) == 0 {
-		group, err := a.chooseGroup(ctx, terminal)
+		group, err := a.onlyGroup(ctx)
 		if group == "" || err != nil {
 			return err
 		}
@@ -107,8 +105,8 @@ func (a *app) top(ctx context.Context, source *consume.Flags, args []string) err
 	return a.withGroup(ctx, args[0], show)
 }
 
-// chooseGroup returns the only group, or the one that the user selects. It returns "" if the user quits.
-func (a *app) chooseGroup(ctx context.Context, terminal screen.Terminal) (group string, err error) {
+// onlyGroup returns the only group. If there are several, it lists them, and returns "".
+func (a *app) onlyGroup(ctx context.Context) (group string, err error) {
 	err = a.withReader(ctx, func(store *groups.Store) error {
 		all, err := listGroups(ctx, store)
 		switch {
@@ -122,12 +120,12 @@ func (a *app) chooseGroup(ctx context.Context, terminal screen.Terminal) (group 
 			return nil
 		}
 
-		group, err = top.Choose(ctx, terminal, func(ctx context.Context) ([]inspect.Group, error) {
-			all, err := listGroups(ctx, store)
-			return lists.Map(all, func(s *groups.Snapshot) inspect.Group { return inspect.New(s).Summary }), err
-		})
+		if err := a.showGroups(ctx, store, &outputFlags{}, all); err != nil {
+			return err
+		}
 
-		return unlessEnded(ctx, err)
+		a.notef("To watch one of them: tenure top GROUP")
+		return nil
 	})
 
 	return group, err

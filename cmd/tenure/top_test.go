@@ -119,26 +119,24 @@ func TestTop_ShowsChangesAndHandlesKeys(t *testing.T) {
 	require.NoError(t, <-x.ended)
 }
 
-// Without a name, "tenure top" lists the groups, and opens the selected one.
-func TestTop_ListsGroups(t *testing.T) {
+// If there are several groups, "tenure top" needs to be told which one to show.
+func TestTop_ListsSeveralGroupsAndExits(t *testing.T) {
 	t.Parallel()
 	s := see(t)
+
 	x := onTerminal(t, "top", "--endpoints", s.endpoints)
-	x.shows("GROUP", ">local/", "enter open")
-	for shown := x.text(); !strings.Contains(shown, ">local/orders/billing"); shown = x.text() {
-		x.press("j")
-		require.Eventually(t, func() bool { return x.text() != shown }, time.Minute, 20*time.Millisecond)
-	}
-	x.press("\r")
-	x.shows("local/orders/billing", "8 partitions, 4 owned")
-	x.press("q")
+
 	require.NoError(t, <-x.ended)
-	x = onTerminal(t, "top", "--endpoints", s.endpoints)
-	x.shows("enter open")
-	x.press("q")
-	require.NoError(t, <-x.ended)
-	x = onTerminal(t, "top", "--endpoints", s.endpoints, "--prefix", "/none")
+	x.shows("local/orders/billing", "To watch one of them: tenure top GROUP")
+}
+
+func TestTop_FailsWithoutGroups(t *testing.T) {
+	t.Parallel()
+
+	x := onTerminal(t, "top", "--endpoints", see(t).endpoints, "--prefix", "/none")
+
 	require.ErrorContains(t, <-x.ended, "exit status 2")
+	x.shows("there are no groups under /none")
 }
 
 // On a terminal, "tenure consume" shows the events, and no log lines between them unless something is wrong.
@@ -255,7 +253,7 @@ func TestCommands_ReportCauseAndRemedy(t *testing.T) {
 	etcd.FillUp(t)
 	const cause, next = "etcd is out of space (NOSPACE alarm) and accepts no writes", "etcdctl compact "
 	group := brokengroups.All()[0].Group
-	for _, args := range [][]string{{"group", "list"}, {"partition", "list", group}, {"top", group}} {
+	for _, args := range [][]string{{"group", "list"}, {"top"}, {"partition", "list", group}, {"top", group}} {
 		onTerminal(t, append(args, "--endpoints", endpoints)...).says(cause, next)
 	}
 	r := command(t, nil, "partition", "list", group, "--endpoints", endpoints)

@@ -31,8 +31,8 @@ identity instead (environment, workload identity, managed identity, az login), g
 NAMESPACE/HUB/GROUP. If only port 443 is open, add TransportType=AmqpWebSockets to the connection
 string. The command then also uses HTTPS_PROXY.`
 
-// OpenHub opens a group's event hub. file is the path of the connection string, and may be empty.
-func OpenHub(file string, r Request) (*Client, error) {
+// openHub opens a group's event hub. file is the path of the connection string, and may be empty.
+func openHub(file string, r Request) (*Client, error) {
 	credentials, err := hubconn.FindCredentials(file, r.Lookup, r.Log)
 	if err != nil {
 		return nil, err

@@ -90,7 +90,7 @@ func (f *Flags) Open(r Request) (Stream, error) {
 	dir, isFolder := strings.CutPrefix(f.source, "files:")
 	switch {
 	case f.IsHub():
-		return OpenHub(f.connectionStringFile, r)
+		return openHub(f.connectionStringFile, r)
 	case !isFolder:
 		return nil, problem.Misuse(fmt.Sprintf("--source must be eventhubs or files:DIR, not %q", f.source),
 			"The command cannot read other streams. Use their own tools.")
