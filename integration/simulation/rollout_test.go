@@ -16,12 +16,14 @@ func TestRollout_MovesTwoSharesPerPod(t *testing.T) {
 	for name, size := range map[string]struct {
 		pods    int
 		streams []int
-		limit   int // of moves
+		limit   int // of moves: for each pod, a share rounded down and a share rounded up
 	}{
 		"32 partitions on 8 pods": {8, []int{32}, 8 * (3 + 4)},
 		"an odd number":           {5, []int{23}, 5 * (3 + 4)},
 		"fewer than pods":         {4, []int{2}, 4 * (0 + 1)},
-		"several streams":         {4, streamsOf(4, 3), 4 * (2 + 3)},
+
+		// Balancing across streams can add a move to a step.
+		"several streams": {4, streamsOf(4, 3), 4 * (2 + 3 + 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateFleet(t, rand.Uint64(), size.streams, func(t *testing.T, f *fleet) {
