@@ -22,6 +22,9 @@ import (
 //
 // To send a request to the owner, use [Directory.Do]. In the repository, examples/chat does so with HTTP.
 //
+// The receiver of such requests is a plain [Handler]. It accepts them for as long as it runs, and so knows when it must
+// reject them. The functions of a consumer or a job are not told when their partition is acquired or released.
+//
 // A directory does not call the [Source]. It learns of a new partition only after a member has refreshed its source,
 // which takes up to [Options].SourceInterval. Until then, Do fails with [ErrUnknownPartition]. A partition that the
 // source no longer lists stays known, without an owner, until an operator runs "tenure partition remove". Until then,

@@ -1,12 +1,10 @@
 package consumer_test
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"log"
-	"os"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -105,35 +103,4 @@ func ExampleBatch() {
 	// loaded [tea milk]
 	// skipped marmalade: value too long
 	// loaded [rice]
-}
-
-// printer is a sink that buffers its output. A sink that writes a file would also call Sync in Flush.
-type printer struct {
-	out  *bufio.Writer
-	stop func()
-}
-
-func (p printer) Write(_ context.Context, event consumer.Event[string]) error {
-	if event.Value == "honey" {
-		p.stop()
-	}
-	_, err := fmt.Fprintln(p.out, event.Value)
-	return err
-}
-
-func (p printer) Flush(context.Context) error { return p.out.Flush() }
-func (printer) Close() error                  { return nil }
-
-// The consumer flushes a sink before each checkpoint, and so before the partition moves or the program stops.
-func ExampleInto() {
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	open := func(context.Context, *consumer.Partition) (consumer.Sink[string], error) {
-		return printer{bufio.NewWriter(os.Stdout), stop}, nil
-	}
-	consumeWords(ctx, "print", consumer.Into(open), &consumer.Options{CheckpointCount: 10_000}, "tea", "milk", "honey")
-	// Output:
-	// tea
-	// milk
-	// honey
 }

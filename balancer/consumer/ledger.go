@@ -144,7 +144,7 @@ func (d *delivery[T]) intoLedger() error {
 	defer func() {
 		if d.ledger != nil {
 			d.summarizer.detach()
-			d.ownership.close("ledger", d.ledger.Close)
+			d.ownership.closeLedger(d.ledger)
 		}
 	}()
 

@@ -232,6 +232,33 @@ func TestLedger_IsVerifiedWhileIdle(t *testing.T) {
 	})
 }
 
+func TestLedger_OpenFailureFailsPartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		// The first three attempts to open a ledger go wrong, each in another way.
+		db := newDatabase(w)
+		var opened atomic.Int64
+		open := func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+			switch opened.Add(1) {
+			case 1:
+				return (*ledger)(nil), errBroken
+			case 2:
+				panic(errBroken)
+			case 3:
+				return nil, nil //nolint:nilnil // It is wrong on purpose.
+			}
+
+			db.change(func() { db.open++ })
+			return &ledger{database: db}, nil
+		}
+
+		// Each restarts the partition, and nothing is closed that was not opened.
+		w.start(backlog(5), consumer.WithLedger(1, 0, open), options{})
+		db.awaitAll(5)
+		require.Len(t, w.logged("handler failed"), 3)
+		require.Empty(t, w.logged("closing failed"))
+	})
+}
+
 func TestLedger_Failures(t *testing.T) {
 	t.Parallel()
 	panics := func() error { panic(errBroken) }

@@ -61,13 +61,14 @@ func (tr *tracker) live() (indexes []int) {
 	return indexes
 }
 
-// slowSink takes a second for each event.
-type slowSink struct{ state *object }
+// slowLedger takes a second for each call.
+type slowLedger struct {
+	hooks
 
-func (*slowSink) Flush(context.Context) error { return nil }
-func (*slowSink) Close() error                { return nil }
+	state *object
+}
 
-func (*slowSink) Write(context.Context, event) error {
+func (*slowLedger) Apply(context.Context, []event) error {
 	pass(time.Second)
 	return nil
 }
@@ -83,9 +84,9 @@ func TestMemory_FormerPartitionKeepsNothing(t *testing.T) {
 	} {
 		subtest(t, name, func(t *testing.T, w *world) {
 			var objects tracker
-			p := w.start(backlog(1e6, objects.edit), consumer.Into(
-				func(context.Context, *consumer.Partition) (consumer.Sink[int64], error) {
-					return &slowSink{state: objects.track()}, nil
+			p := w.start(backlog(1e6, objects.edit), consumer.WithLedger(1, 0,
+				func(context.Context, *consumer.Partition) (consumer.Ledger[int64], error) {
+					return &slowLedger{hooks: func(string) {}, state: objects.track()}, nil
 				}), options{ReadAhead: 10})
 			pass(20 * time.Second)
 			require.NotEmpty(t, objects.live())

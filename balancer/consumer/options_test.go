@@ -16,7 +16,7 @@ import (
 func TestOptions_Defaults(t *testing.T) {
 	t.Parallel()
 	problems := new(validate.Problems)
-	filled := (*Options)(nil).withDefaults(1, false, problems)
+	filled := (*Options)(nil).withDefaults(1, problems)
 	require.NotNil(t, filled.Logger)
 	filled.Logger = nil
 	require.Equal(t, Options{
@@ -26,7 +26,7 @@ func TestOptions_Defaults(t *testing.T) {
 	}, filled)
 
 	given := &Options{SkipAfter: 3}
-	filled = given.withDefaults(2000, false, problems)
+	filled = given.withDefaults(2000, problems)
 	require.Equal(t, 2000, filled.CheckpointCount)
 	require.Equal(t, 2000, filled.ReadAhead)
 	require.Equal(t, &Options{SkipAfter: 3}, given)
@@ -93,7 +93,4 @@ func TestNew_ReportsAllProblems(t *testing.T) {
 		"Poll.partitions is", "Poll.interval is", "Poll.fetch is", "handler.size is", "handler.wait is", "handler.OnSkip is")
 	requireProblems(New(nil, stream, Batch(100, 0, write), &Options{ReadAhead: 99}))("at least the batch size")
 	requireProblems(New(nil, stream, Each[int](nil), nil))("handler is")
-
-	open := func(context.Context, *Partition) (Sink[int], error) { return nil, context.Canceled }
-	requireProblems(New(nil, stream, Into(open), &Options{Concurrency: 2}))("at most 1 with Into")
 }

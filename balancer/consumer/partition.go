@@ -9,8 +9,8 @@ import (
 	"github.com/tenure-go/tenure/internal/driver"
 )
 
-// Partition identifies an owned partition, and connects its stream, sink or ledger to the consumer. Its methods are
-// safe for concurrent use.
+// Partition identifies an owned partition, and connects its stream or ledger to the consumer. Its methods are safe for
+// concurrent use.
 //
 // A program can also create one, to open a stream or to test a handler without a consumer. Its methods then do nothing.
 // A copy stays connected to the consumer, so to change a field, copy the partition instead of creating a new one.

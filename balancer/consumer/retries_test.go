@@ -166,18 +166,19 @@ func TestRetries_AreNoProgress(t *testing.T) {
 	})
 }
 
-// The write ignores its context, and the sink has never been flushed, so there is no checkpoint yet.
-func TestRetries_CountStalledWrite(t *testing.T) {
+// The call ignores its context, and returns nil after the stall limit.
+func TestRetries_CountStalledCallThatSucceeds(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		f := &files{world: w, write: func(n int64) error {
-			if n == 5 {
+		h := consumer.Each(func(ctx context.Context, e event) error {
+			if e.Value == 5 {
 				pass(4 * time.Second)
+				return nil
 			}
-			return nil
-		}}
+			return w.record(ctx, []event{e})
+		})
 		o := options{SkipAfter: 2}
 		o.StallLimit = 3 * time.Second
-		w.start(backlog(10), f.handler(), o)
+		w.start(backlog(10), h, o)
 		pass(2 * time.Minute)
 
 		require.Equal(t, []int64{5}, w.skipped())

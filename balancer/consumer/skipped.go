@@ -77,13 +77,6 @@ func (d *delivery[T]) skippedAmong(events []Event[T]) (records []groups.SkippedE
 // The deletion cannot wait for a later checkpoint. If the member stored a mark in between and then crashed, the next
 // owner would start after the events, and their records would stay.
 func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records []groups.SkippedEvent) error {
-	if d.sink != nil {
-		// If we deleted the records and then crashed, the events would be neither durable nor listed as skipped.
-		if err := d.flushInCall(len(call.Events)); err != nil {
-			return err
-		}
-	}
-
 	deletions := make([]clientv3.Op, len(records))
 	for i, record := range records {
 		deletions[i] = d.run.Records().DeleteSkipped(record)
@@ -99,18 +92,13 @@ func (d *delivery[T]) succeededAfterSkip(call *schedule.Call[Event[T]], records 
 		deletions = deletions[maxDeletions:]
 	}
 
-	complete := func() {
-		d.countSuccess(call)
-		d.progress.durable = d.progress.handled
-	}
-
-	if err := d.checkpoint(complete, deletions...); err != nil {
+	if err := d.checkpoint(func() { d.countSuccess(call) }, deletions...); err != nil {
 		return err
 	}
 
 	signal(d.roomFreed)
 
 	// Unlike a checkpoint, a mark tells the member that work has succeeded.
-	d.mark()
+	d.run.MarkFunc(d.progressFunc)
 	return nil
 }

@@ -52,7 +52,6 @@ func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
 		"Each":         {func(w *world) handler { return w.each(work) }, 1},
 		"Batch":        {batch, 1},
 		"concurrently": {batch, 4},
-		"Into":         {func(w *world) handler { return (&files{world: w, write: work}).handler() }, 1},
 		"WithLedger": {func(w *world) handler {
 			db := newDatabase(w)
 			db.reject(7)

@@ -13,7 +13,7 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
-// hooks is a sink and a ledger that calls itself with the name of each method.
+// hooks is a ledger that calls itself with the name of each method.
 type hooks func(method string)
 
 func (h hooks) call(method string) error {
@@ -21,8 +21,6 @@ func (h hooks) call(method string) error {
 	return nil
 }
 
-func (h hooks) Write(context.Context, event) error   { return h.call("Write") }
-func (h hooks) Flush(context.Context) error          { return h.call("Flush") }
 func (h hooks) Apply(context.Context, []event) error { return h.call("Apply") }
 func (h hooks) Verify(context.Context) error         { return h.call("Verify") }
 func (h hooks) Close() error                         { return h.call("Close") }
@@ -33,10 +31,8 @@ func (h hooks) Forget(context.Context, string, int64) error { return h.call("For
 
 func (h hooks) Records(context.Context) ([]consumer.Record, error) { return nil, h.call("Records") }
 
-func (h hooks) sink() handler {
-	return consumer.Into(func(context.Context, *consumer.Partition) (consumer.Sink[int64], error) {
-		return h, h.call("open")
-	})
+func (h hooks) each() handler {
+	return consumer.Each(func(context.Context, event) error { return h.call("Each") })
 }
 
 func (h hooks) ledger() handler {
@@ -57,9 +53,7 @@ func TestSlowCall_IsLoggedAndPublished(t *testing.T) {
 		handler           func(hooks) handler
 		method, published string
 	}{
-		"opening a sink":     {hooks.sink, "open", "open the sink"},
-		"a write":            {hooks.sink, "Write", ""},
-		"a flush":            {hooks.sink, "Flush", "flush the sink"},
+		"handling an event":  {hooks.each, "Each", ""},
 		"opening a ledger":   {hooks.ledger, "open", "open the ledger"},
 		"resuming a ledger":  {hooks.ledger, "Resume", "resume the ledger"},
 		"applying events":    {hooks.ledger, "Apply", ""},

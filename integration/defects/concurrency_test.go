@@ -85,17 +85,9 @@ func concurrency() []Defect {
 		{"A call starts without reading the trust clock", delivery("call.go",
 			`		if d.owned.Err() != nil {`, `		if runstate.IsCanceled(d.owned) {`,
 		), Finder{consumer, "TestEach_StartsNoCallAfterSuspend"}},
-		{"A checkpoint covers events that the sink has not flushed", delivery("failure.go",
-			`	if err := d.flushInCall(0); err != nil {
-		return err
-	}`, `	d.progress.durable = d.progress.handled`,
-		), Finder{consumer, "TestSink_GetsEachEventOnceDespiteFailures"}},
 		{"The limit on consecutive skips resets with each owner", delivery("skipped.go",
 			`d.failures.skipsInARow = max(event.InARow, 0)`, `d.failures.skipsInARow = 0`,
 		), Finder{consumer, "TestSkip_ConsecutiveCountSurvivesRestarts"}},
-		{"A skipped event is forgotten before the sink has flushed it", delivery("skipped.go",
-			`	if d.sink != nil {`, `	if false {`,
-		), Finder{consumer, "TestSkipped_RecordIsDeletedWhenEventSucceeds"}},
 		{"An event of a recreated stream deletes the record of a skipped one", delivery("skipped.go",
 			`if exists && !isRecreated {`, `if exists || false && isRecreated {`,
 		), Finder{consumer, "TestSkipped_EventIdentity"}},

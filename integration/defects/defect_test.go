@@ -206,9 +206,6 @@ func All() []Defect {
 		w.superseded = nil
 `),
 			}, simulation},
-		{"A consumer releases a partition without flushing what the handler has collected", []build.Edit{
-			edit("balancer/consumer", "checkpoint.go", `	case isEnding && d.progress.unflushed() > 0:`, `	case false:`),
-		}, Finder{"balancer/consumer", "TestSink_IsFlushedBeforeMove"}},
 		{"A process that reuses an owner id does not check that its holder is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!identity.IsDead(stored.Lock)`, `!identity.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestJoin_RejectsLiveDuplicate"}},

@@ -34,7 +34,7 @@ type Failure struct {
 	// slow. If it is set, Count may be 0.
 	Seconds int `json:"seconds,omitzero"`
 
-	// Call is the purpose of that call, such as "flush the sink". It is empty for the handler function itself.
+	// Call is the purpose of that call, such as "open the ledger". It is empty for the handler function itself.
 	Call string `json:"call,omitzero"`
 
 	// SequenceNumber and Offset identify the event that blocks the partition. Either may be missing.

@@ -2,7 +2,6 @@ package admission_test
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -65,12 +64,17 @@ func fetch(t *testing.T, p *program) func(context.Context) error {
 	return p.consume(t, stream, consumer.Each(func(context.Context, consumer.Event[string]) error { return nil }))
 }
 
-func flush(t *testing.T, p *program) func(context.Context) error {
+func verify(t *testing.T, p *program) func(context.Context) error {
 	t.Helper()
-	open := func(_ context.Context, partition *consumer.Partition) (consumer.Sink[string], error) {
-		return sink{write: func() {}, flush: func() { p.work(partition.ID) }}, nil
+	p.options.CheckpointInterval = 10 * time.Millisecond
+	idle := consumer.Poll(group, balancer.Fixed(p.partitions...), time.Hour,
+		func(context.Context, string, tenure.Position) (consumer.Page[string], error) {
+			return consumer.Page[string]{}, nil
+		})
+	open := func(_ context.Context, partition *consumer.Partition) (consumer.Ledger[string], error) {
+		return ledger{verify: func() { p.work(partition.ID) }}, nil
 	}
-	return p.consume(t, backlog(p.partitions), consumer.Into(open))
+	return p.consume(t, idle, consumer.WithLedger(1, 0, open))
 }
 
 func steps(t *testing.T, p *program) func(context.Context) error {
@@ -155,19 +159,20 @@ func (r *reader) Read(ctx context.Context, limit int) (page consumer.Page[string
 
 func (*reader) Close() error { return nil }
 
-type sink struct{ write, flush func() }
+// ledger records nothing.
+type ledger struct{ verify func() }
 
-func (s sink) Write(context.Context, consumer.Event[string]) error {
-	s.write()
+func (l ledger) Verify(context.Context) error {
+	l.verify()
 	return nil
 }
 
-func (s sink) Flush(context.Context) error {
-	s.flush()
-	return nil
-}
-
-func (sink) Close() error { return nil }
+func (ledger) Forget(context.Context, string, int64) error           { return nil }
+func (ledger) Resume(context.Context, string) error                  { return nil }
+func (ledger) Records(context.Context) ([]consumer.Record, error)    { return nil, nil }
+func (ledger) Apply(context.Context, []consumer.Event[string]) error { return nil }
+func (ledger) Record() consumer.Record                               { return consumer.Record{} }
+func (ledger) Close() error                                          { return nil }
 
 // compute takes about 25 ms of CPU time, which is more than a time slice.
 func compute() {
@@ -239,7 +244,7 @@ func runBusy(t *testing.T, k kind, partitions, calls int) {
 func TestAdmission_BusyConsumerKeepsItsPartitions(t *testing.T) { runBusy(t, each, 300, 500) }
 
 func TestAdmission_LimitsOtherKindsOfCalls(t *testing.T) {
-	for name, k := range map[string]kind{"fetch": fetch, "flush": flush, "steps": steps} {
+	for name, k := range map[string]kind{"fetch": fetch, "verify": verify, "steps": steps} {
 		t.Run(name, func(t *testing.T) { runBusy(t, k, 120, 60) })
 	}
 }
@@ -298,31 +303,8 @@ func TestAdmission_DrainDoesNotWait(t *testing.T) {
 	}
 }
 
-func TestAdmission_DrainStillFlushes(t *testing.T) {
-	p := newProgram(t, 1, nil)
-	p.options.DrainTimeout = time.Hour
-
-	var unflushed atomic.Int64
-	var hold sync.Once
-	s := sink{
-		write: func() {
-			hold.Do(func() { admission.Hold(t) })
-			unflushed.Add(1)
-		},
-		flush: func() { unflushed.Store(0) },
-	}
-	open := func(context.Context, *consumer.Partition) (consumer.Sink[string], error) { return s, nil }
-
-	stop := start(t.Context(), t, p.consume(t, backlog(p.partitions), consumer.Into(open)))
-	awaitLine(t)
-	require.Positive(t, unflushed.Load())
-
-	stop()
-	require.Zero(t, unflushed.Load())
-}
-
 func TestAdmission_WaitIsNoStall(t *testing.T) {
-	for name, k := range map[string]kind{"each": each, "flush": flush, "steps": steps} {
+	for name, k := range map[string]kind{"each": each, "verify": verify, "steps": steps} {
 		t.Run(name, func(t *testing.T) {
 			var calls atomic.Int64
 			p := newProgram(t, 1, func(string) { calls.Add(1) })
@@ -362,39 +344,4 @@ func TestAdmission_ReadsTrustClockAfterWait(t *testing.T) {
 			require.False(t, hasCalled.Load())
 		})
 	}
-}
-
-// The flush before a skip is a part of the failed call, whose stall limit keeps running.
-func TestAdmission_SkipDoesNotWaitAgain(t *testing.T) {
-	p := newProgram(t, 1, nil)
-
-	var isFlushed, isFailed atomic.Bool
-	s := &failingSink{
-		sink: sink{write: func() {}, flush: func() { isFlushed.Store(true) }},
-		fail: func() {
-			admission.Hold(t)
-			isFailed.Store(true)
-		},
-	}
-	open := func(context.Context, *consumer.Partition) (consumer.Sink[string], error) { return s, nil }
-	p.options.CheckpointInterval = time.Hour
-
-	start(t.Context(), t, p.consume(t, backlog(p.partitions), consumer.Into(open)))
-	await(t, "the sink is flushed", func() bool { return isFailed.Load() && isFlushed.Load() })
-}
-
-// failingSink rejects the second event.
-type failingSink struct {
-	sink
-
-	fail func()
-}
-
-func (s *failingSink) Write(_ context.Context, e consumer.Event[string]) error {
-	if e.Position.SequenceNumber() != 1 {
-		return nil
-	}
-
-	s.fail()
-	return tenure.Permanent(errors.New("rejected"))
 }

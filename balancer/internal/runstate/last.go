@@ -46,7 +46,7 @@ func (r *Run) TakeOver(earlier *Run) bool {
 // FreezeMark replaces the function of the pending mark with its result. Call it when the handler has returned.
 //
 // A member keeps a partition's latest run long after the release. The function could keep all of the handler's state in
-// memory for that long, such as a consumer's buffer and its sink.
+// memory for that long, such as a consumer's buffer.
 func (r *Run) FreezeMark() {
 	r.mu.Lock()
 	call := r.marked
