@@ -80,9 +80,8 @@ func TestDriver_PublishesBlockingEvent(t *testing.T) {
 		<-time.After(time.Second)
 		require.Equal(t, 1, events.count(EventFailed), "it is the same failure")
 
-		r.Report(driver.FailureReport{Failures: 3, Err: errBroken, Event: tenure.At(8).WithOffset("800")})
+		r.Report(driver.FailureReport{Failures: 3, Err: errBroken, Event: tenure.At(8)})
 		second := awaitEvent(8)
-		require.Equal(t, "800", second.Offset)
 		require.True(t, second.Since.After(first.Since))
 
 		r.Report(driver.FailureReport{Failures: 1, Err: errBroken, Event: tenure.At(9)}) // and its retry is far away

@@ -41,7 +41,7 @@ func layers() []layer {
 		}},
 		{"Records in etcd, and the client", []string{
 			"etcdstore", "etcdstore/checkpointstore", "etcdstore/etcdenv", "internal/groups", "internal/session",
-			"internal/txn", "internal/record", "internal/seqset", "internal/counted", "internal/connect",
+			"internal/txn", "internal/record", "internal/seqset", "internal/connect",
 			"internal/authfail", "internal/reload",
 		}},
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},

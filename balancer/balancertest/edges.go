@@ -9,7 +9,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer/consumer"
-	"github.com/tenure-go/tenure/internal/counted"
 )
 
 // This file has the checks of [CheckStream] for what happens rarely, and then loses or repeats events.
@@ -43,21 +42,14 @@ func (c *streamCheck[T, ID]) checkBounds(ctx context.Context, stream consumer.Bo
 	switch {
 	case current != c.bounds:
 		return fmt.Errorf("the bounds were %+v and are now %+v: want the same while no event is added", c.bounds, current)
-	case counted.Is(end):
-		return errors.New("the stream has Bounds, but its events have no sequence numbers to compare them with")
 	case end.SequenceNumber() > latest.SequenceNumber():
 		return fmt.Errorf("the reader ends at %v, but Latest is %v: the consumer would pause the partition", end, latest)
-	case !c.isLagger && c.reached(end) < latest.SequenceNumber():
+	case !c.isLagger && end.SequenceNumber() < latest.SequenceNumber():
 		return fmt.Errorf("the reader ends at %v, but Latest is %v: want the position of the last event, not of the next "+
 			"one. If the numbers in between are not events, return an empty page whose End skips them", end, latest)
 	}
 
 	return nil
-}
-
-// reached returns the highest sequence number that a reader has passed at its last position, which may have none.
-func (c *streamCheck[T, ID]) reached(end tenure.Position) int64 {
-	return max(end.SequenceNumber(), c.first[len(c.first)-1].Position.SequenceNumber())
 }
 
 // checkEdges opens the stream at positions that only a mistake or a disaster produces.
@@ -66,12 +58,7 @@ func (c *streamCheck[T, ID]) checkEdges(ctx context.Context, end tenure.Position
 		return err
 	}
 
-	// If the source has only cursors, only it can tell whether one is still valid.
 	first := c.first[0].Position
-	if counted.Is(first) {
-		return nil
-	}
-
 	if first.Generation() == "" && !c.options.NeverRecreated {
 		return errors.New("the stream has no generation, so events are missed if a partition is recreated: " +
 			"set Bounds.Generation, or StreamOptions.NeverRecreated if that cannot happen")
@@ -89,7 +76,7 @@ func (c *streamCheck[T, ID]) checkEdges(ctx context.Context, end tenure.Position
 	}
 
 	if !c.options.NeverTruncated {
-		return c.checkPastTheEnd(ctx, tenure.At(c.reached(end)+1000).WithGeneration(first.Generation()))
+		return c.checkPastTheEnd(ctx, tenure.At(end.SequenceNumber()+1000).WithGeneration(first.Generation()))
 	}
 
 	return nil

@@ -183,11 +183,12 @@ func TestCheckStream_TriesOffsetsOnlyIfDeclared(t *testing.T) {
 		stream numberStream
 		want   string
 	}{
-		"correct":                 {stream: withOffsets{numbered(strconv.Atoi)}},
-		"undeclared":              {stream: numbered(ignore)},
-		"ignores offsets":         {withOffsets{numbered(ignore)}, "got event 5, want 6"},
-		"accepts any offset":      {withOffsets{numbered(lenient)}, "replays the whole partition"},
-		"returns one, undeclared": {endsAtCursor, "make the stream an OffsetResumer"},
+		"correct":                  {stream: withOffsets{numbered(strconv.Atoi)}},
+		"undeclared":               {stream: numbered(ignore)},
+		"ignores offsets":          {withOffsets{numbered(ignore)}, "got event 5, want 6"},
+		"accepts any offset":       {withOffsets{numbered(lenient)}, "replays the whole partition"},
+		"returns one, undeclared":  {endsAtCursor, "without a sequence number"},
+		"returns one after events": {withOffsets{endsAtCursor}, "without a sequence number"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

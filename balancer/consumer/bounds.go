@@ -68,8 +68,9 @@ func (e *TruncatedError) Error() string {
 	return fmt.Sprintf("the stream has gone back to sequence number %d or earlier", e.Last)
 }
 
-// OffsetResumer is a [Stream] that can resume at a position that has an offset and no sequence number. Other streams
-// never get such a position, and must not return one. If an operator stores one, their partition reports an error.
+// OffsetResumer is a [Stream] that can start at a position that has an offset and no sequence number, as operators and
+// some Event Hubs clients store it. Its events still need sequence numbers. Other streams never get such a position,
+// and must not return one. If an operator stores one, their partition reports an error.
 type OffsetResumer interface {
 	// ResumesAtOffsets reports whether Open accepts positions from [tenure.AtOffset].
 	ResumesAtOffsets() bool

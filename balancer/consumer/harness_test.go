@@ -345,6 +345,11 @@ func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Posit
 	return s.open(ctx, p.ID, at)
 }
 
+// withOffsets declares that a stream can start at an offset alone.
+type withOffsets struct{ consumer.Stream[int64] }
+
+func (withOffsets) ResumesAtOffsets() bool { return true }
+
 // backlog returns a stream whose events all wait. Their sequence numbers are their indexes. edits change each event.
 func backlog(events int64, edits ...func(*event)) stream {
 	return stream{open: func(_ context.Context, _ string, after tenure.Position) (reader, error) {

@@ -13,7 +13,7 @@ import (
 )
 
 // Ledger is a destination that records, atomically with the effects, which events of one partition it has applied.
-// Package exactlyonce implements it for Postgres. Events need sequence numbers from their source.
+// Package exactlyonce implements it for Postgres.
 //
 // The ledger is the source of truth. Each checkpoint carries a summary of its [Record]. If a later record with the same
 // ID lacks some of those events, for example after a restore from a backup, the consumer logs a warning, rewinds, and

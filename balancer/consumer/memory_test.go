@@ -42,7 +42,7 @@ func (tr *tracker) track() *object {
 
 // edit makes an event refer to a new object. The events of this package's tests have no pointer in their values.
 func (tr *tracker) edit(e *event) {
-	e.ID = unsafe.String(&tr.track().data[0], 1) //nolint:gosec // The bytes never change.
+	e.Key = unsafe.String(&tr.track().data[0], 1) //nolint:gosec // The bytes never change.
 }
 
 // live returns the indexes of the objects that are still in memory.

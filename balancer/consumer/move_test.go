@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -78,16 +77,14 @@ func TestBrokenMember_LosesPartitionToSuspectedMember(t *testing.T) {
 	}
 }
 
-// No call succeeds, but the member's other partition gets a new token with each empty page.
+// No call succeeds, but the member's other partition advances with each empty page.
 func TestHealth_IgnoresEmptyPages(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		var tokens atomic.Int64
-		fetch := func(_ context.Context, id string, after tenure.Position) (p page, _ error) {
-			if id == "0" && after.Offset() == "" {
-				p.Events = []event{{ID: "a"}}
+		fetch := func(_ context.Context, id string, after tenure.Position) (page, error) {
+			if id == "0" && after.SequenceNumber() < 0 {
+				return numbered(0), nil
 			}
-			p.End = tenure.AtOffset(strconv.FormatInt(tokens.Add(1), 10))
-			return p, nil
+			return page{End: tenure.At(after.SequenceNumber() + 1)}, nil
 		}
 
 		s := consumer.Poll(group, balancer.Fixed("0", "1"), time.Second, fetch)

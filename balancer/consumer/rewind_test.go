@@ -225,30 +225,35 @@ func TestRewind_AlternatingRecordsRepeatNoEffects(t *testing.T) {
 	}
 }
 
-// taggedCursors returns a stream whose events have a generation, and whose pages end at a cursor without one.
-func taggedCursors(events int64) consumer.Stream[int64] {
-	return consumer.PollCursor(group, balancer.Fixed("0"), time.Minute,
+// taggedEvents returns a stream whose events have a generation, and whose pages end at a position without one. It can
+// also start at an offset, which is the number of the next event.
+func taggedEvents(events int64) consumer.Stream[int64] {
+	return withOffsets{consumer.Poll(group, balancer.Fixed("0"), time.Minute,
 		func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
-			n, _ := strconv.ParseInt(after.Offset(), 10, 64)
+			n := after.SequenceNumber() + 1
+			if !after.HasSequenceNumber() {
+				n, _ = strconv.ParseInt(after.Offset(), 10, 64)
+			}
+
 			for ; n < events && len(p.Events) < 3; n++ {
 				p.Events = append(p.Events, event{Value: n, Position: tenure.At(n).WithGeneration("first")})
+				p.End = tenure.At(n)
 			}
-			p.End = tenure.AtOffset(strconv.FormatInt(n, 10))
 			return p, nil
-		})
+		})}
 }
 
 func TestRewind_WarnsIfItUndoesResetToOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		db, cursors := newDatabase(w), taggedCursors(4)
+		db, s := newDatabase(w), taggedEvents(4)
 		restore := db.backup()
-		db.consume(cursors, options{})
+		db.consume(s, options{})
 		records := w.operator()
 		require.NoError(t, records.RewriteCheckpoints(w.ctx, w.snapshot(records),
 			[]tenure.Checkpoint{{Group: group, PartitionID: "0", Position: tenure.AtOffset("4")}}, nil))
-		db.consume(cursors, options{})
+		db.consume(s, options{})
 		restore()
-		db.consume(cursors, options{})
+		db.consume(s, options{})
 		require.Equal(t, upTo(4), db.effects())
 		require.Len(t, w.logged("undoes a reset"), 1)
 	})
@@ -258,31 +263,31 @@ func TestRewind_WarnsIfItUndoesResetToOffset(t *testing.T) {
 func TestResume_RestoreAfterResetIsNoticedWhileIdle(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
-		db.consume(taggedCursors(3), options{})
+		db.consume(taggedEvents(3), options{})
 		restore := db.backup()
-		db.consume(taggedCursors(9), options{})
+		db.consume(taggedEvents(9), options{})
 
 		w.rewrite(8)
-		db.consume(taggedCursors(9), options{})
+		db.consume(taggedEvents(9), options{})
 		restore()
 
-		db.consume(taggedCursors(12), options{})
+		db.consume(taggedEvents(12), options{})
 		require.Equal(t, upTo(12), db.effects())
 	})
 }
 
-// A rewind and a reset fetch from the beginning, and omit the events up to their position.
-func TestRewind_CursorsWithoutGeneration(t *testing.T) {
+// The checkpoints have no generation, although the events in the record do.
+func TestRewind_PagesEndWithoutGeneration(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
-		db.consume(taggedCursors(5), options{})
+		db.consume(taggedEvents(5), options{})
 		restore := db.backup()
-		db.consume(taggedCursors(12), options{})
+		db.consume(taggedEvents(12), options{})
 		restore()
-		db.consume(taggedCursors(12), options{})
+		db.consume(taggedEvents(12), options{})
 		require.Equal(t, upTo(12), db.effects())
 		w.rewrite(13)
-		db.consume(taggedCursors(16), options{})
+		db.consume(taggedEvents(16), options{})
 		require.Equal(t, upTo(16, 12, 13), db.effects())
 	})
 }
@@ -306,7 +311,7 @@ func TestLedger_MovesInGapsLeaveNoHoles(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		db := newDatabase(w)
 		for _, end := range []int64{15, 17, 35, 55} {
-			db.consume(consumer.PollCursor(group, balancer.Fixed("0"), time.Second,
+			db.consume(consumer.Poll(group, balancer.Fixed("0"), time.Second,
 				func(_ context.Context, _ string, after tenure.Position) (page, error) {
 					next := min(after.SequenceNumber()+1, end)
 					if next%10 == 0 {
@@ -320,26 +325,17 @@ func TestLedger_MovesInGapsLeaveNoHoles(t *testing.T) {
 	})
 }
 
-// The checkpoint is a cursor without a sequence number, and the rewind needs a list for the skipped event.
-func TestRewind_StreamWithCursors(t *testing.T) {
+// The rewind needs a list for the skipped events, one of which is the checkpoint's own.
+func TestRewind_KeepsSkipAtCheckpoint(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		cursors := consumer.PollCursor(group, balancer.Fixed("0"), time.Second,
-			func(_ context.Context, _ string, after tenure.Position) (page, error) {
-				n, _ := strconv.ParseInt(after.Offset(), 10, 64)
-				if n == 12 {
-					return page{}, nil
-				}
-				p := numbered(n, n+1, n+2)
-				p.End = tenure.AtOffset(strconv.FormatInt(n+3, 10))
-				return p, nil
-			})
+		s := backlog(12)
 		db := newDatabase(w)
 		restore := db.backup()
 		db.reject(7, 11)
-		db.consume(cursors, options{SkipAfter: 1})
+		db.consume(s, options{SkipAfter: 1})
 		db.reject()
 		restore()
-		db.consume(cursors, options{})
+		db.consume(s, options{})
 		require.Equal(t, upTo(12, 7, 11), db.effects())
 	})
 }

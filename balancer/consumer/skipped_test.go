@@ -73,8 +73,8 @@ func TestSkipped_RecordIsDeletedWhenEventSucceeds(t *testing.T) {
 	}
 }
 
-// Only a recreated stream has another event with the number of the skipped one. Offsets prove nothing: those of Poll
-// depend on where the pages happen to begin.
+// Only a recreated stream has another event with the number of the skipped one. Offsets prove nothing: they are
+// opaque, and the record of an operator's skip has none.
 func TestSkipped_EventIdentity(t *testing.T) {
 	t.Parallel()
 	streamOf := func(generation, offset string) stream {

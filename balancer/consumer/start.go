@@ -305,7 +305,6 @@ func (f *filler[T]) setStart(at tenure.Position, afresh bool) error {
 	}
 
 	f.after = at
-	d.buffer.readTo = at
 
 	// If we resolved "latest" and crashed before the first checkpoint, the next owner would resolve it to a later event,
 	// and those in between would be lost. So the position is stored before any call.

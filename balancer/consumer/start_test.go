@@ -292,6 +292,29 @@ func (idleOffsetTopic) Open(context.Context, *consumer.Partition, tenure.Positio
 	}), nil
 }
 
+// The checkpoint has only an offset, which the stream reports as its start before it returns numbered events.
+func TestStart_ResumesAtDeclaredOffset(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		start := tenure.AtOffset("1500")
+		w.store(tenure.Checkpoint{Position: start})
+		w.start(withOffsets{pages(page{End: start.WithGeneration("a")}, numbered(15, 16))}, w.each(nil), options{})
+
+		w.await("all events are covered", func() bool { return w.checkpoint().SequenceNumber == 16 })
+		require.Equal(t, []int64{15, 16}, w.handled())
+		require.Empty(t, w.logged("handler failed"))
+	})
+}
+
+// A stream may start at an offset alone, but must not go on with cursors once it has returned an event.
+func TestRead_OffsetAloneAfterEventFailsPartition(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		w.start(withOffsets{pages(numbered(0), page{End: tenure.AtOffset("next")})}, w.each(nil), options{})
+
+		w.await("the run fails", func() bool { return len(w.logged("handler failed")) > 0 })
+		require.Contains(t, w.logged("handler failed")[0].ContextMap()["error"], "without a sequence number")
+	})
+}
+
 func TestBounds_GiveNoLagForOffset(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.store(tenure.Checkpoint{Position: tenure.AtOffset("1500")})

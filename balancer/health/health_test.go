@@ -97,13 +97,13 @@ func TestReadiness_RequiresAllMembers(t *testing.T) {
 	rooms := p.member("rooms")
 	repaired := make(chan struct{})
 	fetch := func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int], error) {
-		if after.Offset() != "" {
+		if after.SequenceNumber() == 0 {
 			return consumer.Page[int]{End: after}, nil
 		}
-		return consumer.Page[int]{Events: []consumer.Event[int]{{ID: "first"}}, End: tenure.AtOffset("end")}, nil
+		return consumer.Page[int]{Events: []consumer.Event[int]{{Position: tenure.At(0)}}}, nil
 	}
 	orders, err := consumer.New(p.etcd,
-		consumer.PollCursor(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
+		consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0"), time.Minute, fetch),
 		consumer.Each(func(context.Context, consumer.Event[int]) error {
 			select {
 			case <-repaired:

@@ -22,7 +22,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -36,7 +35,6 @@ position in --to:
   sequence:N    continue after the event with this sequence number (for event hubs, needs --source)
   offset:TEXT   continue after the event with this offset
 
-If a source has only cursors, and consumer.PollCursor numbers its events, use earliest or offset:CURSOR.
 docs/positions.md describes the positions of each kind of stream.
 
 Exactly-once handlers skip the events that they have already applied to Postgres. With --reapply,
@@ -325,39 +323,12 @@ func (a *app) rewritePartitions(
 			}
 		}
 
-		if err := continueCounts(since, wanted); err != nil {
-			return err
-		}
-
 		if err := f.requestForgetting(since, wanted); err != nil {
 			return err
 		}
 
 		return s.rewrite(f, since, wanted)
 	})
-}
-
-// continueCounts adapts the new positions of partitions whose events consumer.PollCursor has numbered. If the count
-// began again at 0, another event would get the number of a skipped one, and then replace or delete its record.
-func continueCounts(since *groups.Snapshot, wanted []tenure.Checkpoint) error {
-	for i, c := range wanted {
-		old := since.Checkpoints[c.PartitionID].Position
-		if c.Position.IsZero() || !counted.Is(old) {
-			continue
-		}
-
-		if c.Position.SequenceNumber() >= 0 {
-			return problem.Misuse(
-				fmt.Sprintf("the source of partition %s has only cursors, and cannot find an event by its number",
-					c.PartitionID),
-				"Use --to offset:CURSOR or --to earliest. To see the current cursors: tenure checkpoint list "+
-					inspect.Quoted(since.Group.String()))
-		}
-
-		wanted[i].Position = counted.Restart(old, counted.Source(c.Position).Offset())
-	}
-
-	return nil
 }
 
 // rewrite makes the checkpoints in etcd equal to wanted. With --dry-run it only shows the changes.
@@ -489,11 +460,6 @@ func (s *groupScope) showRewrites(f *rewriteFlags, since *groups.Snapshot, wante
 
 // formatPosition formats a checkpoint's position in the syntax of --to.
 func formatPosition(c tenure.Checkpoint) string {
-	if counted.Is(c.Position) {
-		from := tenure.Checkpoint{Position: counted.Source(c.Position)}
-		return inspect.OffsetText(formatPosition(from), counted.Passed(c.Position))
-	}
-
 	if c.Position.HasSequenceNumber() && c.Position.SequenceNumber() == -1 {
 		return "earliest"
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/ledger"
 	"github.com/tenure-go/tenure/internal/seqset"
@@ -61,8 +60,8 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 
 	group := inspect.Quoted(since.Group.String())
 	old := since.Checkpoints[partition]
-	if !old.Position.HasSequenceNumber() || counted.Is(old.Position) {
-		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number of its stream", partition),
+	if !old.Position.HasSequenceNumber() {
+		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
 			"To set one: tenure checkpoint reset "+group+" "+inspect.Quoted(partition)+" --to POSITION --reapply")
 	}
 

@@ -73,10 +73,10 @@ var runners = map[string]func(*clientv3.Client, tenure.Group, func(), balancer.O
 	},
 	"consumer": func(etcd *clientv3.Client, g tenure.Group, handle func(), o balancer.Options) (runner, error) {
 		fetch := func(_ context.Context, _ string, after tenure.Position) (consumer.Page[int], error) {
-			next := after.Offset() + "+"
-			return consumer.Page[int]{Events: []consumer.Event[int]{{ID: next}}, End: tenure.AtOffset(next)}, nil
+			next := tenure.At(after.SequenceNumber() + 1)
+			return consumer.Page[int]{Events: []consumer.Event[int]{{Position: next}}}, nil
 		}
-		return consumer.New(etcd, consumer.PollCursor(g, balancer.Fixed("0"), time.Minute, fetch),
+		return consumer.New(etcd, consumer.Poll(g, balancer.Fixed("0"), time.Minute, fetch),
 			consumer.Each(func(context.Context, consumer.Event[int]) error {
 				handle()
 				return nil

@@ -97,7 +97,7 @@ type order struct {
 	Number    int64  `json:"n"`
 }
 
-// fetch simulates an API with a cursor. It returns the next order of a partition after a second.
+// fetch simulates an API that numbers its orders. It returns the next order of a partition after a second.
 func fetch(ctx context.Context, partition string, after tenure.Position) (consumer.Page[order], error) {
 	select {
 	case <-time.After(time.Second):

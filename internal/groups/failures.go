@@ -37,9 +37,8 @@ type Failure struct {
 	// Call is the purpose of that call, such as "open the ledger". It is empty for the handler function itself.
 	Call string `json:"call,omitzero"`
 
-	// SequenceNumber and Offset identify the event that blocks the partition. Either may be missing.
+	// SequenceNumber identifies the event that blocks the partition, if there is one.
 	SequenceNumber *int64 `json:"sequence_number,omitzero"`
-	Offset         string `json:"offset,omitzero"`
 
 	// RetryAt is when the event is retried, by the owner's clock, if the handler has requested a delay. It may be up to
 	// a minute too early if the handler has done so again. Count is 0 if only an earlier owner has called the handler.
@@ -69,7 +68,6 @@ func (s *Store) SetFailures(ctx context.Context, group tenure.Group, failures []
 		p.Name("PartitionID", f.PartitionID)
 		p.Name("OwnerID", f.OwnerID)
 		p.Text("Call", f.Call)
-		p.Text("Offset", f.Offset)
 		p.Text("Error", f.Error)
 		p.Text("Key", f.Key)
 	}

@@ -1,8 +1,6 @@
 package record
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"strconv"
 	"strings"
 	"time"
@@ -19,10 +17,6 @@ import (
 type Retry struct {
 	SequenceNumber int64
 
-	// ID is the [HashEventID] of an event that consumer.Poll has numbered, and otherwise 0. It identifies the event even
-	// if its number changes.
-	ID uint64
-
 	// Attempts is the number of failed calls that count toward skipping the event.
 	Attempts int
 
@@ -31,12 +25,6 @@ type Retry struct {
 
 	// Stalled reports whether the latest call with the event exceeded the stall limit.
 	Stalled bool
-}
-
-// HashEventID returns the value of [Retry].ID for an event's ID. The ID itself may be long or confidential.
-func HashEventID(id string) uint64 {
-	sum := sha256.Sum256([]byte(id))
-	return binary.BigEndian.Uint64(sum[:])
 }
 
 // IsEmpty reports whether the entry says nothing about its event.
@@ -55,10 +43,6 @@ func EncodeRetries(entries []Retry) string {
 		}
 
 		text = strconv.AppendInt(text, e.SequenceNumber, 10)
-
-		if e.ID != 0 {
-			text = strconv.AppendUint(append(text, ",id="...), e.ID, 16)
-		}
 
 		if e.Attempts > 0 {
 			text = strconv.AppendInt(append(text, ",attempts="...), int64(e.Attempts), 10)
@@ -110,8 +94,6 @@ func decodeRetry(text string) (e Retry, ok bool) {
 
 	for field := range strings.SplitSeq(fields, ",") {
 		switch name, value, _ := strings.Cut(field, "="); name {
-		case "id":
-			e.ID, err = strconv.ParseUint(value, 16, 64)
 		case "attempts":
 			var count uint64
 			count, err = strconv.ParseUint(value, 10, 31)

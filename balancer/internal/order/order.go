@@ -3,32 +3,46 @@
 package order
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/tenure-go/tenure"
 )
 
-// Check returns an error unless a page can follow a position. at returns the position of each of its events, and end is
-// where reading resumes after it.
-func Check(after tenure.Position, events int, at func(i int) tenure.Position, end tenure.Position) error {
-	switch {
-	case end.IsZero() && events > 0:
-		return errors.New("a page with events has no position: set Page.End, or the Position of its last event")
-	case end.IsZero():
+// useHandler is the remedy for a source without sequence numbers.
+const useHandler = "a source that has only cursors is not a stream, and needs a plain handler like examples/polling"
+
+// CheckNumbers returns an error unless the events of a page and its end have sequence numbers. A stream that resumes at
+// offsets may report an offset alone until it has reached an event. The other arguments are as for [Check].
+func CheckNumbers(
+	after tenure.Position, events int, at func(i int) tenure.Position, end tenure.Position, resumesAtOffsets bool,
+) error {
+	for i := range events {
+		if next := at(i); !next.HasSequenceNumber() {
+			return fmt.Errorf("each event needs a sequence number, but one has %v: set Event.Position with tenure.At; %s",
+				next, useHandler)
+		}
+	}
+
+	isAtStartOffset := resumesAtOffsets && events == 0 && after.SequenceNumber() < 0
+	if end.IsZero() || end.HasSequenceNumber() || isAtStartOffset {
 		return nil
-	case events > 0 && end.WithGeneration("") == after.WithGeneration(""):
-		return fmt.Errorf("a page with events ends where it began, at %v: want a later position, or it is read forever", end)
+	}
+
+	return fmt.Errorf("a page ends at %v, without a sequence number: set Page.End with tenure.At, or leave it zero; %s",
+		end, useHandler)
+}
+
+// Check returns an error unless a page that has passed [CheckNumbers] can follow a position. at returns the position of
+// each of its events, and end is where reading resumes after it.
+func Check(after tenure.Position, events int, at func(i int) tenure.Position, end tenure.Position) error {
+	if end.IsZero() {
+		return nil
 	}
 
 	// The events must advance, within one generation.
 	last := after
 	for i := range events {
 		next := at(i)
-		if !next.HasSequenceNumber() {
-			continue
-		}
-
 		if err := checkGeneration(last, next); err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
-	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -44,7 +43,7 @@ func (r *rates) add(s *groups.Snapshot, now time.Time) {
 	isSparse := s.IsSparse()
 
 	for id, c := range s.Checkpoints {
-		if !c.Position.HasSequenceNumber() || (isSparse && !counted.Is(c.Position)) {
+		if !c.Position.HasSequenceNumber() || isSparse {
 			continue
 		}
 

@@ -175,9 +175,8 @@ func TestCondition_NamesBlockingEvent(t *testing.T) {
 	for want, failure := range map[string]groups.Failure{
 		"failing: at event 41: no such user":                   {Count: 2, Error: "no such user", SequenceNumber: event},
 		"failing: at event 41: late":                           {Count: 2, Error: "late", SequenceNumber: event, Seconds: 25},
-		`failing: at offset "c_9f": no such user`:              {Count: 2, Error: "no such user", Offset: "c_9f"},
 		"slow: its handler has run for over 4m00s at event 41": {SequenceNumber: event, Seconds: 240},
-		"slow: its handler has taken over 12s to flush":        {Call: "flush", Seconds: 12},
+		"slow: its handler has taken over 12s to close":        {Call: "close", Seconds: 12},
 	} {
 		failure.OwnerID = "a"
 		s := &groups.Snapshot{

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
-	"github.com/tenure-go/tenure/internal/counted"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/hubclient"
 	"github.com/tenure-go/tenure/internal/record"
@@ -131,7 +130,8 @@ func publishedDemand(v *inspect.View, lagPerReplica int64) (float64, error) {
 		lag := *lags[p.ID]
 
 		// Subtract blocked events, as demandOf does, unless gaps in the sequence numbers make their count meaningless.
-		if c := s.Checkpoints[p.ID]; !isSparse || counted.Is(c.Position) {
+		if !isSparse {
+			c := s.Checkpoints[p.ID]
 			_, blocked, _ := seqset.Decode(c.Ahead, record.NullableNumber(c.Position))
 			lag = max(lag-blocked, 0)
 		}

@@ -17,7 +17,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 	t.Parallel()
 	private := []string{
 		// Texts of other programs.
-		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Offset", "Failure.Key",
+		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Key",
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
 		// It would let clients bypass the load balancer.
 		"Ownership.Address",
