@@ -206,6 +206,9 @@ func All() []Defect {
 		w.superseded = nil
 `),
 			}, simulation},
+		{"The polling example lets a drain interrupt a page", []build.Edit{
+			edit("examples/polling", "main.go", `c.welcome(p.Owned(),`, `c.welcome(ctx,`),
+		}, Finder{"examples/polling", "TestFollow_DeployInsidePageRepeatsNothing"}},
 		{"A process that reuses an owner id does not check that its holder is dead", []build.Edit{
 			edit("internal/groups", "presence.go", `!identity.IsDead(stored.Lock)`, `!identity.IsDead("") && false`),
 		}, Finder{"internal/groups", "TestJoin_RejectsLiveDuplicate"}},
