@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -148,11 +149,6 @@ func (r *fileConsumers) awaitPrinted(lines ...string) {
 	r.update(func() { require.Len(r.t, r.printed, len(lines)) })
 }
 
-func (r *fileConsumers) printedLines() (lines int) {
-	r.update(func() { lines = len(r.printed) })
-	return lines
-}
-
 func (r *fileConsumers) path(name string) string { return filepath.Join(r.dir, name) }
 
 func (r *fileConsumers) append(name string, lines ...string) {
@@ -161,51 +157,6 @@ func (r *fileConsumers) append(name string, lines ...string) {
 	require.NoError(r.t, err)
 	_, err = file.WriteString(strings.Join(lines, "\n") + "\n")
 	require.NoError(r.t, errors.Join(err, file.Close()))
-}
-
-// The partitions of deleted files are removed: consumers close the files, and no record of them stays in etcd.
-func TestConsume_RemovesPartitionsOfDeletedFiles(t *testing.T) {
-	t.Parallel()
-	r := newFileConsumers(t, "--ttl", "10s")
-	store, err := groupstest.New(etcdtest.NewClient(t, r.etcd), nil, nil)
-	require.NoError(t, err)
-	group := tenure.NewGroup("logs", "all")
-
-	// Some were deleted when no consumer ran.
-	var gone []string
-	for i := range 1200 {
-		gone = append(gone, fmt.Sprintf("gone-%04d", i))
-	}
-	require.NoError(t, store.AddPartitions(t.Context(), group, append(gone, "a")))
-	for _, name := range []string{"a", "b", "c", "d"} {
-		r.append(name, "first of "+name)
-	}
-	r.start("first")
-	r.start("second")
-	r.awaitPrinted("first of a", "first of b", "first of c", "first of d")
-	for _, name := range []string{"a", "b", "c"} {
-		r.append(name, "last of "+name)
-		require.NoError(t, os.Remove(r.path(name)))
-	}
-	r.awaitPrinted("first of a", "first of b", "first of c", "first of d", "last of a", "last of b", "last of c")
-	mirror, err := store.Watch(t.Context(), group, &groups.WatchOptions{Checkpoints: true})
-	require.NoError(t, err)
-	defer mirror.Close()
-	for {
-		s := mirror.Snapshot()
-		if slices.Equal(s.Controls.Partitions, []string{"d"}) && len(s.Ownerships) == 1 && len(s.Checkpoints) == 1 {
-			break
-		}
-		select {
-		case <-s.Changed():
-		case <-time.After(awaitTimeout):
-			t.Fatalf("these remain: %d partitions, %v, %v", len(s.Controls.Partitions), s.Ownerships, s.Checkpoints)
-		}
-	}
-	r.leave("first")
-	r.leave("second")
-	require.Empty(t, r.logged)
-	require.Zero(t, r.repeats)
 }
 
 // While a folder is unmounted, its files appear deleted. When they are back, consumers resume at their positions.
@@ -217,12 +168,19 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 	mirror, err := store.Watch(t.Context(), tenure.NewGroup("logs", "all"), nil)
 	require.NoError(t, err)
 	defer mirror.Close()
-	awaitPartitions := func(want int) {
-		for s := mirror.Snapshot(); len(s.Controls.Partitions) != want; s = mirror.Snapshot() {
+	awaitReleased := func() {
+		isOwned := func(o tenure.Ownership) bool { return o.OwnerID != "" }
+		for s := mirror.Snapshot(); ; s = mirror.Snapshot() {
+			lacksAll := func(m groups.MemberRecord) bool { return len(m.Lacks) == len(s.Controls.Partitions) }
+			if slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), lacksAll) &&
+				!slices.ContainsFunc(slices.Collect(maps.Values(s.Ownerships)), isOwned) {
+				return
+			}
+
 			select {
 			case <-s.Changed():
 			case <-time.After(awaitTimeout):
-				t.Fatalf("the partitions are %v", s.Controls.Partitions)
+				t.Fatalf("the members are %v, and the ownerships %v", s.Members, s.Ownerships)
 			}
 		}
 	}
@@ -243,7 +201,7 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 	r.awaitPrinted(written...)
 
 	replace(".empty", ".mounted")
-	awaitPartitions(1) // One always stays.
+	awaitReleased()
 	replace(".mounted", ".empty")
 	write("second line")
 	r.awaitPrinted(written...)
@@ -251,33 +209,12 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 
 	replace(".empty", ".mounted")
 	r.start("second")
-	awaitPartitions(1)
+	awaitReleased()
 	replace(".mounted", ".empty")
 	write("third line")
 	r.awaitPrinted(written...)
 	r.leave("second")
 	require.Zero(t, r.repeats)
-}
-
-// With "--from latest", a group starts at the end of the files at its first start. Later consumers also read what
-// arrived while none ran, including new files.
-func TestConsume_FromLatestAppliesOnlyToFirstStart(t *testing.T) {
-	t.Parallel()
-	r := newFileConsumers(t, "--from", "latest")
-	r.append("a", "before")
-	r.start("first")
-	for r.printedLines() == 0 {
-		r.append("a", "after") // Repeat this, because the consumer does not say when it has found the end.
-		<-time.After(writeInterval)
-	}
-	r.leave("first")
-	r.append("b", "the first of a new file")
-	r.append("a", "while no consumer ran")
-	r.start("second")
-	r.awaitPrinted("after", "the first of a new file", "while no consumer ran")
-	r.append("c", "the last")
-	r.awaitPrinted("after", "the first of a new file", "while no consumer ran", "the last")
-	r.leave("second")
 }
 
 // The reader of the output is slow. The next owner of a partition continues after the last line that it read.

@@ -165,7 +165,7 @@ func TestCheckpointReset_ToEndOfFiles(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, listed, 2)
 	require.Equal(t, int64(1), listed[0].Position.SequenceNumber(), "the second line is the last complete one")
-	offset, _, _ := strings.Cut(listed[0].Position.Offset(), "@") // The rest identifies the file.
+	offset, _, _ := strings.Cut(listed[0].Position.Offset(), "@") // The rest is a checksum.
 	require.Equal(t, "8", offset)
 	require.Equal(t, int64(-1), listed[1].Position.SequenceNumber())
 }

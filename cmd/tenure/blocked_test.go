@@ -84,10 +84,10 @@ func TestConsume_ExitsWithBlockedOutput(t *testing.T) {
 	first, ended := startUnread(t, f, consume...)
 	require.Eventually(t, func() bool {
 		r := f.operate("partition list orders/billing -o json")
-		return r.status == exitOK && strings.Contains(r.stdout, `"revision":`) // of the claim
+		return r.status == exitOK && strings.Contains(r.stdout, `"slow"`) // The handler is waiting to print.
 	}, time.Minute, 100*time.Millisecond)
 	require.NoError(t, first.Process.Signal(syscall.SIGTERM))
-	require.NoError(t, requireEnd(t, f, time.Second, ended))
+	require.EqualError(t, requireEnd(t, f, time.Second, ended), "exit status 1", "it has missed the drain timeout")
 	f.start(consume...).says(`{"partition":"a","sequence_number":0,"offset":"4","body":"one"}`)
 }
 

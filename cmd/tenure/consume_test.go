@@ -29,9 +29,9 @@ func TestConsume_RejectsConflictingFlags(t *testing.T) {
 			[]string{"--source", "files:" + dir, "--group", "orders/billing", "--connection-string-file", "f"},
 			"--connection-string-file is only for --source eventhubs",
 		},
-		"a time for files": {
-			[]string{"--source", "files:" + dir, "--group", "orders/billing", "--from", "2026-05-01T12:00:00Z"},
-			"--from: lines of files have no time; use earliest, latest, offset:N or sequence:N",
+		"a start for files": {
+			[]string{"--source", "files:" + dir, "--group", "orders/billing", "--from", "latest"},
+			"invalid settings:\n  --from latest is only for --source eventhubs; files start at their first line",
 		},
 		"values": {
 			[]string{
@@ -73,7 +73,7 @@ func TestConsume_RejectsUnreadableDirectory(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	for path, words := range map[string]string{
-		file:                         file + " is not a directory",
+		file:                         "not a directory",
 		filepath.Join(dir, "orders"): "no such file or directory",
 	} {
 		command(t, nil, "consume", "--dev", "--source", "files:"+path, "--group", "orders/billing").

@@ -125,8 +125,8 @@ func (v *view) partition(args []string) error {
 }
 
 const removeHelp = `Remove partitions that no longer exist in the stream from the group's partition list. Members only
-add to this list, except that "tenure consume" removes the partitions of deleted files. The command
-is optional: partitions that no longer exist in the stream have no owner either way.
+add to this list. The command is optional: partitions that no longer exist in the stream have no
+owner either way.
 
 First change the members' source (--partitions for "tenure run"), or they will add the partitions
 back. The command refuses to remove owned partitions. Checkpoints are kept in case the partitions

@@ -20,8 +20,7 @@ It prints the partitions one after another, each up to its current end, and exit
 reads all partitions concurrently and waits for new events until you press Ctrl-C.
 
 Start: --from applies to each partition. With offset:N or sequence:N, the first event is the one
-with that offset or sequence number. For files, N is the byte position at which a line starts, or a
-line number. --from latest prints only new events, so it implies --follow.
+with that offset or sequence number. --from latest prints only new events, so it implies --follow.
 
 ` + consume.HubHelp + `
 
@@ -31,7 +30,8 @@ peeking. That is best in any case, because a consumer group allows only five rea
 If the connection string has an EntityPath, --group defaults to that event hub and $Default.
 
 Files: With --source files:DIR, each file in the directory is a partition, and each complete line is
-an event. Files need no --group.`
+an event. Files need no --group. --from takes earliest, latest or sequence:N, where N is a line
+number, starting at 0.`
 
 const peekExamples = `  # Print the last 10 events of each partition of the event hub orders
   export EVENTHUB_CONNECTION_STRING='Endpoint=sb://...'

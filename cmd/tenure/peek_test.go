@@ -34,7 +34,6 @@ func TestPeek_PrintsSelectedLines(t *testing.T) {
 		"--count 4 --follow":         "",
 		"--partition b,empty":        "b0",
 		"--from sequence:2":          "a2",
-		"--from offset:6":            "a2",
 		"--partition a --last 2 -n1": "a1",
 	} {
 		r := command(t, nil, append([]string{"peek", "--source", "files:" + dir}, strings.Fields(flags)...)...)
@@ -55,7 +54,8 @@ func TestPeek_PrintsSelectedLines(t *testing.T) {
 	}
 	for flags, words := range map[string][]string{
 		"--partition c":               {"the stream has no partition c", "a b empty"},
-		"--from 2026-05-01T12:00:00Z": {"lines of files have no time"},
+		"--from 2026-05-01T12:00:00Z": {"files can start only at a line number"},
+		"--from offset:6":             {"files can start only at a line number"},
 		"--from latest --last 0 -n 0": {"are mutually exclusive", "--last must be at least 1", "--count must be at least 1"},
 	} {
 		command(t, nil, append([]string{"peek", "--source", "files:" + dir}, strings.Fields(flags)...)...).
@@ -85,10 +85,9 @@ func TestPeek_FollowsFiles(t *testing.T) {
 			dir := folderWith(t, map[string]string{"a": "line\n"})
 			r := (&fleet{t: t, endpoints: "127.0.0.1:1"}).start("peek", "--source", "files:"+dir, "--last", "1", "--follow")
 			r.says(fmt.Sprintf(event, "a", 0, 5))
-			twoLines := []byte(strings.Repeat("line\n", 2))
-			require.NoError(t, os.WriteFile(filepath.Join(dir, "a"), twoLines, 0o600))
+			appendTo(t, filepath.Join(dir, "a"), "line\n")
 			r.says(fmt.Sprintf(event, "a", 1, 10))
-			require.NoError(t, os.WriteFile(filepath.Join(dir, "b"), twoLines, 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "b"), []byte("line\nline\n"), 0o600))
 			r.says(fmt.Sprintf(event, "b", 0, 5))
 			stop(t, r)
 		})

@@ -84,8 +84,6 @@ measure "load: an idle partition after 200 events" TestLoad_IdlePartition
 names=("CPU time, µs")
 rounds=${ROUNDS:-5} measure "load: an event of Each with an empty handler" TestLoad_EmptyHandler
 
-names=("CPU time, µs" "time, µs")
-rounds=${ROUNDS:-9} measure "a line of a file with tenure consume" TestConsume_FileLines
 names=("time, µs")
 rounds=${ROUNDS:-5} measure "an event from a hub, in batches" TestConsumer_HubBatches
 rounds=${ROUNDS:-5} measure "a 10 ms event, 64 keys at a time" TestConsumer_ConcurrentKeys

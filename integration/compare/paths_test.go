@@ -1,12 +1,10 @@
 package compare_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -37,37 +35,6 @@ func commandToMeasure(t *testing.T) string {
 		t.Skip("run make bench-before")
 	}
 	return path
-}
-
-// TestConsume_FileLines measures the CPU time and wall time per line that tenure consume prints to a pipe.
-func TestConsume_FileLines(t *testing.T) {
-	command, folder := commandToMeasure(t), t.TempDir()
-	const files, each = 4, 400_000
-	for i := range files {
-		text := bytes.Repeat([]byte(strings.Repeat("x", 79)+"\n"), each)
-		require.NoError(t, os.WriteFile(filepath.Join(folder, strconv.Itoa(i)), text, 0o600))
-	}
-	consume := testkit.CommandContext(t.Context(), command, "consume", "--source", "files:"+folder, "--group", "files/all",
-		"--log-level", "warn", "--endpoints", strings.Join(newApart(t).endpoints, ","))
-	pipe, err := consume.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, consume.Start())
-	buffer := make([]byte, 1<<20)
-	read := func() int {
-		n, err := pipe.Read(buffer)
-		require.NoError(t, err)
-		return bytes.Count(buffer[:n], []byte("\n"))
-	}
-	lines := read()
-	began, before := time.Now(), cpuTimeOf(t, consume.Process.Pid)
-	for lines < files*each {
-		lines += read()
-	}
-	took, used := time.Since(began), cpuTimeOf(t, consume.Process.Pid)-before
-	require.NoError(t, consume.Process.Signal(os.Interrupt))
-	_ = consume.Wait() // Its status does not matter.
-	perLine := func(d time.Duration) float64 { return d.Seconds() * 1e6 / files / each }
-	fmt.Printf("FIGURES %.3f %.3f\n", perLine(used), perLine(took))
 }
 
 // cpuTimeOf returns the CPU time that a process has used.

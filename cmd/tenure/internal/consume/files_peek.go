@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -8,89 +9,65 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/filestream"
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 )
 
 // Peek implements [Stream].
 func (f *Files) Peek(ctx context.Context, to io.Writer, w Window) error {
-	return peek(ctx, to, f.log, peekable{
-		list: func(context.Context) ([]string, error) {
-			names, _, err := f.Partitions()
-			return names, err
-		},
-		interval: sourceInterval,
-		read:     f.peekFile,
-	}, f.start, w)
+	return peek(ctx, to, f.log, peekable{list: f.list, interval: listInterval, read: f.peekFile}, f.from, w)
 }
 
+// peekFile emits the lines of one file. A file that was deleted since the listing counts as having no more lines.
 func (f *Files) peekFile(
 	ctx context.Context, name string, from azeventhubs.StartPosition, w Window, emit emitter,
 ) error {
-	wanted, err := placeAt(from)
-	if err != nil {
+	end, err := f.end(ctx, name, tenure.Earliest())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	start := wanted
-	if w.Last > 0 || from.SequenceNumber != nil || from.Offset != nil {
-		end, err := f.End(ctx, name)
-		isLinePastEnd := from.SequenceNumber != nil && wanted.Line > end.Line
-		isOffsetPastEnd := from.Offset != nil && wanted.Offset > end.Offset
+	last := end.SequenceNumber()
+	var first int64
+	switch {
+	case w.Last > 0:
+		first = max(0, last+1-w.Last)
+	case from.Latest != nil:
+		first = last + 1
+	case from.SequenceNumber != nil:
+		first = *from.SequenceNumber
+	}
 
-		// A file that was deleted since the listing counts as empty.
+	// The number applies to all files, and others may be longer. So if this one is too short, start at its end.
+	at := tenure.At(min(first-1, last))
+
+	var text bytes.Buffer
+	encoder := newEncoder(&text)
+	for w.Follow || at.SequenceNumber() < last {
+		page, err := f.fetch(ctx, name, at)
 		switch {
-		case err != nil && !errors.Is(err, fs.ErrNotExist):
+		case err == nil:
+			at = page.End
+		case !errors.Is(err, fs.ErrNotExist):
 			return err
-		case w.Last > 0:
-			start = filestream.AtLine(max(0, end.Line-w.Last))
-		case isLinePastEnd, isOffsetPastEnd:
-			// The position applies to all files, and others may be longer, so this is no error. Start at the end, and skip
-			// lines until the file has grown that far.
-			start = end
+		case !w.Follow:
+			return nil
 		}
-	}
 
-	encoder := newLineEncoder(name)
-	var text []byte
-	each := func(lines []filestream.Line) error {
-		text = text[:0]
-		for i := range lines {
-			line := &lines[i]
-			isBeforeLine := from.SequenceNumber != nil && line.Number < wanted.Line
-			isBeforeOffset := from.Offset != nil && line.Offset <= wanted.Offset
-			if isBeforeLine || isBeforeOffset {
-				continue
+		for _, e := range page.Events {
+			if e.Position.SequenceNumber() >= first {
+				lineEvent(name, e.Value).encode(encoder)
 			}
-
-			text = encoder.append(text, line)
 		}
 
-		return emit(text)
-	}
-
-	if !w.Follow {
-		if err := f.Read(ctx, name, start, each); !errors.Is(err, fs.ErrNotExist) {
+		if err := emit(text.Next(text.Len())); err != nil {
 			return err
 		}
 
-		// The file was deleted since the listing.
-		return nil
-	}
-
-	follower, err := f.Follow(ctx, name, start)
-	if err != nil {
-		return err
-	}
-	defer follower.Close()
-
-	for {
-		lines, err := follower.Next(ctx)
-		if err == nil {
-			err = each(lines)
-		}
-
-		if err != nil {
-			return err
+		if len(page.Events) == 0 && !background.Pause(ctx, pollInterval) {
+			return ctx.Err()
 		}
 	}
+
+	return nil
 }

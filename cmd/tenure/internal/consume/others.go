@@ -13,7 +13,6 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
-	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -76,11 +75,6 @@ func (c *Config) guarded(ctx context.Context, group tenure.Group, run func(conte
 	}
 
 	return err
-}
-
-// newDriver returns the driver of the command's member.
-func (c *Config) newDriver() *driver.Config {
-	return &driver.Config{Store: c.Store, Command: commandName}
 }
 
 func sharedProblem(what string, others []string) error {

@@ -98,7 +98,7 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 			get(next).encode(encoder)
 		}
 
-		n, total, err := o.write(ctx, ctx, lines.Bytes())
+		n, total, err := o.write(ctx, lines.Bytes())
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 	case err != nil:
 		return err
 	case !isRead:
-		o.logUnread(events)
+		o.log.Warn("reader of standard output is too slow, events will be printed again", zap.Int("events", events))
 		return context.Cause(ctx)
 	case lines.Len() > 0:
 		return context.Cause(ctx)
@@ -127,32 +127,26 @@ func (o *output) printEvents(ctx context.Context, events int, get func(i int) *e
 	return nil
 }
 
-func (o *output) logUnread(events int) {
-	o.log.Warn("reader of standard output is too slow, events will be printed again", zap.Int("events", events))
-}
-
 // write waits until the pipe is empty and then writes a prefix of lines: as many as the reader consumes in a few
-// milliseconds, but at least one. It returns the bytes written by this call and in total. ctx is the handler's context,
-// and waiting is ctx or derived from it. If either is canceled first, write writes nothing. After a failure, every call
-// returns the same error.
-func (o *output) write(ctx, waiting context.Context, lines []byte) (n int, total int64, err error) {
+// milliseconds, but at least one. It returns the bytes written by this call and in total. If ctx is canceled first,
+// write writes nothing. After a failure, every call returns the same error.
+func (o *output) write(ctx context.Context, lines []byte) (n int, total int64, err error) {
 	select {
 	case o.lock <- struct{}{}:
 		defer func() { <-o.lock }()
-	case <-waiting.Done():
+	case <-ctx.Done():
 		return 0, 0, o.failure()
 	}
 
 	wasUnread := o.unread() > 0
 
-	if isRead, err := o.awaitRead(waiting, o.written.Load()); err != nil || !isRead {
+	if isRead, err := o.awaitRead(ctx, o.written.Load()); err != nil || !isRead {
 		return 0, 0, err
 	}
 
 	// If the process was paused while it waited, its lease may have expired, and another member may be printing these
 	// lines. The Err method of a handler's context reads the clock, so it knows that before any timer has fired.
-	// A derived context does not.
-	if ctx.Err() != nil || waiting.Err() != nil {
+	if ctx.Err() != nil {
 		// Callers check ctx when nothing is written.
 		return 0, 0, nil
 	}

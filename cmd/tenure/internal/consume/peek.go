@@ -143,7 +143,7 @@ func newEmitter(ctx context.Context, out *output, count int64) emitter {
 		}
 
 		for len(lines) > 0 {
-			n, _, err := out.write(ctx, ctx, lines)
+			n, _, err := out.write(ctx, lines)
 			if n == 0 {
 				return cmp.Or(err, context.Cause(ctx))
 			}

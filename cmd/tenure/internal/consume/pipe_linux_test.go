@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"io"
@@ -9,15 +8,11 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
-
-	"github.com/tenure-go/tenure/balancer/balancertest"
-	"github.com/tenure-go/tenure/balancer/consumer"
 )
 
 // lineOf returns an event with this text.
@@ -116,118 +111,4 @@ func TestOutput_WritesGrowWhenReaderRecovers(t *testing.T) {
 	require.NoError(t, out.printEvents(t.Context(), 100_000, lineOf("an event")))
 	require.Greater(t, out.size, firstSize)
 	require.NoError(t, to.Close())
-}
-
-// A slow program reads a backlog of lines, and what it has handled is checkpointed meanwhile. Reading a line means that
-// it has handled the previous one.
-func TestPrinter_CheckpointsProgressOfSlowReader(t *testing.T) {
-	t.Parallel()
-	from, to, err := os.Pipe()
-	require.NoError(t, err)
-	defer from.Close() //nolint:errcheck // The test reads it to its end.
-	path := filepath.Join(t.TempDir(), "a")
-	require.NoError(t, os.WriteFile(path, []byte("line\n"), 0o600))
-	files, err := OpenFiles(filepath.Dir(path), Request{Log: zap.NewNop()})
-	require.NoError(t, err)
-	c := &filesConsumer{files: files, config: Config{
-		Log: zap.NewNop(), Options: consumer.Options{CheckpointCount: 1000},
-	}}
-	c.config.CheckpointInterval = 10 * time.Millisecond
-	saved, over := make(chan int64), make(chan struct{})
-	owned := balancertest.NewPartition("a", &balancertest.Options{
-		OnCheckpoint: func(_ context.Context, c balancertest.Checkpoint) error {
-			select {
-			case saved <- c.Position.SequenceNumber():
-			case <-over:
-			}
-			return nil
-		},
-	})
-	c.out = newOutput(to, zap.NewNop(), owned.Drain)
-	ended := make(chan error, 1)
-	go func() { ended <- owned.Run(c.handle) }()
-	lines := bufio.NewReaderSize(from, 16) // small, so that it does not read ahead
-	covered := int64(-1)
-	read := func(handled int64) {
-		_, err := lines.ReadBytes('\n')
-		require.NoError(t, err)
-		for covered < handled { // Nothing else is read until then.
-			next := <-saved
-			require.Greater(t, next, covered)
-			require.LessOrEqual(t, next, handled)
-			covered = next
-		}
-	}
-	read(0) // There is no other line, so it counts as handled after a while.
-	require.NoError(t, os.WriteFile(path, bytes.Repeat([]byte("line\n"), 2000), 0o600))
-	for handled := range int64(5) {
-		read(handled)
-	}
-	require.NoError(t, from.Close())
-	close(over)
-	require.NoError(t, <-ended)
-}
-
-type onlyRuns struct {
-	Runner
-
-	run func(context.Context) error
-}
-
-func (m onlyRuns) Run(ctx context.Context) error { return m.run(ctx) }
-
-// Ctrl-C stops the consumer and, a moment later, the program that reads its output. The last checkpoint is written
-// after that, so it does not cover what the program has not handled.
-func TestOutput_ReaderExitsWithConsumer(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		from, to, err := os.Pipe()
-		require.NoError(t, err)
-		defer to.Close() //nolint:errcheck // Nothing was written.
-		config := Config{Output: to, Log: zap.NewNop(), OnMember: func(Runner) {}}
-		ctx, signal := context.WithCancel(t.Context())
-		var beforeLastCheckpoint error
-		ended := make(chan error, 1)
-		go func() {
-			ended <- config.consume(ctx, func(out *output) (Runner, error) {
-				return onlyRuns{run: func(ctx context.Context) error {
-					<-ctx.Done()
-					beforeLastCheckpoint = out.check()
-					return nil
-				}}, nil
-			})
-		}()
-		synctest.Wait()
-		signal()
-		pass(readerExitDelay / 2)
-		require.NoError(t, from.Close())
-		require.Error(t, <-ended)
-		require.ErrorIs(t, beforeLastCheckpoint, syscall.EPIPE)
-	})
-}
-
-// The program in the pipe takes seconds for each line, and lines are rare. A checkpoint that is due must not cover the
-// line that it has just begun.
-func TestPrinter_DoesNotCheckpointLineJustRead(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		from, to, err := os.Pipe()
-		require.NoError(t, err)
-		defer to.Close()   //nolint:errcheck // The test does not depend on it.
-		defer from.Close() //nolint:errcheck // Likewise.
-		p := startPrintingTo(t, to)
-		read := func() {
-			p.write(1)
-			pass(time.Second / 2)
-			_, err := from.Read(make([]byte, usualPipe))
-			require.NoError(t, err)
-		}
-		read()
-		pass(3 * time.Second)
-		read()
-		pass(time.Minute) // There is no other line, so it counts as handled after a while.
-		p.Drain()
-		require.NoError(t, <-p.ended)
-		require.Equal(t, []string{"0 at 5s", "1 at 10s"}, p.saved)
-	})
 }

@@ -27,7 +27,7 @@ type Request struct {
 	// positions.
 	OwnerID string
 
-	// From is the start position for partitions without a checkpoint.
+	// From is where [Stream.Peek] starts, and where the partitions of an event hub start without a checkpoint.
 	From azeventhubs.StartPosition
 
 	// Owners holds, by partition, the owners that the stream may disconnect to find a position.
