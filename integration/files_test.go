@@ -214,7 +214,7 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 	write("third line")
 	r.awaitPrinted(written...)
 	r.leave("second")
-	require.Zero(t, r.repeats)
+	require.Zero(t, r.repeats, r.logged)
 }
 
 // The reader of the output is slow. The next owner of a partition continues after the last line that it read.
@@ -238,7 +238,7 @@ func TestConsume_RepeatsNoLinesForSlowReader(t *testing.T) {
 	r.leave("first")
 	r.awaitPrinted(all...)
 	r.leave("second")
-	require.Zero(t, r.repeats)
+	require.Zero(t, r.repeats, r.logged)
 }
 
 // The consumer exits when its output is closed, as in "tenure consume | head -1".

@@ -25,5 +25,9 @@ func starts() []Defect {
 		{"Start: a former owner repeats a request to forget", []build.Edit{
 			edit(recorder, "forget.go", `err != nil || !isNew {`, `err != nil {`),
 		}, Finder{recorder, "TestForget_RemovesLaterNumbersOnce"}},
+		{"Start: a file that has shrunk and grown back is read on from its old offset", []build.Edit{
+			edit("cmd/tenure/internal/consume", "files_lines.go",
+				`if n < start || checksumOf(data[:start]) != f.at.checksum {`, `if n < start {`),
+		}, Finder{"cmd/tenure/internal/consume", "TestFiles_ReportsChangeAsTruncation"}},
 	}
 }

@@ -75,8 +75,8 @@ type lineFile struct {
 	at   place
 }
 
-// openLines opens a partition's file after a position. The error wraps a [consumer.TruncatedError] if the file no longer
-// has that position.
+// openLines opens a partition's file after a position. The error wraps a [consumer.TruncatedError] if the file no
+// longer has that position.
 func openLines(ctx context.Context, dir, name string, after tenure.Position) (*lineFile, error) {
 	path := filepath.Join(dir, name)
 
