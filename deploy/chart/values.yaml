@@ -127,7 +127,7 @@ autoscaling:
   advanced: {}
   metadata: {}
 
-# Serves a web page and metrics for all groups, and replica counts for KEDA. One monitor per etcd is enough.
+# Serves a read-only web page and metrics for all groups, and replica counts for KEDA. One monitor per etcd is enough.
 monitor:
   enabled: true
   # Overrides for the etcd values above. If the fleet authenticates to etcd, the monitor needs separate credentials,
@@ -139,16 +139,12 @@ monitor:
   connectionStringsSecret: ""
   # Use the Azure identity of the pod for event hubs without a connection string.
   azureIdentity: false
-  # A Secret with tls.crt and tls.key, to serve the page, the metrics and KEDA over TLS. Making changes from the page
-  # requires it. KEDA then needs the CA in its /custom/ca directory, or unsafeSsl: "true" in autoscaling.metadata. For
-  # Prometheus, see serviceMonitor.tlsConfig.
-  tlsSecret: ""
   # Additional host names under which clients reach the page, for example through a gateway: [tenure.example.com].
   # Ingress hosts, IP addresses and names such as billing-monitor.default.svc are always allowed. The monitor rejects
   # all other names, so that a website cannot read the page through a visitor's browser (DNS rebinding).
   allowedHosts: []
-  # Additional flags; see `tenure monitor --help`. The page shows handler errors only to authenticated operators
-  # (--token-file or --client-ca), or to everyone with --public-errors.
+  # Additional flags; see `tenure monitor --help`. With --public-errors, the page shows handler errors to everyone who
+  # can reach it.
   extraArgs: []
   # Measured: 4m and 53 MiB for 200 groups of 32 partitions.
   resources:
@@ -156,7 +152,7 @@ monitor:
     limits: { memory: 256Mi }
 
   # Exposes the page outside the cluster. Anyone who can reach it can see the page and the metrics, but not handler
-  # errors.
+  # errors. The monitor serves plain HTTP and authenticates no client, so configure TLS and authentication here.
   ingress:
     enabled: false
     ingressClassName: ""
@@ -205,7 +201,6 @@ serviceMonitor:
   enabled: false
   interval: 15s
   labels: {}
-  tlsConfig: {}
 # Creates the alerts in files/alerts.yaml, each with a link to a runbook. They cover every fleet that a Prometheus
 # scrapes, so enable them in only one release.
 prometheusRule:

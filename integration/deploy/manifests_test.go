@@ -436,7 +436,7 @@ func (f flags) ttl(t *testing.T) time.Duration {
 
 // The command accepts the arguments and the environment of the manifests. The only error is that there is no etcd.
 func TestManifests_PassValidArguments(t *testing.T) {
-	tenure, certificates := build(t), certify(t)
+	tenure := build(t)
 	all, _, _ := workloads(t)
 	for _, w := range all {
 		c := w.template.Spec.Containers[0]
@@ -451,7 +451,7 @@ func TestManifests_PassValidArguments(t *testing.T) {
 			case strings.HasPrefix(args[i], "--metrics-addr"):
 				args[i] = "--metrics-addr=127.0.0.1:0"
 			}
-			args[i] = strings.NewReplacer("$(POD_NAME)", "billing-0", "/etc/tenure/server", certificates).Replace(args[i])
+			args[i] = strings.ReplaceAll(args[i], "$(POD_NAME)", "billing-0")
 		}
 		command := testkit.Command(tenure, args...)
 		command.Env = []string{"HOME=" + t.TempDir(), "TENURE_DIAL_TIMEOUT=100ms", "EVENTHUB_CONNECTION_STRING=" +

@@ -146,11 +146,6 @@ capabilities:
   mountPath: /etc/tenure/hubs
   readOnly: true
 {{- end }}
-{{- with .of.tlsSecret }}
-- name: server-tls
-  mountPath: /etc/tenure/server
-  readOnly: true
-{{- end }}
 {{- with .etcd.tlsSecret }}
 - name: etcd-tls
   mountPath: /etc/tenure/tls
@@ -174,9 +169,6 @@ capabilities:
 {{- end }}
 {{- with .of.connectionStringsSecret }}
 {{ include "tenure.secretVolume" (list "hubs" .) }}
-{{- end }}
-{{- with .of.tlsSecret }}
-{{ include "tenure.secretVolume" (list "server-tls" .) }}
 {{- end }}
 {{- with .etcd.tlsSecret }}
 {{ include "tenure.secretVolume" (list "etcd-tls" .) }}

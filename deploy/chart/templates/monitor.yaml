@@ -58,10 +58,6 @@ spec:
             {{- if $m.azureIdentity }}
             - --azure-identity
             {{- end }}
-            {{- if $m.tlsSecret }}
-            - --tls-cert=/etc/tenure/server/tls.crt
-            - --tls-key=/etc/tenure/server/tls.key
-            {{- end }}
             {{- with concat ($m.ingress.enabled | ternary $m.ingress.hosts list | default list) ($m.allowedHosts | default list) }}
             - --allowed-hosts={{ join "," . }}
             {{- end }}
@@ -82,9 +78,6 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
-              {{- if $m.tlsSecret }}
-              scheme: HTTPS
-              {{- end }}
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 3
@@ -92,9 +85,6 @@ spec:
             httpGet:
               path: /readyz
               port: metrics
-              {{- if $m.tlsSecret }}
-              scheme: HTTPS
-              {{- end }}
             periodSeconds: 5
             timeoutSeconds: 2
           resources:

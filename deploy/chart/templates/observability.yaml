@@ -18,13 +18,6 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ $.Values.serviceMonitor.interval }}
-      {{- if $of.of.tlsSecret }}
-      scheme: https
-      {{- with $.Values.serviceMonitor.tlsConfig }}
-      tlsConfig:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- end }}
 {{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

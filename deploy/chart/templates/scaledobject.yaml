@@ -28,12 +28,11 @@ spec:
   triggers:
     - type: metrics-api
       metadata:
-        {{- $scheme := empty .Values.monitor.tlsSecret | ternary "http" "https" }}
         {{- $query := printf "group=%s&lagPerReplica=%d" (urlquery $a.group) (int64 $a.lagPerReplica) }}
         {{- with $a.loadPerReplica }}
         {{- $query = printf "%s&loadPerReplica=%d" $query (int64 .) }}
         {{- end }}
-        url: {{ $scheme }}://{{ include "tenure.fullname" . }}-monitor.{{ .Release.Namespace }}.svc:9090/replicas?{{ $query }}
+        url: http://{{ include "tenure.fullname" . }}-monitor.{{ .Release.Namespace }}.svc:9090/replicas?{{ $query }}
         valueLocation: replicas
         targetValue: "1"
         # The monitor waits for the event hub.

@@ -26,12 +26,11 @@ monitor:
   <<: *pods
   etcd: { user: monitor, passwordSecret: monitor-login }
   connectionStringsSecret: hubs
-  tlsSecret: page-tls
   extraArgs: [--log-level=warn]
   ingress:
     enabled: true
     ingressClassName: nginx
-    annotations: { nginx.ingress.kubernetes.io/backend-protocol: HTTPS }
+    annotations: { nginx.ingress.kubernetes.io/auth-url: "https://auth.example.com/verify" }
     hosts: [tenure.example.com]
     tls: [{ secretName: tenure-example-com, hosts: [tenure.example.com] }]
 autoscaling:
@@ -39,11 +38,11 @@ autoscaling:
   fallback: { failureThreshold: 3, replicas: 4 }
   advanced: { horizontalPodAutoscalerConfig: { behavior: { scaleDown: { stabilizationWindowSeconds: 60 } } } }
   loadPerReplica: 12000
-  metadata: { unsafeSsl: "true" }
+  metadata: { format: json }
 networkPolicy:
   enabled: true
   page: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: ingress-nginx } } }]
-serviceMonitor: { enabled: true, tlsConfig: { ca: { secret: { name: page-tls, key: ca.crt } }, serverName: tenure } }
+serviceMonitor: { enabled: true }
 prometheusRule: { enabled: true, labels: { release: prometheus } }
 dashboard: { enabled: true, annotations: { grafana_folder: Streams } }
 extraObjects:
