@@ -7,8 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -31,15 +29,11 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-const (
-	// marker is in every text that anonymous clients must not read.
-	marker = "CONFIDENTIAL"
+// marker is in every text that anonymous clients must not read.
+const marker = "CONFIDENTIAL"
 
-	operatorToken = "a-token-of-the-operator" // made up
-)
-
-// Each group fails in a different way, with the marker in its error. Operators see it, and no route of the monitor or
-// of a member shows it to anonymous clients.
+// Each group fails in a different way, with the marker in its error. A monitor with --public-errors shows it, and no
+// route of another monitor or of a member does.
 func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	t.Parallel()
 	s := startSurvey(t)
@@ -115,17 +109,18 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	s.requireOnlyInErrorFields()
 }
 
-// routes returns the patterns of all routes of the monitor and of members.
+// routes returns the patterns of all routes of the monitor, which include those of members.
 func routes() []string {
 	return slices.AppendSeq(slices.Collect(maps.Keys(new(status.Server).Routes())), maps.Keys(new(monitor.Page).Routes()))
 }
 
-// survey is a monitor and groups named fails/NAME, whose members have status ports.
+// survey is two monitors and groups named fails/NAME, whose members have status ports.
 type survey struct {
 	*fleet
 
 	client  *clientv3.Client
 	monitor string              // its URL
+	public  string              // the URL of the monitor with --public-errors
 	members map[string][]string // their URLs, by the name of the group
 	reached map[string]bool     // patterns of routes that have accepted a request's parameters
 }
@@ -134,11 +129,17 @@ func startSurvey(t *testing.T) *survey {
 	t.Helper()
 	s := &survey{fleet: newFleet(t, 0), members: make(map[string][]string), reached: make(map[string]bool)}
 	s.client = etcdtest.NewClient(t, strings.Split(s.endpoints, ","))
-	tokens, address := filepath.Join(t.TempDir(), "tokens"), etcdtest.FreeAddress(t)
-	require.NoError(t, os.WriteFile(tokens, []byte("ann "+operatorToken), 0o600))
-	s.start("monitor", "--metrics-addr", address, "--token-file", tokens, "--allow-changes").logged("serving page", 1)
-	s.monitor = "http://" + address
+	s.monitor = s.startMonitor()
+	s.public = s.startMonitor("--public-errors")
 	return s
+}
+
+// startMonitor starts "tenure monitor", and returns its URL.
+func (s *survey) startMonitor(args ...string) string {
+	s.t.Helper()
+	address := etcdtest.FreeAddress(s.t)
+	s.start(append([]string{"monitor", "--metrics-addr", address}, args...)...).logged("serving page", 1)
+	return "http://" + address
 }
 
 // runWorkers starts "tenure run" as a member of a group.
@@ -172,12 +173,11 @@ func (s *survey) join(
 	options.Driver.Store = store
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
-	a, flags := &app{log: zap.NewNop()}, statusFlags{metricsAddr: "127.0.0.1:0"}
-	a.etcd.Prefix = defaultPrefix
-	server, err := a.serveStatus(t.Context(), flags, nil)
+	a := &app{log: zap.NewNop()}
+	server, err := a.serveStatus(t.Context(), statusFlags{metricsAddr: "127.0.0.1:0"}, nil)
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
-	server.SetSource(a.memberStatus(flags, store, group, member))
+	server.SetSource(memberStatus(member))
 	t.Cleanup(background.Start(t.Context(), func(ctx context.Context) {
 		_ = member.Run(ctx)
 	}))
@@ -195,56 +195,51 @@ func (s *survey) await(what string, condition func() bool) {
 	}
 }
 
-// request returns the status and the whole response. Without a token, the response must not contain the marker.
-func (s *survey) request(method, url, token string) (int, string) {
+// request returns the status and the whole response. Only the monitor with --public-errors may send the marker.
+func (s *survey) request(method, server, path string) (int, string) {
 	s.t.Helper()
-	request, err := http.NewRequestWithContext(s.t.Context(), method, url, nil)
+	request, err := http.NewRequestWithContext(s.t.Context(), method, server+path, nil)
 	require.NoError(s.t, err)
-	if token != "" {
-		request.Header.Set("Authorization", "Bearer "+token)
-	}
 	response, err := http.DefaultClient.Do(request)
 	require.NoError(s.t, err)
 	var text strings.Builder
 	_, err = io.Copy(&text, response.Body) // The client decompresses it.
 	require.NoError(s.t, errors.Join(err, response.Header.Write(&text), response.Body.Close()))
-	if token == "" {
-		require.NotContains(s.t, text.String(), marker, "%s %s", method, url)
+	if server != s.public {
+		require.NotContains(s.t, text.String(), marker, "%s %s", method, server+path)
 	}
 	return response.StatusCode, text.String()
 }
 
 func partitionQuery(name string) string { return "?partition=0&group=fails/" + name }
 
-// requireConfidential waits until a path of the monitor shows an operator a text and the marker. Then it crawls.
+// requireConfidential waits until --public-errors shows a text and the marker at a path. Then it crawls.
 func (s *survey) requireConfidential(name, path, text string) {
 	s.t.Helper()
-	s.await("an operator sees the marker in "+path+" of "+name, func() bool {
-		_, body := s.request(http.MethodGet, s.monitor+"/"+path+partitionQuery(name)+"&errors", operatorToken)
+	s.await("--public-errors shows the marker in "+path+" of "+name, func() bool {
+		_, body := s.request(http.MethodGet, s.public, "/"+path+partitionQuery(name))
 		return strings.Contains(body, text) && strings.Contains(body, marker)
 	})
 	s.crawl(name, path, text)
 }
 
-// crawl sends anonymous requests to all routes of the monitor and of a group's members. It first waits until a path
-// shows a text, which proves that the server knows of the failure.
+// crawl sends requests to all routes of the monitor and of a group's members. It first waits until a path of the
+// monitor shows a text, which proves that the monitor knows of the failure.
 func (s *survey) crawl(name, path, text string) {
 	s.t.Helper()
 	query := partitionQuery(name)
+	s.await("the monitor shows "+text+" in "+path+" of "+name, func() bool {
+		_, body := s.request(http.MethodGet, s.monitor, "/"+path+query)
+		return strings.Contains(body, text)
+	})
+
 	for _, server := range append([]string{s.monitor}, s.members[name]...) {
-		s.await(server+" shows "+text+" in "+path+" of "+name, func() bool {
-			s.request(http.MethodGet, server+"/state"+query, "") // A member follows its group only while a page is open.
-			_, body := s.request(http.MethodGet, server+"/"+path+query, "")
-			return strings.Contains(body, text)
-		})
 		for _, pattern := range routes() {
 			method, route, _ := strings.Cut(strings.TrimSuffix(pattern, "{$}"), " ")
-			for _, query := range []string{"", query, query + "&errors", "?lagPerReplica=1&group=ns/fails/" + name} {
-				switch code, _ := s.request(method, server+route+query, ""); code {
-				case http.StatusOK, http.StatusServiceUnavailable:
+			for _, query := range []string{"", query, "?lagPerReplica=1&group=ns/fails/" + name} {
+				code, _ := s.request(method, server, route+query)
+				if code == http.StatusOK || code == http.StatusServiceUnavailable {
 					s.reached[pattern] = true
-				case http.StatusUnauthorized:
-					s.reached[pattern] = s.reached[pattern] || !strings.Contains(query, "errors")
 				}
 			}
 		}

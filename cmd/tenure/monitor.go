@@ -2,13 +2,10 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"net"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
@@ -18,7 +15,7 @@ import (
 
 const monitorHelp = `Monitor all groups under the prefix, without joining any of them. The command serves:
 
-  /          a live page with members, owners, lag and moves
+  /          a live, read-only page with members, owners, lag and moves
   /metrics   Prometheus metrics: each group's partitions, owners, members, lag and checkpoint age,
              and when etcd will reach its quota. Alerts work even if a group has no members
   /replicas  how many replicas a group needs for its lag, for KEDA and other autoscalers
@@ -34,12 +31,9 @@ Add &loadPerReplica=12000 to also require one replica per 12,000 events a minute
 unknown, the response status is 503.
 
 Anyone who can connect can read the page, the metrics and the replica counts, but not the errors and
-last output of failing handlers, which may be confidential. Operators see these after logging in on
-the page with a token (--token-file) or a client certificate (--client-ca). --public-errors shows
-them to everyone. Authentication requires TLS unless the address is a loopback address.
-
-With --allow-changes, operators can also drain members, and pause, pin and release partitions. The
-monitor records the operator's name with each change.`
+last output of failing handlers, which may be confidential. "tenure partition show" prints these,
+and --public-errors shows them on the page. The monitor serves plain HTTP and authenticates no
+client. For TLS or authentication, put it behind an ingress or a reverse proxy.`
 
 const monitorExamples = `  # Show all groups at http://localhost:9090
   tenure monitor --endpoints localhost:2379
@@ -52,8 +46,7 @@ type monitorFlags struct {
 	statusFlags
 
 	secrets      monitor.Secrets
-	allowChanges bool
-	files        auth.Files
+	publicErrors bool
 }
 
 func (a *app) monitorCommand() *cobra.Command {
@@ -73,43 +66,10 @@ func (a *app) monitorCommand() *cobra.Command {
 		"`directory` with one Event Hubs connection string per file")
 	flags.BoolVar(&f.secrets.Identity, "azure-identity", false,
 		"use this machine's Azure identity for event hubs that have no connection string")
-	flags.BoolVar(&f.allowChanges, "allow-changes", false,
-		"allow authenticated operators to drain, pause, pin and release from the page")
-	f.files.Define(flags, "")
+	flags.BoolVar(&f.publicErrors, "public-errors", false,
+		"show the errors and the last output of failing handlers to anyone who can connect to --metrics-addr")
+
 	return command
-}
-
-// protect returns the TLS configuration and the authentication settings. Each is nil if it is not configured.
-func (f *monitorFlags) protect(
-	given func(flag string) bool, log *zap.Logger,
-) (secure *tls.Config, logins *monitor.Logins, err error) {
-	p := &problems{given: given}
-	f.check(p)
-	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
-	tokens := p.auth(f.files, log)
-
-	hasLogins := f.files.Tokens != "" || f.files.ClientCA != ""
-	p.wantf(!f.allowChanges || hasLogins, "--allow-changes needs authentication; set --token-file or --client-ca")
-	p.wantf(!hasLogins || f.files.Cert != "" || isLoopback(f.metricsAddr),
-		"authentication needs TLS on a non-loopback address; set --tls-cert and --tls-key, "+
-			"or --metrics-addr localhost:9090")
-
-	secure, err = f.files.TLS(tls.VerifyClientCertIfGiven, log)
-	p.wantf(err == nil, "TLS cannot be used: %w", err)
-	if hasLogins {
-		logins = &monitor.Logins{Tokens: tokens, TLS: secure, Log: log.Named("logins")}
-	}
-
-	return secure, logins, p.err()
-}
-
-// isLoopback reports whether only this machine can reach an address.
-func isLoopback(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	ip := net.ParseIP(host)
-	isLoopbackIP := ip != nil && ip.IsLoopback()
-
-	return err == nil && (host == "localhost" || isLoopbackIP)
 }
 
 func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag string) bool) (err error) {
@@ -118,31 +78,29 @@ func (a *app) monitor(ctx context.Context, f monitorFlags, given func(flag strin
 		return err
 	}
 
-	secure, logins, err := f.protect(given, a.log)
-	if err != nil {
+	p := &problems{given: given}
+	f.check(p)
+	p.wantf(f.metricsAddr != "", "--metrics-addr must not be empty; omit it for localhost:9090")
+	if err = p.err(); err != nil {
 		return err
 	}
 
 	// Listen before connecting, so that probes get a response while the monitor waits for etcd.
-	served, err := a.serveStatus(ctx, f.statusFlags, secure)
+	served, err := a.serveStatus(ctx, f.statusFlags, nil)
 	if err != nil {
 		return err
 	}
 	defer served.Close()
 
 	return a.withReader(ctx, func(store *groups.Store) error {
-		return unlessEnded(ctx, a.monitorGroups(ctx, f, served, logins, store))
+		return unlessEnded(ctx, a.monitorGroups(ctx, f, served, store))
 	})
 }
 
 // monitorGroups follows all groups and serves them, until ctx is canceled.
-func (a *app) monitorGroups(
-	ctx context.Context, f monitorFlags, served *status.Server, logins *monitor.Logins, store *groups.Store,
-) error {
+func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.Server, store *groups.Store) error {
 	groups := monitor.NewGroups()
-	if logins != nil || f.publicErrors {
-		groups.KeepErrors()
-	}
+	groups.PublicErrors = f.publicErrors
 
 	pulse := a.newPulse(store)
 	pulse.Log = a.log
@@ -154,10 +112,7 @@ func (a *app) monitorGroups(
 		hubs.Start()
 	}
 
-	page := monitor.Page{
-		Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup,
-		Logins: logins, AllowChanges: f.allowChanges, PublicErrors: f.publicErrors,
-	}
+	page := monitor.Page{Groups: groups, Pulse: pulse, Hubs: hubs, Store: store, Read: parseGroup}
 
 	// Metrics and the page would be wrong until all groups have been read, so they start only then.
 	quota := &monitor.Quota{Store: store, Groups: groups, Log: a.log}

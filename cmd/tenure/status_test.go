@@ -28,9 +28,6 @@ func TestStatus_LiveButNotReadyWithoutEtcd(t *testing.T) {
 	metrics := p.get("metrics")
 	require.Contains(t, metrics, `tenure_partitions_owned{group="local/orders/billing"} 2`)
 	require.Contains(t, metrics, "go_goroutines")
-	require.Contains(t, p.get(""), "<title>Tenure</title>")
-	// The member follows the group only while a page is open.
-	require.Regexp(t, `"partition_id":"0","owner_id":"[^"]+".*"partition_id":"1","owner_id":"[^"]+"`, p.partitions())
 
 	away.Cut()
 	require.Eventually(t, func() bool { return p.probe("readyz") == http.StatusServiceUnavailable }, time.Minute,
@@ -54,16 +51,6 @@ func (p pod) get(path string) string {
 	return string(text)
 }
 
-// partitions returns the state of the page once it has partitions.
-func (p pod) partitions() (state string) {
-	p.t.Helper()
-	require.Eventually(p.t, func() bool {
-		state = p.get("state?group=orders/billing")
-		return strings.Contains(state, `"partitions":[{`)
-	}, time.Minute, 20*time.Millisecond)
-	return state
-}
-
 func TestStatus_MetricsAddressInUse(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -80,20 +67,24 @@ func TestStatus_MetricsAddressInUse(t *testing.T) {
 }
 
 // A failing worker prints the key of its event hub. The key appears in nothing that others can read: etcd's records,
-// the member's page, its metrics or its probes. The rest of the error is visible to readers of etcd, and on the page if
-// that is enabled.
+// the monitor's page, or the metrics and probes of the monitor and the member. The rest of the error is visible to
+// readers of etcd, and on the page with --public-errors.
 func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 	const key = "q7Rk/2mXw+ZtP9vB4nLs8YcD1fGh6JkE3uAo5Ti0xWM=" // made up
 	t.Setenv("EVENTHUB_CONNECTION_STRING", "Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey="+key)
 	f := newFleet(t, 1)
-	private, public := etcdtest.FreeAddress(t), etcdtest.FreeAddress(t)
-	for _, args := range [][]string{{"--metrics-addr", private}, {"--metrics-addr", public, "--public-errors"}} {
-		f.run(append(args, "--", "sh", "-c", `echo "cannot open $EVENTHUB_CONNECTION_STRING" >&2; exit 3`)...)
-	}
+	member, private, public := etcdtest.FreeAddress(t), etcdtest.FreeAddress(t), etcdtest.FreeAddress(t)
+	f.start("monitor", "--metrics-addr", private).logged("serving page", 1)
+	f.start("monitor", "--metrics-addr", public, "--public-errors").logged("serving page", 1)
+
+	// The worker fails, and readers of etcd see its output without the key.
+	f.run("--metrics-addr", member, "--", "sh", "-c", `echo "cannot open $EVENTHUB_CONNECTION_STRING" >&2; exit 3`)
 	const text = "cannot open Endpoint=sb://shop/;SharedAccessKeyName=listen;SharedAccessKey=***"
 	require.Eventually(t, func() bool {
 		return strings.Contains(f.operate("partition show orders/billing 0").stdout, text)
 	}, time.Minute, 50*time.Millisecond)
+
+	// No response has the key, and only the monitor with --public-errors shows the output.
 	get := func(address, path string) string {
 		response, err := http.Get("http://" + address + path)
 		require.NoError(t, err)
@@ -104,7 +95,7 @@ func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 		return string(body)
 	}
 	for address, want := range map[string]bool{private: false, public: true} {
-		require.Eventually(t, func() bool { // Members follow their group only while a page is open.
+		require.Eventually(t, func() bool {
 			state := get(address, "/state?group=orders/billing")
 			return strings.Contains(state, "FAILING") && strings.Contains(state, text) == want
 		}, time.Minute, 50*time.Millisecond)
@@ -115,6 +106,11 @@ func TestSecrets_RedactedFromWorkerFailures(t *testing.T) {
 			}
 		}
 	}
+	for _, path := range []string{"/metrics", "/readyz", "/healthz"} {
+		require.NotContains(t, get(member, path), "cannot open", path)
+	}
+
+	// No record has the key.
 	records, err := etcdtest.NewClient(t, strings.Split(f.endpoints, ",")).Get(t.Context(), "", clientv3.WithPrefix())
 	require.NoError(t, err)
 	for _, record := range records.Kvs {

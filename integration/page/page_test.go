@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,7 +22,6 @@ import (
 	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
 
 func TestMain(m *testing.M) { tenuretest.Main(m) }
@@ -311,53 +309,14 @@ func TestPage_EscapesNames(t *testing.T) {
 	b.Await(`document.querySelector("main b, main img") === null && window.bad === undefined`)
 }
 
-const token = "0123456789abcdef0123"
-
-// startForOperators is start with changes allowed and the user ann logged in. The monitor reaches etcd through a proxy.
-func startForOperators(t *testing.T) (f *fakeGroup, b *browserPage, url, tokens string, etcd *faultproxy.Proxy) {
-	t.Helper()
-	cluster := etcdtest.Start(t)
-	etcd = faultproxy.New(t, strings.TrimPrefix(cluster.Endpoints()[0], "http://"))
-	f = newFakeGroup(t, cluster.Client(t), group)
-	f.fill(4, 2)
-	tokens = filepath.Join(t.TempDir(), "tokens")
-	require.NoError(t, os.WriteFile(tokens, []byte("ann "+token+"\n"), 0o600))
-	url, _ = monitor(t, []string{etcd.Addr()}, "--allow-changes", "--token-file", tokens)
-	url += "/#/" + group + "/2"
-	b = openPage(t, url)
-	b.Shows("#partition", "Partition 2")
-	b.Await(`document.querySelector("#partition .actions").hidden`)
-	b.Run(`document.querySelector("#who button").click()`, nil)
-	write(b, token)
-	b.Press("Enter")
-	b.Shows("#who", "ann")
-	return f, b, url, tokens, etcd
-}
-
-func write(b *browserPage, text string) {
-	for _, key := range text {
-		b.Press(string(key))
-	}
-}
-
-// control returns a control record, or "" if it does not exist.
-func (f *fakeGroup) control(name string) string {
-	f.t.Helper()
-	record, err := f.client.Get(f.t.Context(), f.prefix+"control/"+name)
-	require.NoError(f.t, err)
-	if len(record.Kvs) == 0 {
-		return ""
-	}
-	return string(record.Kvs[0].Value)
-}
-
-// The page shows handler errors only to logged-in operators, even read-only ones. When their token is removed, the
-// errors are hidden again.
-func TestPage_ShowsErrorsOnlyToOperators(t *testing.T) {
+// The page shows handler errors only if the monitor has --public-errors.
+func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
 	f.fill(4, 2)
-	const secret = "boom of customer 7" // It is in all places where members write errors.
+
+	// The secret is in all places where members write errors.
+	const secret = "boom of customer 7"
 	f.put("condition/2", map[string]any{
 		"owner_id": owner(0), "count": 7, "error": secret + "\n" + secret, "since": time.Now(),
 	})
@@ -369,10 +328,10 @@ func TestPage_ShowsErrorsOnlyToOperators(t *testing.T) {
 	f.put("control/failed/2/"+owner(0), map[string]any{"error": "boom that moved it"})
 	f.remove("ownership/2")
 	f.put("ownership/2", map[string]any{"owner_id": owner(1), "reason": "its handler failed"})
-	tokens := filepath.Join(t.TempDir(), "tokens")
-	require.NoError(t, os.WriteFile(tokens, []byte("ann "+token+"\n"), 0o600))
-	url, _ := monitor(t, etcd.Endpoints(), "--token-file", tokens)
+	url, _ := monitor(t, etcd.Endpoints())
+	public, _ := monitor(t, etcd.Endpoints(), "--public-errors")
 
+	// Without the flag, no response contains it.
 	for _, path := range []string{
 		"/state", "/state?group=" + group, "/moves?partition=2&group=" + group, "/metrics", "/readyz",
 	} {
@@ -383,18 +342,12 @@ func TestPage_ShowsErrorsOnlyToOperators(t *testing.T) {
 		require.Equal(t, http.StatusOK, response.StatusCode, "%s: %s", path, text)
 		require.NotContains(t, string(text), "boom", path)
 	}
-	for _, login := range []string{"", "Bearer " + token + "4", "Bearer " + token[:19], "Basic " + token} {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/state?errors&group="+group, nil)
-		require.NoError(t, err)
-		request.Header.Set("Authorization", login)
-		response, err := http.DefaultClient.Do(request)
-		require.NoError(t, err)
-		require.NoError(t, response.Body.Close())
-		require.Equal(t, http.StatusUnauthorized, response.StatusCode, login)
-	}
+
+	// The page shows what is failing, and which command prints the error.
 	b := openPage(t, url+"/#/"+group+"/2")
 	b.Look(1280, 860, false)
-	b.Shows("#partition dl", "Log in to see the error.")
+	b.Shows("#partition dl", "See: tenure partition show")
+	b.Shows("#partition .moves", "its handler failed")
 	b.Shows("#findings", "is failing")
 	b.Shows("#findings", "it cannot be decoded")
 	b.Shows("#partitions", "FAILED")
@@ -405,64 +358,36 @@ func TestPage_ShowsErrorsOnlyToOperators(t *testing.T) {
 	b.Shows("#changes", "for maintenance") // An operator wrote it for others.
 	b.Await(`!document.body.innerText.includes("boom")`)
 
-	b.Run(`document.querySelector("#who button").click()`, nil)
-	write(b, token)
-	b.Press("Enter")
+	// With the flag, it shows the errors.
+	b.Go(public + "/#/" + group + "/2")
 	b.Shows("#partition dl", secret)
 	b.Shows("#changes", secret)
 	b.Shows("#partition .moves", "its handler failed: boom that moved it")
-	b.Await(`document.querySelector("#partition .actions").hidden`)
-	require.NoError(t, os.WriteFile(tokens, []byte("# nobody\n"), 0o600))
-	b.Shows("#partition dl", "Log in to see the error.")
-	b.Await(`!document.body.innerText.includes("boom")`)
 }
 
-// An operator pauses a partition, and the record contains the operator's name. When the token is removed, changes fail.
-// The page is open in six tabs, which is the browser's limit on connections per host.
-func TestPage_OperatorPausesPartition(t *testing.T) {
-	f, b, url, tokens, _ := startForOperators(t)
-	another := b
+// The page works in six tabs, although a browser opens only six connections to a host for all of them together.
+func TestPage_WorksInSixTabs(t *testing.T) {
+	etcd := etcdtest.Start(t)
+	f := newFakeGroup(t, etcd.Client(t), group)
+	f.fill(4, 2)
+	url, _ := monitor(t, etcd.Endpoints())
+	url += "/#/" + group
+
+	// Six tabs follow the group.
+	first := openPage(t, url)
+	first.Shows("#live", "live")
+	last := first
 	for range 5 {
-		another = b.Tab(url)
-		another.Shows("#live", "live")
+		last = first.Tab(url)
+		last.Shows("#live", "live")
 	}
-	b.Run(`document.querySelector("#partition .actions button").click()`, nil)
-	b.Shows("#act", "Pause partition 2?")
-	write(b, "poisoned")
-	b.Press("Enter")
-	b.Shows("#partition", "paused")
-	another.Shows("#partition", "paused")
-	record := f.control("pause/2")
-	require.Contains(t, record, `"set_by":"ann"`)
-	require.Contains(t, record, `"reason":"poisoned"`)
-	require.NoError(t, os.WriteFile(tokens, []byte("# nobody\n"), 0o600))
-	b.Await(`document.querySelector("#partition .actions button").innerText === "Resume"`)
-	b.Run(`document.querySelector("#partition .actions button").click()`, nil)
-	b.Run(`document.querySelector("#act [type=submit]").click()`, nil)
-	b.Shows("#act", "the token is unknown")
-	b.Shows("#who", "Log in")
-	require.NotEmpty(t, f.control("pause/2"))
-}
 
-// The page reports that a change has timed out. A change that was canceled or timed out never takes effect.
-func TestPage_CanceledChangeHasNoEffect(t *testing.T) {
-	f, b, _, _, etcd := startForOperators(t)
-	drain := func() {
-		b.Run(`document.querySelector("[aria-label='Drain billing-0']").click()`, nil)
-		b.Press("Enter")
-	}
-	etcd.Silence()
-	drain()
-	b.Await(`document.querySelector("#act [type=submit]").disabled`)
-	// The dialog opens again before the cancelled request has failed.
-	b.Run(`document.querySelector("#act").close(); timeout = 100`, nil)
-	drain()
-	b.Shows("#act", "the monitor has not responded within 0.1 s")
-	b.Press("Escape")
-	b.Run("timeout = 60000", nil)
-	etcd.Heal(faultproxy.DeliverHeld)
-	b.Run(`document.querySelector("#partition .actions button").click()`, nil)
-	b.Press("Enter")
-	b.Shows("#partition", "paused")
-	require.Empty(t, f.control("drain/billing-0"))
+	// The history of a partition needs another request.
+	first.Run(`location.hash = "#/`+group+`/2"`, nil)
+	first.Shows("#partition .moves", "billing-0: it was unowned")
+
+	// The tabs still show changes.
+	f.put("control/pause/2", map[string]any{"reason": "poisoned", "set_by": "ann", "set_at": time.Now()})
+	first.Shows("#partition", "paused")
+	last.Shows("#changes", "poisoned")
 }

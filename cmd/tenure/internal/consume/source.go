@@ -39,9 +39,6 @@ type Request struct {
 
 // Stream is a group's event stream. To add a source, implement Stream and extend [Flags.Open].
 type Stream interface {
-	// Group returns the group, completed with the names that the stream knows, such as an event hub's namespace.
-	Group() tenure.Group
-
 	// Check connects to the stream, to find problems before any work begins.
 	Check(ctx context.Context) error
 

@@ -1,4 +1,4 @@
-// Package control applies operators' changes to the controls of a group, from a command or the monitor's page.
+// Package control applies operators' changes to the controls of a group.
 package control
 
 import (
@@ -19,16 +19,16 @@ import (
 // releaseExclusion is how long the former owner of a released partition is excluded from it.
 const releaseExclusion = time.Minute
 
-// Change is an operator's request. The monitor's page sends it as JSON.
+// Change is an operator's request.
 type Change struct {
 	// Control holds the reason and the operator's name. For "pin", its OwnerID is the target member.
 	groups.Control
 
-	Action string   `json:"action"` // the name of the command, such as "drain"
-	Names  []string `json:"names"`  // of members or partitions
+	Action string   // the name of the command, such as "drain"
+	Names  []string // of members or partitions
 
 	// Force makes "release" delete the ownerships immediately.
-	Force bool `json:"-"`
+	Force bool
 }
 
 // Kinds returns the kinds of controls that an action sets or removes, or nil for an unknown action.
@@ -53,16 +53,12 @@ func Kinds(action string) []groups.ControlKind {
 
 // Apply makes the change. now is the state that the operator saw. Apply does not wait for members to act on it.
 func (c Change) Apply(ctx context.Context, store *groups.Store, now *groups.Snapshot) error {
-	kinds := Kinds(c.Action)
-	if kinds == nil {
-		return problem.Misuse(fmt.Sprintf("there is no action %q", c.Action), "")
-	}
-
 	err := c.checkNames(now)
 	if err != nil {
 		return err
 	}
 
+	kinds := Kinds(c.Action)
 	switch c.Action {
 	case "uncordon", "resume", "unpin":
 		for _, kind := range kinds {
@@ -145,39 +141,6 @@ func (c Change) release(ctx context.Context, store *groups.Store, now *groups.Sn
 	}
 
 	return store.DeleteOwnerships(ctx, owned...)
-}
-
-// Undo restores the controls that the operator saw, after a change with an unknown outcome. From then on, etcd rejects
-// delayed copies of the change.
-func (c Change) Undo(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
-	if c.Action == "release" {
-		return c.undoRelease(ctx, store, before)
-	}
-
-	for _, kind := range Kinds(c.Action) {
-		for _, name := range c.Names {
-			was, found := before.Controls.Of(kind)[name]
-			isActive := found && (was.ExpiresAt.IsZero() || time.Now().Before(was.ExpiresAt))
-			if isActive {
-				err = errors.Join(err, store.SetControl(ctx, before.Group, kind, was, name))
-			} else {
-				err = errors.Join(err, store.RemoveControl(ctx, before.Group, kind, name))
-			}
-		}
-	}
-
-	return err
-}
-
-// undoRelease removes the exclusions that release may have written.
-func (c Change) undoRelease(ctx context.Context, store *groups.Store, before *groups.Snapshot) (err error) {
-	for _, id := range c.Names {
-		if owner := before.Ownerships[id].OwnerID; owner != "" {
-			err = errors.Join(err, store.Readmit(ctx, before.Group, owner, id))
-		}
-	}
-
-	return err
 }
 
 // Check returns an error if one of the partitions or members is not in the group. It accepts names that only have a

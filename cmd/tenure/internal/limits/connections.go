@@ -3,7 +3,6 @@ package limits
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -110,15 +109,8 @@ type connectionKey struct{}
 func (l *Connections) Attach(server *http.Server) {
 	var open sync.Map
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		raw := conn
-		if secure, ok := conn.(*tls.Conn); ok {
-			// Closing a TLS connection sends an alert, which blocks if the client does not read. An eviction must not block,
-			// so it closes the TCP connection.
-			raw = secure.NetConn()
-		}
-
-		setBuffers(raw)
-		added := l.add(Network(conn.RemoteAddr()), func() { _ = raw.Close() })
+		setBuffers(conn)
+		added := l.add(Network(conn.RemoteAddr()), func() { _ = conn.Close() })
 		open.Store(conn, added)
 
 		return context.WithValue(ctx, connectionKey{}, added)

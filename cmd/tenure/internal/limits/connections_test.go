@@ -81,36 +81,33 @@ func TestConnections_WeightedByMemory(t *testing.T) {
 	require.Len(t, closed, 2, "nobody else needs the memory")
 }
 
-// An HTTP server's connections count until they are closed, with and without TLS.
+// An HTTP server's connections count until they are closed.
 func TestAttach(t *testing.T) {
 	t.Parallel()
-	for name, start := range map[string]func(*httptest.Server){
-		"plain": (*httptest.Server).Start, "TLS": (*httptest.Server).StartTLS,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			limit := newConnections(2)
-			count := func() int {
-				limit.mu.Lock()
-				defer limit.mu.Unlock()
-				return len(limit.connections)
-			}
-			server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-			limit.Attach(server.Config)
-			start(server)
-			defer server.Close()
-			var conns []net.Conn
-			for range 3 {
-				conn, err := net.Dial("tcp", server.Listener.Addr().String())
-				require.NoError(t, err)
-				defer conn.Close() //nolint:errcheck // The server has closed one of them.
-				conns = append(conns, conn)
-			}
-			_, err := conns[0].Read(make([]byte, 1))
-			require.Error(t, err, "the server closes the oldest one")
-			require.Equal(t, 2, count())
-			require.NoError(t, conns[1].Close())
-			require.Eventually(t, func() bool { return count() == 1 }, time.Minute, time.Millisecond)
-		})
+	limit := newConnections(2)
+	count := func() int {
+		limit.mu.Lock()
+		defer limit.mu.Unlock()
+		return len(limit.connections)
 	}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	limit.Attach(server.Config)
+	server.Start()
+	defer server.Close()
+
+	// The third connection exceeds the limit.
+	var conns []net.Conn
+	for range 3 {
+		conn, err := net.Dial("tcp", server.Listener.Addr().String())
+		require.NoError(t, err)
+		defer conn.Close() //nolint:errcheck // The server has closed one of them.
+		conns = append(conns, conn)
+	}
+	_, err := conns[0].Read(make([]byte, 1))
+	require.Error(t, err, "the server closes the oldest one")
+	require.Equal(t, 2, count())
+
+	// A connection that its client closes no longer counts.
+	require.NoError(t, conns[1].Close())
+	require.Eventually(t, func() bool { return count() == 1 }, time.Minute, time.Millisecond)
 }

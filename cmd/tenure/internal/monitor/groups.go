@@ -9,15 +9,16 @@ import (
 	"time"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// Groups holds the latest state and recent history of each group in an etcd. It contains only the fields that any
-// client may read; see [publicSnapshot].
+// Groups holds the latest state and recent history of each group in an etcd. Unless PublicErrors is set, it contains
+// only the fields on the allowlist; see [publicSnapshot].
 type Groups struct {
-	complete *Groups // the same with all fields, including handler errors; nil if no client may see them
+	// PublicErrors keeps all fields, including handler errors, so that every client can read them. Set it before the
+	// first update.
+	PublicErrors bool
 
 	mu      sync.Mutex
 	all     map[tenure.Group]*inspect.History
@@ -28,9 +29,6 @@ type Groups struct {
 func NewGroups() *Groups {
 	return &Groups{all: make(map[tenure.Group]*inspect.History)}
 }
-
-// KeepErrors makes g also keep handler errors, for the clients that may see them. Call it before the first update.
-func (g *Groups) KeepErrors() { g.complete = NewGroups() }
 
 // Follow follows all groups of a store until ctx is canceled. It calls loaded after the initial read. It returns the
 // error from [groups.Store.WatchGroups].
@@ -45,54 +43,12 @@ func (g *Groups) Follow(ctx context.Context, store *groups.Store, loaded func())
 	})
 }
 
-// updatePause is the minimum time between two updates of a group. Checkpoints change all the time.
-const updatePause = 100 * time.Millisecond
-
-// followOne follows one group until ctx is canceled or the store is closed. It first discards any earlier, stale state.
-func (g *Groups) followOne(ctx context.Context, store *groups.Store, group tenure.Group) {
-	g.clear()
-
-	mirror, err := store.Watch(ctx, group, &groups.WatchOptions{Checkpoints: true})
-	if err != nil {
-		// The member logs why it cannot use etcd.
-		return
-	}
-	defer mirror.Close()
-
-	var last *groups.Snapshot
-	for mirror.Err() == nil {
-		if s := mirror.Snapshot(); s != last {
-			g.Update(s, time.Now())
-			last = s
-		}
-
-		if !background.Pause(ctx, updatePause) {
-			return
-		}
-	}
-}
-
-func (g *Groups) clear() {
-	if g.complete != nil {
-		g.complete.clear()
-	}
-
-	g.mu.Lock()
-	defer g.mu.Unlock()
-
-	clear(g.all)
-}
-
 // Update adds or replaces a group. The snapshot must not be modified afterwards.
 func (g *Groups) Update(s *groups.Snapshot, now time.Time) {
-	if g.complete != nil {
-		g.complete.update(s, now)
+	if !g.PublicErrors {
+		s = publicSnapshot(s)
 	}
 
-	g.update(publicSnapshot(s), now)
-}
-
-func (g *Groups) update(s *groups.Snapshot, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 

@@ -60,8 +60,6 @@ type historyKey struct {
 	// had an owner since the last request, so for it, since changes every unownedTTL.
 	owner string
 	since time.Time
-
-	showsErrors bool // the client may see the errors of handlers
 }
 
 func newHistories(page *Page) *histories {
@@ -86,12 +84,6 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		return
 	}
 
-	visible, err := h.page.audience(request)
-	if err != nil {
-		http.Error(response, err.Error(), http.StatusUnauthorized)
-		return
-	}
-
 	id := request.URL.Query().Get("partition")
 	now := h.page.Groups.Of(group)
 	if now == nil || !hasPartition(now, id) {
@@ -99,13 +91,7 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 		return
 	}
 
-	key := historyKey{
-		group:       group,
-		partition:   id,
-		since:       time.Now().Truncate(unownedTTL),
-		showsErrors: visible != h.page.Groups,
-	}
-
+	key := historyKey{group: group, partition: id, since: time.Now().Truncate(unownedTTL)}
 	if o := now.Snapshot.Ownerships[id]; o.OwnerID != "" {
 		key.owner = o.OwnerID
 		key.since = o.Since.UTC()
@@ -121,6 +107,10 @@ func (h *histories) ServeHTTP(response http.ResponseWriter, request *http.Reques
 	}
 
 	writeJSON(response, body)
+}
+
+func hasPartition(v *inspect.View, id string) bool {
+	return slices.ContainsFunc(v.Partitions, func(of inspect.Partition) bool { return of.ID == id })
 }
 
 var errScanning = errors.New("etcd is busy with the history of other partitions")
@@ -155,7 +145,7 @@ func (h *histories) get(ctx context.Context, client netip.Prefix, of historyKey)
 		return nil, err
 	}
 
-	if !of.showsErrors {
+	if !h.page.Groups.PublicErrors {
 		all = publicMoves(all)
 	}
 

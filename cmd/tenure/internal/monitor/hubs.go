@@ -210,10 +210,6 @@ func (h *Hubs) hub(name hubName, hasGroup bool) *hub {
 // lagsOf returns the latest lags of a group's partitions. It is nil if they are unknown or too old, or if h is nil. It
 // does not query the hub.
 func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
-	if h == nil {
-		return nil
-	}
-
 	h.mu.Lock()
 	defer h.mu.Unlock()
 

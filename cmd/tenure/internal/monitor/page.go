@@ -3,7 +3,6 @@ package monitor
 import (
 	"bytes"
 	"compress/gzip"
-	"context"
 	"crypto/sha256"
 	"embed"
 	"encoding/json"
@@ -16,10 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
@@ -38,68 +34,23 @@ const (
 	// therefore cached for cacheFactor times as long as it took, up to maxCacheTime.
 	cacheFactor  = 100
 	maxCacheTime = time.Second
-
-	// followTimeout is how long a member keeps following its group after the last request from a page.
-	followTimeout = 10 * time.Second
 )
 
-// Page serves a web page that shows groups live. The page loads nothing from other servers.
+// Page serves a read-only web page that shows groups live. The page loads nothing from other servers.
 type Page struct {
-	Groups *Groups // must keep errors if there are Logins or PublicErrors
+	Groups *Groups
 	Pulse  *Pulse
-	Hubs   *Hubs // nil to show no lag, and to serve no autoscaler
+	Hubs   *Hubs
 	Store  *groups.Store
 
 	// Read parses the name of a group.
 	Read func(name string) (tenure.Group, error)
 
-	// Logins authenticates operators, who also see handler errors. It is nil if authentication is not configured.
-	Logins *Logins
-
-	// AllowChanges allows operators to make the changes of "tenure member" and "tenure partition".
-	AllowChanges bool
-
-	// PublicErrors shows handler errors to all clients.
-	PublicErrors bool
-
-	follow func(context.Context) // follows the group of a member; nil if the groups are always followed
-
-	mu     sync.Mutex     // also held while a state is computed, so that pages cannot use all CPUs
-	idle   *time.Timer    // cancels follow
-	states map[view]state // cache of recent states
+	mu     sync.Mutex             // also held while a state is computed, so that pages cannot use all CPUs
+	states map[tenure.Group]state // cache of recent states; the zero value stands for all groups
 }
 
-// view identifies what a page shows: one group, or all groups for the zero value, with or without handler errors.
-type view struct {
-	group       tenure.Group
-	showsErrors bool
-}
-
-// GroupPage returns the page of a member, which shows only the member's group. It follows the group only while a page
-// is open. publicErrors is [Page].PublicErrors.
-func GroupPage(
-	store *groups.Store, group tenure.Group, read func(string) (tenure.Group, error), pulse *Pulse, publicErrors bool,
-	log *zap.Logger,
-) *Page {
-	groups := NewGroups()
-	if publicErrors {
-		groups.KeepErrors()
-	}
-
-	page := &Page{Groups: groups, Pulse: pulse, Store: store, Read: read, PublicErrors: publicErrors}
-	page.follow = func(ctx context.Context) {
-		defer background.Start(ctx, pulse.Follow)()
-
-		_ = background.Contain(log, func() error {
-			groups.followOne(ctx, store, group)
-			return nil
-		})
-	}
-
-	return page
-}
-
-// Routes returns all handlers of a page, keyed by [http.ServeMux] pattern. Disabled routes have a nil handler.
+// Routes returns all handlers of a page, keyed by [http.ServeMux] pattern.
 func (p *Page) Routes() map[string]http.Handler {
 	assets, err := fs.Sub(files, "page")
 	if err != nil {
@@ -108,13 +59,6 @@ func (p *Page) Routes() map[string]http.Handler {
 	}
 
 	static := http.FileServerFS(assets)
-	only := func(enabled bool, handler http.Handler) http.Handler {
-		if enabled {
-			return handler
-		}
-
-		return nil
-	}
 
 	return map[string]http.Handler{
 		"GET /{$}":      static,
@@ -122,9 +66,7 @@ func (p *Page) Routes() map[string]http.Handler {
 		"GET /page.css": static,
 		"GET /state":    http.HandlerFunc(p.state),
 		"GET /moves":    newHistories(p),
-		"GET /replicas": only(p.Hubs != nil, http.HandlerFunc(p.replicas)),
-		"POST /login":   only(p.Logins != nil, p.handle(func(string, *http.Request) error { return nil })),
-		"POST /change":  only(p.Logins != nil && p.AllowChanges, p.handle(p.change)),
+		"GET /replicas": http.HandlerFunc(p.replicas),
 	}
 }
 
@@ -132,12 +74,10 @@ func (p *Page) Routes() map[string]http.Handler {
 func (p *Page) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, handler := range p.Routes() {
-		if handler != nil {
-			mux.Handle(pattern, handler)
-		}
+		mux.Handle(pattern, handler)
 	}
 
-	p.states = make(map[view]state)
+	p.states = make(map[tenure.Group]state)
 
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
 		header := response.Header()
@@ -152,7 +92,7 @@ func (p *Page) Handler() http.Handler {
 	})
 }
 
-// state is a [content] encoded as JSON. Pages with the same view share it.
+// state is a [content] encoded as JSON. Pages that show the same group share it.
 type state struct {
 	text    []byte // compressed, because a large group takes megabytes
 	etag    string
@@ -181,13 +121,7 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 		}
 	}
 
-	groups, err := p.audience(request)
-	if err != nil {
-		http.Error(response, err.Error(), http.StatusUnauthorized)
-		return
-	}
-
-	now := p.latest(groups, group)
+	now := p.latest(group)
 	limits.Charge(request.Context(), len(now.text))
 	defer limits.Charge(request.Context(), 0)
 
@@ -200,21 +134,17 @@ func (p *Page) state(response http.ResponseWriter, request *http.Request) {
 }
 
 // latest returns the state of one of the groups, or of all for the zero value.
-func (p *Page) latest(groups *Groups, group tenure.Group) state {
-	of := view{group: group, showsErrors: groups != p.Groups}
-
+func (p *Page) latest(group tenure.Group) state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	p.keepFollowing()
-
 	etcd := p.Pulse.State()
-	now := state{at: time.Now(), updates: groups.count(), since: etcd.Since}
-	if last := p.states[of]; last.isValid(now) {
+	now := state{at: time.Now(), updates: p.Groups.count(), since: etcd.Since}
+	if last := p.states[group]; last.isValid(now) {
 		return last
 	}
 
-	shown := p.content(groups, group, etcd, now.at)
+	shown := p.content(group, etcd, now.at)
 
 	var text bytes.Buffer
 	compressed := gzip.NewWriter(&text)
@@ -226,39 +156,26 @@ func (p *Page) latest(groups *Groups, group tenure.Group) state {
 	now.etag = fmt.Sprintf(`"%x"`, sha256.Sum256(now.text))
 	now.minTTL = min(cacheFactor*time.Since(now.at), maxCacheTime)
 
-	maps.DeleteFunc(p.states, func(_ view, old state) bool { return now.at.Sub(old.at) > refreshInterval })
+	maps.DeleteFunc(p.states, func(_ tenure.Group, old state) bool { return now.at.Sub(old.at) > refreshInterval })
 
 	// Anyone can request any name. If we cached the states of groups that do not exist, the cache could fill the memory.
 	if group == (tenure.Group{}) || shown.Group != nil {
-		p.states[of] = now
+		p.states[group] = now
 	}
 
 	return now
 }
 
-// keepFollowing makes a member follow its group for another followTimeout. The caller must hold the mutex.
-func (p *Page) keepFollowing() {
-	if p.follow == nil {
-		return
-	}
-
-	// If Reset returns false, the timer has fired and canceled the previous follow.
-	if p.idle != nil && p.idle.Reset(followTimeout) {
-		return
-	}
-
-	ctx, end := context.WithCancel(p.Store.Context())
-	p.idle = time.AfterFunc(followTimeout, end)
-	p.Store.Go(func() { p.follow(ctx) })
+func writeJSON(response http.ResponseWriter, value any) {
+	response.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(response).Encode(value) //nolint:errchkjson // The client may have disconnected.
 }
 
 // content is what a page shows.
 type content struct {
-	Etcd       time.Time   `json:"etcd,omitzero"`        // when etcd last responded, if it does not respond now
-	Banner     *findingRow `json:"banner,omitempty"`     // what is wrong with etcd
-	Logins     bool        `json:"logins,omitempty"`     // operators can authenticate
-	Changeable bool        `json:"changeable,omitempty"` // they can make changes
-	Groups     []groupRow  `json:"groups,omitempty"`
+	Etcd   time.Time   `json:"etcd,omitzero"`    // when etcd last responded, if it does not respond now
+	Banner *findingRow `json:"banner,omitempty"` // what is wrong with etcd
+	Groups []groupRow  `json:"groups,omitempty"`
 
 	// The other fields are only for the page of one group.
 	Group      *groupRow         `json:"group,omitempty"` // nil if it does not exist
@@ -314,9 +231,10 @@ func ownersIn(changes []inspect.Change) (ids []string) {
 	return ids
 }
 
-func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at time.Time) content {
-	all := groups.All()
-	now := content{Logins: p.Logins != nil, Changeable: p.AllowChanges}
+func (p *Page) content(group tenure.Group, etcd inspect.Etcd, at time.Time) content {
+	all := p.Groups.All()
+
+	var now content
 	if banner := etcd.Banner(at, all...); banner.What != "" {
 		now.Banner = new(findingRowOf(banner))
 	}
@@ -333,7 +251,7 @@ func (p *Page) content(groups *Groups, group tenure.Group, etcd inspect.Etcd, at
 			continue
 		}
 
-		live := groups.live(of, p.Hubs.lagsOf(of), at)
+		live := p.Groups.live(of, p.Hubs.lagsOf(of), at)
 		row := groupRow{Group: live.Summary, Notes: live.Summary.Status(), Lag: live.Lag}
 
 		// The revision changes with each checkpoint, and would change the etag even if the page looks the same.

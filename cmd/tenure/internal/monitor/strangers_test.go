@@ -253,20 +253,20 @@ func TestHistories_FairAcrossClients(t *testing.T) {
 func TestPage_SharesStatePerGroup(t *testing.T) {
 	t.Parallel()
 	all := NewGroups()
-	page := &Page{Groups: all, Pulse: NewPulse(nil)}
-	page.states = make(map[view]state)
-	page.latest(all, invented(1))
+	page := &Page{Groups: all, Pulse: NewPulse(nil), Hubs: new(Hubs)}
+	page.states = make(map[tenure.Group]state)
+	page.latest(invented(1))
 	require.Empty(t, page.states)
 	update := func(owner string) state {
 		all.Update(&groups.Snapshot{
 			Group: hubGroup, Ownerships: map[string]tenure.Ownership{"0": {PartitionID: "0", OwnerID: owner}},
 		}, time.Now())
 		<-time.After(maxCacheTime)
-		return page.latest(all, hubGroup)
+		return page.latest(hubGroup)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		first := update("a")
-		require.Equal(t, first, page.latest(all, hubGroup))
+		require.Equal(t, first, page.latest(hubGroup))
 		require.NotEqual(t, first.etag, update("b").etag)
 	})
 }

@@ -80,7 +80,7 @@ func TestServer_ClosesSlowConnections(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				listener := &memoryListener{waiting: make(chan net.Conn)}
-				server := serve(t.Context(), listener, Access{}, new(authfail.Log), zap.NewNop())
+				server := serve(t.Context(), listener, nil, new(authfail.Log), zap.NewNop())
 				defer server.Close()
 				ours, theirs := net.Pipe()
 				var sending sync.WaitGroup
@@ -110,7 +110,7 @@ func TestServer_ClosesSlowConnections(t *testing.T) {
 // Probes get a response while other clients hold many connections open.
 func TestServer_IdleClientsDoNotBlockProbes(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "127.0.0.1:0", Access{}, new(authfail.Log), zap.NewNop())
+	server, err := Listen(t.Context(), "127.0.0.1:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry()})
@@ -156,7 +156,7 @@ func TestServer_AcceptsOnlyKnownHosts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			handler := Access{Hosts: []string{"tenure.example", "*.Pages.example"}}.checkHost(
+			handler := checkHost([]string{"tenure.example", "*.Pages.example"},
 				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 			request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/state", nil)
 			request.Host = test.host

@@ -5,7 +5,6 @@ package status
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	stdlog "log"
@@ -70,21 +69,14 @@ type Server struct {
 	authFailures *authfail.Log
 }
 
-// Access configures who can connect to a server.
-type Access struct {
-	// TLS is the server's TLS configuration. Defaults to nil: the server uses plain HTTP.
-	TLS *tls.Config
-
-	// Hosts lists additional host names that requests may use. IP addresses, localhost, this machine's name, names
-	// without a dot, and Kubernetes service names ending in .svc or .svc.cluster.local are always allowed. A name such
-	// as *.example.com allows all subdomains of example.com.
-	Hosts []string
-}
-
 // Listen starts a server on an address, such as localhost:9090 or :9090. Besides [Source].Alive, /healthz checks
 // authFailures.
+//
+// hosts lists additional host names that requests may use. IP addresses, localhost, this machine's name, names without
+// a dot, and Kubernetes service names ending in .svc or .svc.cluster.local are always allowed. A name such as
+// *.example.com allows all subdomains of example.com.
 func Listen(
-	ctx context.Context, address string, access Access, authFailures *authfail.Log, log *zap.Logger,
+	ctx context.Context, address string, hosts []string, authFailures *authfail.Log, log *zap.Logger,
 ) (*Server, error) {
 	var config net.ListenConfig
 	listener, err := config.Listen(ctx, "tcp", address)
@@ -92,11 +84,11 @@ func Listen(
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
 
-	return serve(ctx, listener, access, authFailures, log), nil
+	return serve(ctx, listener, hosts, authFailures, log), nil
 }
 
 func serve(
-	ctx context.Context, listener net.Listener, access Access, authFailures *authfail.Log, log *zap.Logger,
+	ctx context.Context, listener net.Listener, hosts []string, authFailures *authfail.Log, log *zap.Logger,
 ) *Server {
 	s := &Server{
 		url:          "http://" + listener.Addr().String(),
@@ -121,7 +113,7 @@ func serve(
 	mux.HandleFunc("/", s.page)
 
 	s.server = &http.Server{
-		Handler:           http.MaxBytesHandler(access.checkHost(mux), maxBodyBytes),
+		Handler:           http.MaxBytesHandler(checkHost(hosts, mux), maxBodyBytes),
 		ErrorLog:          stdlog.New(errorLog{log: log}, "", 0),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       requestTimeout,
@@ -132,10 +124,6 @@ func serve(
 	}
 
 	limits.NewConnections(connectionLimit).Attach(s.server)
-	if access.TLS != nil {
-		s.url = "https://" + listener.Addr().String()
-		listener = tls.NewListener(listener, access.TLS)
-	}
 
 	go func() {
 		defer close(s.served)
@@ -177,8 +165,7 @@ func (r countedResponse) Write(text []byte) (int, error) {
 // checkHost rejects requests for unknown host names, to prevent DNS rebinding: another site could point its own name at
 // this server, and a browser that can reach the server would then let that site's scripts read the responses. The names
 // that are always allowed cannot be public. A service's short name, such as monitor.shop, can be.
-func (a Access) checkHost(next http.Handler) http.Handler {
-	allowed := a.Hosts
+func checkHost(allowed []string, next http.Handler) http.Handler {
 	if own, err := os.Hostname(); err == nil {
 		allowed = append(slices.Clone(allowed), own)
 	}
@@ -212,7 +199,7 @@ func isAlwaysAllowed(host string) bool {
 	return isAddress || hasLocalSuffix || !strings.Contains(host, ".")
 }
 
-// matches reports whether a host in lower case matches a name of [Access].Hosts.
+// matches reports whether a host in lower case matches an allowed name, which may begin with "*.".
 func matches(host, name string) bool {
 	name = strings.ToLower(name)
 	isSubdomain := strings.HasPrefix(name, "*.") && strings.HasSuffix(host, name[1:])

@@ -26,7 +26,7 @@ import (
 func TestServer_UnhealthyAfterPersistentAuthFailures(t *testing.T) {
 	t.Parallel()
 	var rejections authfail.Log
-	server, err := Listen(t.Context(), "localhost:0", Access{}, &rejections, zap.NewNop())
+	server, err := Listen(t.Context(), "localhost:0", nil, &rejections, zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: prometheus.NewRegistry(), Ready: func() error { return nil }})
@@ -59,7 +59,7 @@ func (brokenCollector) Collect(chan<- prometheus.Metric) { panic("a defect") }
 // A panic while serving a request fails only that request.
 func TestServer_PanicFailsOneRequest(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "localhost:0", Access{}, new(authfail.Log), zap.NewNop())
+	server, err := Listen(t.Context(), "localhost:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	server.SetSource(Source{Metrics: brokenCollector{}, Ready: func() error { return nil }, Page: http.HandlerFunc(
@@ -86,7 +86,7 @@ func TestServer_PanicFailsOneRequest(t *testing.T) {
 // Concurrent requests for metrics share one collection, and the server limits the size of request bodies.
 func TestServer_RequestLimits(t *testing.T) {
 	t.Parallel()
-	server, err := Listen(t.Context(), "localhost:0", Access{}, new(authfail.Log), zap.NewNop())
+	server, err := Listen(t.Context(), "localhost:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
 	defer server.Close()
 	var collections atomic.Int32

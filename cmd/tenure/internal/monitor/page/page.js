@@ -187,14 +187,7 @@ const members = new Table($("#members"), [
   { title: "Partitions", number: true, by: (m) => m.partitions.length, text: (m) => count(m.partitions.length) },
   load,
   { title: "Since", number: true, wide: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
-  { title: "State", text: (m) => m.state, fill: (cell, m) => {
-    const drained = /drain|cordoned/.test(m.state), can = user && changeable && !["client", "away"].includes(m.state);
-    const key = `${m.state}/${can}`;
-    if (cell.dataset.key === key) return;
-    cell.dataset.key = key;
-    cell.replaceChildren(m.state);
-    if (can) cell.append(" ", actButton(drained ? "uncordon" : "drain", m.owner_id));
-  } },
+  { title: "State", text: (m) => m.state },
   { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? "" },
   { title: "Host", wide: true, text: (m) => (m.owner_id.startsWith(m.host) || nameOf(m.owner_id).includes("/") ? "" : m.host ?? "") },
   { title: "Version", wide: true, text: (m) => m.program_version ?? "" },
@@ -364,116 +357,6 @@ const showChanges = (all) => {
     ...prose(`${c.member ? `member ${c.member}` : `partition ${c.partition}`} ${c.text.replace("->", "→")}`))));
 };
 
-// Operators can log in, if the monitor allows it, to see the errors of handlers and to change something. The token is kept
-// for this tab. It is sent in a header and never as a cookie, so that pages of other sites cannot use it.
-let user = "", token = sessionStorage.getItem("token") || "", tried = false, changeable = false;
-const authorization = () => (token ? { Authorization: `Bearer ${token}` } : {});
-const actions = {
-  drain: { title: (n) => `Drain ${n}?`, hint: "It releases all its partitions, and gets no others.", lasts: true },
-  uncordon: { title: (n) => `Uncordon ${n}?`, hint: "It gets partitions again. This lifts a drain or a cordon.", bare: true },
-  pause: { title: (n) => `Pause partition ${n}?`, hint: "Its handler finishes its work. Then no member owns the partition.", lasts: true },
-  resume: { title: (n) => `Resume partition ${n}?`, hint: "A member claims it and continues from its checkpoint.", bare: true },
-  pin: { title: (n) => `Pin partition ${n}?`, hint: "It moves to that member and stays there.", lasts: true, to: true },
-  unpin: { title: (n) => `Unpin partition ${n}?`, hint: "It is assigned like the others again.", bare: true },
-  release: { title: (n) => `Release partition ${n}?`, hint: "Its handler finishes its work. Then another member gets the partition." },
-};
-const words = { uncordon: "Uncordon", drain: "Drain", pause: "Pause", resume: "Resume", pin: "Pin", unpin: "Unpin", release: "Release" };
-// ask sends a request, and cancels it after a timeout. The monitor undoes the changes of a cancelled request.
-let timeout = 15000;
-const ask = async (path, options, cancel = new AbortController()) => {
-  const late = setTimeout(() => cancel.abort(new Error(`the monitor has not responded within ${timeout / 1000} s`)), timeout);
-  try {
-    const response = await fetch(path, { ...options, signal: cancel.signal });
-    if (response.status === 401 && user) loggedOut();
-    if (!response.ok) throw new Error((await response.text()).trim());
-    return await response.json();
-  } finally {
-    clearTimeout(late);
-  }
-};
-const post = (path, body, cancel) => ask(path, {
-  method: "POST", body: JSON.stringify(body),
-  headers: { "Content-Type": "application/json", ...authorization() },
-}, cancel);
-const actButton = (action, name, owner = "") => {
-  const button = make("button", { type: "button", "aria-label": `${words[action]} ${name}` }, words[action]);
-  button.onclick = () => {
-    const dialog = $("#act"), a = actions[action], [to, lasts] = [$("#act-to"), $("#act-for")];
-    setText($("h2", dialog), a.title(name));
-    setText($(".hint", dialog), a.hint);
-    setText($("[type=submit]", dialog), words[action]);
-    to.hidden = !a.to;
-    lasts.hidden = !a.lasts;
-    $("input", dialog).value = "";
-    $("input", dialog).parentElement.hidden = Boolean(a.bare);
-    $("select", to).replaceChildren(...[...members.rows.keys()].sort(natural).map((m) => make("option", { value: m }, nameOf(m))));
-    dialog.send = (cancel) => post("change", {
-      group, action, names: [name], owner, owner_id: a.to ? $("select", to).value : "", reason: $("input", dialog).value,
-      seconds: a.lasts ? Number($("select", lasts).value) : 0,
-    }, cancel);
-    openDialog(dialog);
-  };
-  return button;
-};
-// openDialog opens a dialog. Earlier requests from it are canceled and can no longer change it.
-const openDialog = (dialog) => {
-  dialog.cancel?.abort();
-  dialog.cancel = null;
-  setText($(".bad", dialog), "");
-  $("[type=submit]", dialog).disabled = false;
-  dialog.showModal();
-};
-for (const dialog of document.querySelectorAll("dialog")) {
-  const submit = $("[type=submit]", dialog);
-  dialog.onclose = () => { if (!dialog.open) dialog.cancel?.abort(); }; // It may be open again when the event arrives.
-  $("[value=cancel]", dialog).onclick = () => dialog.close();
-  $("form", dialog).onsubmit = async (event) => {
-    event.preventDefault();
-    setText($(".bad", dialog), "");
-    submit.disabled = true;
-    const cancel = dialog.cancel = new AbortController();
-    let failure = "";
-    try { await dialog.send(cancel); } catch (error) { failure = error.message; }
-    if (dialog.cancel !== cancel) return;
-    submit.disabled = false;
-    if (failure) setText($(".bad", dialog), failure); else dialog.close();
-  };
-}
-const loggedIn = (name) => {
-  user = name;
-  if (token) sessionStorage.setItem("token", token); else sessionStorage.removeItem("token");
-  setText($("#who span"), name);
-  setText($("#who button"), name ? "Log out" : "Log in");
-  if (chosen && asked) askMoves(); // Only operators see the errors that caused them.
-  dirty = true;
-  draw();
-};
-const loggedOut = () => { token = ""; loggedIn(""); };
-$("#login").send = async (cancel) => {
-  token = $("#login input").value.trim();
-  try { loggedIn((await post("login", {}, cancel)).name); } catch (error) { token = ""; throw error; }
-};
-setInterval(() => { if (user) post("login", {}).catch(() => {}); }, 10000); // Notices revoked logins.
-$("#who button").onclick = () => {
-  if (user) return loggedOut();
-  $("#login input").value = "";
-  openDialog($("#login"));
-};
-const offerLogin = () => {
-  $("#who").hidden = false;
-  if (!tried && token) post("login", {}).then((is) => loggedIn(is.name), () => { token = ""; });
-  tried = true;
-};
-const showActions = (p) => {
-  const bar = $("#partition .actions"), key = `${user}/${changeable}/${p.partition_id}/${p.state}/${p.owner_id}`, state = p.state ?? "";
-  bar.hidden = !user || !changeable;
-  if (bar.dataset.key === key) return;
-  bar.dataset.key = key;
-  const all = [state.includes("paused") ? "resume" : "pause", state.includes("pinned") ? "unpin" : "pin"];
-  if (p.owner_id) all.push("release");
-  bar.replaceChildren(...all.map((action) => actButton(action, p.partition_id, p.owner_id)));
-};
-
 // The partition that the user has opened.
 let chosen = "", asked = ""; // asked is the one whose moves are shown
 const showPartition = () => {
@@ -481,7 +364,7 @@ const showPartition = () => {
   $("#partition").hidden = !p;
   if (!p) return;
   setText($("#partition-title"), `Partition ${p.partition_id}`);
-  const hint = !$("#who").hidden && !user ? "Log in to see the error." : [{ text: "See: " }, { text: "tenure partition show", code: true }];
+  const hint = [{ text: "See: " }, { text: "tenure partition show", code: true }];
   const error = /failing|failed/.test(p.condition?.state) && (p.condition.error ?? hint);
   const facts = [["State", p.state], ["Reason", p.condition?.reason], ["Error", error], ["Details", p.condition?.output], ["What to do", p.next],
     ["Owner", p.owner_id && (nameOf(p.owner_id).startsWith("…") ? p.owner_id : [...new Set([nameOf(p.owner_id), p.owner_id])].join(", "))], ["Since", ago(time(p.since))], ["It moved", p.reason],
@@ -495,21 +378,22 @@ const showPartition = () => {
     setText(list.children[2 * i], title);
     if (!value.isEqualNode(list.children[2 * i + 1])) list.children[2 * i + 1].replaceWith(value);
   });
-  showActions(p);
 };
 const askMoves = async () => {
-  const of = asked = chosen, by = user, list = $("#partition .moves");
+  const of = asked = chosen, list = $("#partition .moves");
   list.replaceChildren(make("li", {}, "Loading ..."));
-  const show = (...items) => { if (of === chosen && by === user) list.replaceChildren(...items); };
+  const show = (...items) => { if (of === chosen) list.replaceChildren(...items); };
+  const seconds = 15, signal = AbortSignal.timeout(1000 * seconds);
   try {
-    const { moves } = await ask(`moves?${new URLSearchParams({ group, partition: of, ...(user && { errors: "" }) })}`,
-      { headers: user ? authorization() : {} });
+    const response = await fetch(`moves?${new URLSearchParams({ group, partition: of })}`, { signal });
+    if (!response.ok) throw new Error((await response.text()).trim());
+    const { moves } = await response.json();
     if (!moves.length) return show(make("li", {}, "None since etcd's last compaction."));
     show(...moves.reverse().map((m) => make("li", {}, m.time ? make("time", {}, clock(time(m.time))) : "",
       ...prose([m.owner_id || (summary?.job ? "" : "unowned"), m.reason || (m.owner_id ? "" : "released by its owner"), m.error]
         .filter(Boolean).join(": ")))));
   } catch (error) {
-    show(make("li", { class: "bad" }, error.message));
+    show(make("li", { class: "bad" }, signal.aborted ? `the monitor has not responded within ${seconds} s` : error.message));
   }
 };
 $("#close").onclick = () => { location.hash = `#/${group}`; };
@@ -523,12 +407,8 @@ const poll = async () => {
   latest = "";
   while (mine === polls) {
     try {
-      const of = new URLSearchParams({ ...(group !== null && { group }), ...(user && { errors: "" }) });
-      const response = await fetch(`state?${of}`, { signal: AbortSignal.timeout(12000), headers: user ? authorization() : {} });
-      if (response.status === 401 && user) { // The login was removed.
-        loggedOut();
-        continue;
-      }
+      const of = new URLSearchParams(group === null ? {} : { group });
+      const response = await fetch(`state?${of}`, { signal: AbortSignal.timeout(12000) });
       if (!response.ok) throw new Error(response.statusText);
       const text = await response.text();
       if (mine !== polls) return;
@@ -549,8 +429,6 @@ const receive = (m, first) => {
   dirty = true;
   etcdSince = time(m.etcd);
   banner = m.banner ?? null;
-  changeable = Boolean(m.changeable);
-  if (m.logins) offerLogin();
   if (group === null) return groups.set(m.groups ?? []);
   const all = m.partitions ?? [], changed = m.changes ?? [];
   [summary, rate] = [m.group ?? null, m.rate];
@@ -574,7 +452,7 @@ const receive = (m, first) => {
   }
   for (const id of past.keys()) if (!partitions.rows.has(id)) [past, marks].forEach((spans) => spans.delete(id));
   showChanges(changed);
-  if (chosen && asked !== chosen && all.length) askMoves(); // A member follows its group only while a page is open.
+  if (chosen && asked !== chosen && all.length) askMoves(); // It was chosen before the group had been loaded.
 };
 const drawIfDirty = () => { if (dirty || cut) draw(); };
 const draw = () => {
@@ -631,7 +509,6 @@ const route = () => {
 addEventListener("hashchange", route);
 addEventListener("resize", drawStrip);
 addEventListener("keydown", (event) => {
-  if ($("dialog[open]")) return;
   if (event.target.matches("input") ? event.key !== "Escape" : !["/", "Escape"].includes(event.key)) return;
   if (event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === "/") {
