@@ -22,7 +22,7 @@ import (
 )
 
 // TestControl_SetAndRemove sets each kind of control, on more names than fit in one transaction, and removes
-// them.
+// all but the exclusions.
 func TestControl_SetAndRemove(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
@@ -64,10 +64,9 @@ func TestControl_SetAndRemove(t *testing.T) {
 		}
 		if kind == Exclude {
 			require.ErrorIs(t, s.RemoveControl(harness.Context(t), group, kind, many...), tenure.ErrInvalidArgument)
-			require.NoError(t, s.Readmit(harness.Context(t), group, "pod/1", many...))
-		} else {
-			require.NoError(t, s.RemoveControl(harness.Context(t), group, kind, append(many, "nobody's")...))
+			continue
 		}
+		require.NoError(t, s.RemoveControl(harness.Context(t), group, kind, append(many, "nobody's")...))
 		awaitMirror(t, mirror, func(s *Snapshot) bool { return len(of(&s.Controls, kind)) == 0 })
 	}
 }
@@ -77,61 +76,46 @@ func TestControl_SetAndRemove(t *testing.T) {
 func TestControl_LateRequestDoesNotUndoRemoval(t *testing.T) {
 	t.Parallel()
 	const reason = "late word"
-	for _, test := range []struct {
-		name     string
-		takeBack func(t *testing.T, s *stores, group tenure.Group) error
-	}{
-		{name: "cordon/a", takeBack: func(t *testing.T, s *stores, group tenure.Group) error {
-			return s.RemoveControl(harness.Context(t), group, Cordon, "a")
-		}},
-		{name: "exclude/0/a", takeBack: func(t *testing.T, s *stores, group tenure.Group) error {
-			return s.Readmit(harness.Context(t), group, "a", "0")
-		}},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			t.Parallel()
-			arrived := make(chan struct{}, 8)
-			cluster := etcdtest.Start(t, func(cfg *embed.Config) {
-				cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainUnaryInterceptor(
-					func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-						txn, ok := req.(*pb.TxnRequest)
-						for _, op := range txn.GetSuccess() {
-							if ok && bytes.Contains(op.GetRequestPut().GetValue(), []byte(`"`+reason+`"`)) {
-								defer func() { arrived <- struct{}{} }()
-							}
-						}
-						return handler(context.WithoutCancel(ctx), req) // late copies are not called back
-					}))
-			})
-			group := harness.Group(t)
-			other := startStore(t, cluster.Client(t), nil, nil)
-			require.NoError(t, other.RemoveControl(harness.Context(t), group, Cordon, "nobody"))
-			road := network.NewRoute(t, cluster)
-			s := startStore(t, road.Client, nil, nil)
-			key := s.Keys.Key(group, record.KindControl, controlChanges)
-			latest, err := s.Txn.Get(harness.Context(t), key)
-			require.NoError(t, err)
-			require.Len(t, latest.Kvs, 1)
-			road.Hold(s.Txn)
-			control := s.Keys.Group(group) + string(record.KindControl) + "/" + test.name
-			op := func(string) clientv3.Op {
-				return clientv3.OpPut(control, string(record.Encode(Control{Reason: reason})))
-			}
-			set := make(chan error, 1)
-			go func() {
-				set <- s.changeControlsSince(harness.Context(t), key, latest.Kvs[0].ModRevision, []string{"a"}, op)
-			}()
-			road.AwaitHeld(t, []string{reason})
-			road.LoseConnection()
-			require.NoError(t, <-set, "a second copy has set it")
-			<-arrived
-			require.NotNil(t, recordAt(t, other.Client, control))
-			require.NoError(t, test.takeBack(t, other, group))
-			road.Deliver()
-			<-arrived
-			require.Nil(t, recordAt(t, other.Client, control))
-		})
+	arrived := make(chan struct{}, 8)
+	cluster := etcdtest.Start(t, func(cfg *embed.Config) {
+		cfg.GRPCAdditionalServerOptions = append(cfg.GRPCAdditionalServerOptions, grpc.ChainUnaryInterceptor(
+			func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+				txn, ok := req.(*pb.TxnRequest)
+				for _, op := range txn.GetSuccess() {
+					if ok && bytes.Contains(op.GetRequestPut().GetValue(), []byte(`"`+reason+`"`)) {
+						defer func() { arrived <- struct{}{} }()
+					}
+				}
+				return handler(context.WithoutCancel(ctx), req) // late copies are not called back
+			}))
+	})
+	group := harness.Group(t)
+	other := startStore(t, cluster.Client(t), nil, nil)
+	require.NoError(t, other.RemoveControl(harness.Context(t), group, Cordon, "nobody"))
+	road := network.NewRoute(t, cluster)
+	s := startStore(t, road.Client, nil, nil)
+	key := s.Keys.Key(group, record.KindControl, controlChanges)
+	latest, err := s.Txn.Get(harness.Context(t), key)
+	require.NoError(t, err)
+	require.Len(t, latest.Kvs, 1)
+	road.Hold(s.Txn)
+	control := s.Keys.Group(group) + string(record.KindControl) + "/cordon/a"
+	op := func(string) clientv3.Op {
+		return clientv3.OpPut(control, string(record.Encode(Control{Reason: reason})))
 	}
+	set := make(chan error, 1)
+	go func() {
+		set <- s.changeControlsSince(harness.Context(t), key, latest.Kvs[0].ModRevision, []string{"a"}, op)
+	}()
+	road.AwaitHeld(t, []string{reason})
+	road.LoseConnection()
+	require.NoError(t, <-set, "a second copy has set it")
+	<-arrived
+	require.NotNil(t, recordAt(t, other.Client, control))
+	require.NoError(t, other.RemoveControl(harness.Context(t), group, Cordon, "a"))
+	road.Deliver()
+	<-arrived
+	require.Nil(t, recordAt(t, other.Client, control))
 }
 
 func TestControl_Expires(t *testing.T) {

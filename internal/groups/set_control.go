@@ -83,14 +83,14 @@ func (s *Store) SetControl(
 	})
 }
 
-// RemoveControl removes a control from members or partitions. It ignores names that do not have the control. For
-// exclusions use [Store.Readmit].
+// RemoveControl removes a control from members or partitions. It ignores names that do not have the control.
+// Exclusions cannot be removed: they expire.
 //
 // Errors: the same as for [Store.SetControl].
 func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind ControlKind, names ...string) error {
 	p := validateControl(group, kind, names)
 	if kind == Exclude {
-		p.At("kind").Add("", string(kind), "another kind: Readmit removes exclusions")
+		p.At("kind").Add("", string(kind), "another kind: exclusions expire")
 	}
 
 	if err := p.Err(); err != nil {
@@ -105,28 +105,6 @@ func (s *Store) RemoveControl(ctx context.Context, group tenure.Group, kind Cont
 
 	return s.changeControls(ctx, group, names, func(name string) clientv3.Op {
 		return clientv3.OpDelete(s.Keys.Control(group, string(kind), name))
-	})
-}
-
-// Readmit removes a member's exclusions from partitions.
-//
-// Errors: the same as for [Store.SetControl].
-func (s *Store) Readmit(ctx context.Context, group tenure.Group, ownerID string, partitions ...string) error {
-	p := validate.Group(group)
-	p.At("ownerID").Name("OwnerID", ownerID)
-	p.Names("partitions", "PartitionID", partitions)
-	if err := p.Err(); err != nil {
-		return err
-	}
-
-	ctx, leave, err := s.Enter(ctx)
-	if err != nil {
-		return err
-	}
-	defer leave()
-
-	return s.changeControls(ctx, group, partitions, func(id string) clientv3.Op {
-		return clientv3.OpDelete(s.Keys.Control(group, string(Exclude), id, ownerID))
 	})
 }
 
