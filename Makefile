@@ -84,7 +84,7 @@ test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE
 
 .PHONY: test-sdks
 test-sdks: ## Test the Blob gateway and our stores with the SDKs for Java, Go, Python, JavaScript and Spring, and compare with Azurite (20 min); needs a JDK 17, Maven, Python 3.11 and Node 20
-	go test -tags sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
+	go test -tags integration,sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
 	go test -tags integration,sdks -vet=off -count 1 -timeout 20m -parallel 4 ./integration/clients
 
 .PHONY: test-kafka

@@ -1,4 +1,4 @@
-//go:build sdks
+//go:build integration
 
 package gateway
 
@@ -16,12 +16,12 @@ import (
 
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/integration/internal/node"
+	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/integration/internal/venv"
 	"github.com/tenure-go/tenure/internal/testkit"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-func TestMain(m *testing.M) { etcdtest.Main(m) }
+func TestMain(m *testing.M) { tenuretest.Main(m) }
 
 // client is a consumer program in testdata.
 type client struct {

@@ -1,4 +1,4 @@
-//go:build sdks
+//go:build integration
 
 package gateway
 
@@ -39,6 +39,7 @@ type report struct {
 	Client int       `json:"client"`
 	Ages   []float64 `json:"ages"`
 	Lag    int64     `json:"lag"`
+	Owner  string    `json:"owner"`
 
 	SequenceNumber int64 `json:"sequence_number"` // of "tenure consume", whose lines have no kind
 
@@ -113,7 +114,7 @@ func (c *consumer) record(line []byte) {
 		case "rejected":
 			c.log(line)
 			f.rejected = append(f.rejected, fmt.Sprintf("%s: %s", c.name, line))
-		case "health", "lag": // too frequent for the log
+		case "health", "lag", "expired": // too frequent for the log
 		default:
 			c.log(line)
 		}

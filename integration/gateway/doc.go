@@ -1,6 +1,7 @@
 // Package gateway tests the Blob gateway of "tenure serve" with the Event Hubs SDKs for Java, Go, Python and JavaScript
-// and their unmodified blob checkpoint stores. The tests need the build tag sdks, a JDK with Maven, Node and Python.
-// "make test-sdks" runs them.
+// and their unmodified blob checkpoint stores. With the build tag integration, as in "make ci", the main scenarios run
+// with Python and JavaScript. "make test-sdks" adds the tag sdks for the other clients and tests, which also need a JDK
+// with Maven.
 //
 // Blob storage is the specification. The tests in parity_test.go and takeover_test.go therefore run each program both
 // on Azurite and on the gateway, in subtests with these names.
@@ -32,6 +33,8 @@
 //	{"kind": "health", "ages": [0.4, 1.2]}                seconds since each listed ownership was modified
 //	{"kind": "lag", "partition": "0", "n": 7, "lag": 3}   a listed checkpoint, and the number of events after it
 //	{"kind": "opened", "partition": "0", "client": 2}     which of the process's clients opens or closes a partition
+//	{"kind": "expired", "owner": "a"}                     a listing shows an ownership of that owner as expired
+//	{"kind": "ready"}                                     the process will connect when it receives SIGUSR1
 //	{"kind": "stopped"}                                   the processor has stopped, and is about to start again
 //
 // The Spring application differs: it is started with the command in docs/blob-gateway.md, and ignores START and HOLD.

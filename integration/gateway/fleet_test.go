@@ -1,16 +1,19 @@
-//go:build sdks
+//go:build integration
 
 package gateway
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -209,4 +212,46 @@ func (f *fleet) count(kind record.Kind) int64 {
 	found, err := f.client.Get(f.t.Context(), f.prefix(kind), clientv3.WithPrefix(), clientv3.WithCountOnly())
 	require.NoError(f.t, err)
 	return found.Count
+}
+
+// verifyOutcome compares the handled events and the final checkpoints with want, which has an element for each
+// partition. In "0-5 5-9", event 5 is repeated. The final checkpoint must be at the last event.
+func (f *fleet) verifyOutcome(want []string) {
+	f.t.Helper()
+	var handled []string
+	last := make(map[string]int64)
+	f.update(func() {
+		assert.Empty(f.t, f.rejected, "rejected checkpoints")
+		for partition := range f.partitions {
+			id := strconv.Itoa(partition)
+			handled = append(handled, formatRuns(f.order[id]))
+			if n := len(f.order[id]); n > 0 {
+				last[id] = f.order[id][n-1]
+			}
+		}
+	})
+
+	require.Equal(f.t, want, handled, "handled events, by partition")
+	require.Equal(f.t, last, f.checkpoints(), "final checkpoints")
+}
+
+// formatRuns formats 0, 1, 2, 2, 3 as "0-2 2-3".
+func formatRuns(numbers []int64) string {
+	var runs []string
+	first := 0
+	for i, n := range numbers {
+		if i+1 == len(numbers) || numbers[i+1] != n+1 {
+			runs = append(runs, fmt.Sprintf("%d-%d", numbers[first], n))
+			first = i + 1
+		}
+	}
+	return strings.Join(runs, " ")
+}
+
+// appendToEach appends n events to each partition.
+func (f *fleet) appendToEach(n int) {
+	f.t.Helper()
+	for partition := range f.partitions {
+		f.hub.Append(strconv.Itoa(partition), n)
+	}
 }

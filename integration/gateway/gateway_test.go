@@ -1,14 +1,9 @@
-//go:build sdks
+//go:build integration
 
 package gateway
 
 import (
-	"bytes"
-	"encoding/base64"
 	"net/http"
-	"os"
-	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -16,15 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
-	"github.com/tenure-go/tenure/integration/internal/tenuretest"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
-// forEachClient runs a test for every SDK.
+// forEachClient runs a test for each of the clients that the build tags select.
 func forEachClient(t *testing.T, test func(*testing.T, client)) {
 	t.Helper()
-	for _, c := range []client{java, golang, python, pythonAsyncio, javascript} {
+	for _, c := range selectedClients {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			c.command(t) // A first installation takes minutes, in which the hub would build up a backlog.
@@ -107,37 +100,52 @@ func TestTakeover_PausedProcessNeverRewindsCheckpoint(t *testing.T) {
 	})
 }
 
-func TestFleet_FourLanguagesShareGroup(t *testing.T) {
+// Each consumer continues exactly at the checkpoints that the previous one, in another language, has written.
+func TestCheckpoint_ResumedByOtherLanguage(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 10)
-	f.expiration = reopenExpiration
-	jvm, gopher, node := f.serve("java", javaBatches), f.serve("go", golang), f.serve("javascript", javascript)
-	threads, asyncio := f.serve("python", python), f.serve("python-asyncio", pythonAsyncio)
-	f.awaitBalanced(jvm, gopher, node, threads, asyncio)
+	f := newFleetAt(t, hubsim.Options{Partitions: 2, Events: 20})
+	f.forbidsRejections = true
 
-	// Each language continues at the checkpoints of others.
-	gopher.signalClient(syscall.SIGKILL)
-	threads.stop()
-	f.awaitBalanced(jvm, node, asyncio)
-	jvm.signalClient(syscall.SIGKILL)
-	gopher = f.serve("go-2", golang)
-	f.awaitBalanced(gopher, node, asyncio)
-	f.verify()
+	// Python's threads handle the events 0 to 9.
+	first := f.serve("python", python)
+	first.awaitEvent("checkpointed", 9)
+	first.stop()
+
+	// From now on, a consumer that ignored a checkpoint would skip the events from before its start.
+	f.start = "latest"
+	f.appendToEach(10)
+	second := f.serve("javascript", javascript)
+	second.awaitEvent("checkpointed", 19)
+	second.kill()
+
+	// Python's asyncio takes over from the killed process.
+	f.appendToEach(10)
+	third := f.serve("python-asyncio", pythonAsyncio)
+	third.awaitEvent("checkpointed", 29)
+	third.stop()
+
+	f.verifyOutcome([]string{"0-29", "0-29"})
 }
 
-func TestFleet_MemberAndClientsShareGroup(t *testing.T) {
+func TestFleet_MemberPythonAndJavaScriptShareGroup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 6)
 	f.expiration = reopenExpiration
+
+	// The clients join a member, and default to the latest event.
 	f.start = "latest"
 	member := f.member("member")
 	f.awaitBalanced(member)
-	jvm, node := f.serve("java", javaBatches), f.serve("javascript", javascript)
-	f.awaitBalanced(member, jvm, node)
-	jvm.signalClient(syscall.SIGKILL)
-	f.awaitBalanced(member, node)
+	asyncio := f.serve("python-asyncio", pythonAsyncio)
+	node := f.serve("javascript", javascript)
+	f.awaitBalanced(member, asyncio, node)
+
+	// A client is killed, and then the member leaves.
+	node.kill()
+	f.awaitBalanced(member, asyncio)
 	member.stop()
-	f.awaitBalanced(node)
+	f.awaitBalanced(asyncio)
+
 	f.verify()
 }
 
@@ -156,47 +164,4 @@ func TestTakeover_ResumesAtMemberStartPosition(t *testing.T) {
 		f.serve("client", client)
 		f.verify()
 	})
-}
-
-// Java's handler of single events writes checkpoints without an offset. Java continues at them. Go could not, and must
-// leave the partition alone instead of starting at the latest event.
-func TestTakeover_CheckpointWithoutOffsetSkipsNoEvents(t *testing.T) {
-	t.Parallel()
-	f := newFleet(t, 1)
-	first := f.serve("java", java)
-	f.awaitBalanced(first)
-	first.stop()
-
-	f.start = "latest"
-	gopher := f.serve("go", golang)
-	gopher.awaitReport("that it cannot claim the partition", 0, func(r report) bool {
-		return strings.Contains(r.log, "checkpoint has no offset")
-	})
-	f.awaitBalanced(f.serve("java-2", java))
-	f.verify()
-}
-
-func TestFleet_JavaAndSidecarRestart(t *testing.T) {
-	t.Parallel()
-	program := java.command(t)
-	f := newFleet(t, 2)
-	address, keyFile := etcdtest.FreeAddress(t), filepath.Join(t.TempDir(), "key")
-	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
-	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
-	gateway := []string{tenuretest.Command(t), "serve", "--blob-listen", address, "--account-key-file", keyFile}
-	storage := "AZURE_STORAGE_CONNECTION_STRING=DefaultEndpointsProtocol=http;AccountName=tenure;AccountKey=" + key +
-		";BlobEndpoint=http://" + address + "/tenure"
-
-	sidecar, first := f.launch("sidecar", gateway), f.launch("java", program, storage)
-	f.awaitBalanced(first)
-	first.process.Kill()
-	f.expiration = reopenExpiration
-	second := f.launch("java-2", program, storage)
-	f.awaitBalanced(second)
-
-	sidecar.process.Kill()
-	f.launch("sidecar-2", gateway)
-	f.hub.Append("", 4) // A partition's second event is handled only after a checkpoint through the new sidecar.
-	f.verify()
-	f.awaitBalanced(second)
 }

@@ -1,4 +1,4 @@
-//go:build sdks
+//go:build integration && sdks
 
 package gateway
 
@@ -7,12 +7,9 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
@@ -27,8 +24,7 @@ type usage struct {
 	// moves a partition only while no handler runs, so the outcome is exact, and no checkpoint may be rejected.
 	play func(*fleet, client)
 
-	// handled has an element for each partition, with the handled events in their order. In "0-5 5-9", event 5 is
-	// repeated. The partition's final checkpoint must be at the last of them.
+	// handled has the handled events of each partition in their order, as [fleet.verifyOutcome] takes them.
 	handled []string
 }
 
@@ -151,47 +147,6 @@ func TestUsage_SameEventsOnBothStores(t *testing.T) {
 				})
 			})
 		}
-	}
-}
-
-// verifyOutcome compares the handled events and the final checkpoints with the expectation of a [usage].
-func (f *fleet) verifyOutcome(want []string) {
-	f.t.Helper()
-	var handled []string
-	last := make(map[string]int64)
-	f.update(func() {
-		assert.Empty(f.t, f.rejected, "rejected checkpoints")
-		for partition := range f.partitions {
-			id := strconv.Itoa(partition)
-			handled = append(handled, formatRuns(f.order[id]))
-			if n := len(f.order[id]); n > 0 {
-				last[id] = f.order[id][n-1]
-			}
-		}
-	})
-
-	require.Equal(f.t, want, handled, "handled events, by partition")
-	require.Equal(f.t, last, f.checkpoints(), "final checkpoints")
-}
-
-// formatRuns formats 0, 1, 2, 2, 3 as "0-2 2-3".
-func formatRuns(numbers []int64) string {
-	var runs []string
-	first := 0
-	for i, n := range numbers {
-		if i+1 == len(numbers) || numbers[i+1] != n+1 {
-			runs = append(runs, fmt.Sprintf("%d-%d", numbers[first], n))
-			first = i + 1
-		}
-	}
-	return strings.Join(runs, " ")
-}
-
-// appendToEach appends n events to each partition.
-func (f *fleet) appendToEach(n int) {
-	f.t.Helper()
-	for partition := range f.partitions {
-		f.hub.Append(strconv.Itoa(partition), n)
 	}
 }
 

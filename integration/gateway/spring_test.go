@@ -1,4 +1,4 @@
-//go:build sdks
+//go:build integration && sdks
 
 package gateway
 

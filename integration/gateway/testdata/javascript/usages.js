@@ -46,6 +46,11 @@ const usages = {
     return client.subscribe(handlers, options);
   },
 
+  'catch-rejection'() {
+    const processEvents = (events, context) => handlers.processEvents(events, context).catch(() => {});
+    return client.subscribe({ ...handlers, processEvents }, options);
+  },
+
   'fail-once'() {
     let failed = false;
     async function processEvents(events, context) {

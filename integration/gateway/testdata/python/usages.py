@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import sys
 import threading
 import time
@@ -85,6 +86,26 @@ def fail_once():
         handle(partition, event)
 
     receive(*connect(), on_event)
+
+
+def join_on_signal():
+    from azure.eventhub.extensions.checkpointstoreblobaio import BlobCheckpointStore
+
+    list_ownership = BlobCheckpointStore.list_ownership
+
+    async def list_and_report(*args, **options):
+        listed = await list_ownership(*args, **options)
+        for ownership in listed:
+            if time.time() - ownership["last_modified_time"] > int(os.environ["EXPIRATION"]):
+                report("expired", owner=ownership["owner_id"])
+        return listed
+
+    BlobCheckpointStore.list_ownership = list_and_report
+
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    report("ready")
+    signal.sigwait([signal.SIGUSR1])
+    asyncio.run(receive_asyncio())
 
 
 def three_clients():

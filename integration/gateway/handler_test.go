@@ -1,0 +1,61 @@
+//go:build integration && sdks
+
+package gateway
+
+import (
+	"net/http"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
+)
+
+// The handler fails when its checkpoint is rejected. That stops the reader, so the link is stolen only once.
+func TestJavaScript_FailingHandlerStopsAfterMove(t *testing.T) {
+	t.Parallel()
+	f, successor, moved := moveDuringHandler(t, javascript)
+
+	f.appendToEach(10)
+	successor.awaitEvent("checkpointed", 19, strconv.Itoa(moved))
+	f.verify()
+
+	require.Equal(t, 1, f.hub.Stats()[moved].Steals)
+	f.update(func() {
+		require.Equal(t, "0-0 0-19", formatRuns(f.order[strconv.Itoa(moved)]), "only the held event is repeated")
+	})
+}
+
+// The warning in docs/blob-gateway.md is still true: a handler that catches the error steals the link back.
+func TestJavaScript_CaughtErrorStealsLinkBack(t *testing.T) {
+	t.Parallel()
+	f, _, moved := moveDuringHandler(t, javascriptUsage("catch-rejection"))
+
+	require.Eventually(t, func() bool { return f.hub.Stats()[moved].Steals > 1 }, awaitTimeout, pollInterval)
+}
+
+// moveDuringHandler moves a partition to a second process while the first one's handler runs, and returns when that
+// handler's checkpoint has been rejected.
+func moveDuringHandler(t *testing.T, program client) (f *fleet, successor *consumer, moved int) {
+	t.Helper()
+	f = newFleetAt(t, hubsim.Options{Partitions: 2})
+
+	// The first process waits at event 0 of both partitions.
+	former := f.serve("former", program)
+	former.holdHandlers()
+	f.appendToEach(10)
+	former.awaitEvent("holding", 0)
+
+	// The second one takes a partition, and reads it to its end.
+	successor = f.serve("successor", program)
+	id := successor.awaitReport("its partition", 0, func(r report) bool { return r.Kind == "opened" }).Partition
+	successor.awaitEvent("checkpointed", 9, id)
+
+	require.Equal(t, http.StatusPreconditionFailed, former.checkpointHeld(event{id, 0}).Status)
+
+	moved, err := strconv.Atoi(id)
+	require.NoError(t, err)
+
+	return f, successor, moved
+}

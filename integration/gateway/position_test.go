@@ -1,0 +1,102 @@
+//go:build integration
+
+package gateway
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tenure-go/tenure/integration/internal/hubsim"
+	"github.com/tenure-go/tenure/integration/internal/tenuretest"
+	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/internal/testkit/groupstest"
+)
+
+func TestCheckpoint_ClientStartsAtResetOrImportedPosition(t *testing.T) {
+	t.Parallel()
+	forEachClient(t, func(t *testing.T, client client) {
+		t.Helper()
+		f := newFleetAt(t, hubsim.Options{Partitions: 4, Events: 40})
+		group := f.group().String()
+		records, err := groupstest.New(f.client, nil, nil)
+		require.NoError(t, err)
+		require.NoError(t, records.AddPartitions(t.Context(), f.group(), []string{"0", "1", "2", "3"}))
+
+		// The events 10 to 12 are later than a point in time, and the others earlier. Timestamps have milliseconds.
+		between := <-time.After(20 * time.Millisecond)
+		<-time.After(20 * time.Millisecond)
+		f.appendToEach(3)
+
+		// Without the hub, the command cannot find the offset of a sequence number.
+		out, err := f.runCheckpoint("", "reset", group, "1", "--to", "sequence:4")
+		require.Error(t, err)
+		require.Contains(t, out, "--source eventhubs")
+
+		// The operator sets each partition's position in another way.
+		imported := fmt.Sprintf(`{"group":%q,"partition":"3","sequence_number":7}`+"\n", group)
+		for _, args := range [][]string{
+			{"reset", group, "0", "--to", "earliest"},
+			{"reset", group, "1", "--to", "sequence:4", "--source", "eventhubs"},
+			{"reset", group, "2", "--to", between.Format(time.RFC3339Nano), "--source", "eventhubs"},
+			{"import", group, "-", "--source", "eventhubs"},
+		} {
+			out, err := f.runCheckpoint(imported, args...)
+			require.NoError(t, err, out)
+		}
+
+		// A client that ignored a checkpoint would get no event.
+		f.start = "latest"
+		c := f.serve("client", client)
+		c.awaitEvent("checkpointed", 12)
+		f.verifyOutcome([]string{"0-12", "5-12", "10-12", "8-12"})
+	})
+}
+
+// runCheckpoint runs "tenure checkpoint", and returns its output.
+func (f *fleet) runCheckpoint(input string, args ...string) (string, error) {
+	f.t.Helper()
+	command := testkit.CommandContext(f.t.Context(), tenuretest.Command(f.t), append([]string{"checkpoint"}, args...)...)
+	command.Env = slices.Concat(os.Environ(), f.storeEnv,
+		[]string{"EVENTHUB_CONNECTION_STRING=" + f.hub.HubConnectionString()})
+	command.Stdin = strings.NewReader(input)
+	out, err := command.CombinedOutput()
+
+	return string(out), err
+}
+
+// JavaScript stops reading a partition when its handler fails, and when another reader steals its link. It still owns
+// the partition, and reopens it long before its ownership would expire.
+func TestJavaScript_ReopensOwnedPartition(t *testing.T) {
+	t.Parallel()
+	f := newFleetAt(t, hubsim.Options{Partitions: 2, Events: 10})
+
+	// The client reads both partitions when its handler fails at event 5 of partition 0.
+	node := f.serve("javascript", javascriptUsage("fail-once"))
+	node.awaitEvent("checkpointed", 4)
+	f.appendToEach(5)
+	node.awaitEvent("checkpointed", 9)
+
+	// Another reader steals the link of partition 0.
+	other, err := azeventhubs.NewConsumerClientFromConnectionString(f.hub.ConnectionString(), f.hub.Hub(),
+		azeventhubs.DefaultConsumerGroup, nil)
+	require.NoError(t, err)
+	defer other.Close(t.Context()) //nolint:errcheck // It has only received.
+	link, err := other.NewPartitionClient("0", &azeventhubs.PartitionClientOptions{
+		OwnerLevel: new(int64(0)), StartPosition: azeventhubs.StartPosition{Earliest: new(true)},
+	})
+	require.NoError(t, err)
+	_, _ = link.ReceiveEvents(t.Context(), 1, nil) // The client may take the partition back before there is an event.
+	require.NotZero(t, f.hub.Stats()[0].Steals)
+
+	f.appendToEach(10)
+	node.awaitEvent("checkpointed", 19)
+	require.NoError(t, link.Close(t.Context()))
+	f.verify()
+}
