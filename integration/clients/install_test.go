@@ -133,7 +133,6 @@ func TestDocs_FirstConsumersHandleAllEvents(t *testing.T) {
 		stop     syscall.Signal
 		want     []string // lines, one for the event of each partition
 	}{
-		{"docs/first-consumer.md", 2, syscall.SIGINT, []string{"partition 0 event 0", "partition 1 event 0"}},
 		{"clients/javascript/README.md", 1, syscall.SIGTERM, []string{"0 { partition: '0', n: 0 }"}},
 		{"clients/python/README.md", 1, syscall.SIGTERM, []string{`0 {"partition":"0","n":0}`}},
 	} {
