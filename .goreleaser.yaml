@@ -11,7 +11,7 @@ before:
     - env GOFLAGS=-buildvcs=true go build -o bin/release/tenure ./cmd/tenure
     - sh -c 'SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) bin/release/tenure man bin/release/man'
     - sh -c 'for shell in bash zsh fish; do bin/release/tenure completion $shell > bin/release/completions/tenure.$shell; done'
-    - integration/release/packages.sh bin/release/packages {{ if not .IsSnapshot }}{{ .Version }}{{ end }}
+    - integration/release/chart.sh bin/release/chart {{ if not .IsSnapshot }}{{ .Version }}{{ end }}
 
 builds:
   - main: ./cmd/tenure
@@ -37,7 +37,7 @@ archives:
 checksum:
   name_template: checksums.txt
   extra_files:
-    - glob: bin/release/packages/*
+    - glob: bin/release/chart/*
 
 # One SBOM per binary, from its build information.
 sboms:
@@ -74,4 +74,4 @@ changelog:
 release:
   header: See the [changelog](https://github.com/tenure-go/tenure/blob/{{ .Tag }}/CHANGELOG.md).
   extra_files:
-    - glob: bin/release/packages/*
+    - glob: bin/release/chart/*

@@ -83,9 +83,8 @@ test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE
 	$(INTEGRATION_TEST) -v -run '^TestReservedHub_Scenarios$$' ./integration
 
 .PHONY: test-sdks
-test-sdks: ## Test the Blob gateway and our stores with the SDKs for Java, Go, Python, JavaScript and Spring, and compare with Azurite (20 min); needs a JDK 17, Maven, Python 3.11 and Node 20
+test-sdks: ## Test the Blob gateway with the SDKs for Java, Go, Python, JavaScript and Spring, and compare with Azurite (20 min); needs a JDK 17, Maven, Python 3.11 and Node 20
 	go test -tags integration,sdks -vet=off -count 1 -timeout 40m -parallel 4 ./integration/gateway
-	go test -tags integration,sdks -vet=off -count 1 -timeout 20m -parallel 4 ./integration/clients
 
 .PHONY: test-kafka
 test-kafka: ## Test examples/kafka on Apache Kafka, which Maven installs in bin/kafka (2 min); needs Java 17, Maven and Postgres
@@ -148,9 +147,9 @@ bin/cyclonedx-gomod:
 	GOBIN=$(CURDIR)/bin go install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 .PHONY: snapshot
-snapshot: bin/cyclonedx-gomod ## Build a release in dist/ without publishing it, and install and run its files; needs Helm, Python 3 and npm
+snapshot: bin/cyclonedx-gomod ## Build a release in dist/ without publishing it, and install and run its files; needs Helm
 	PATH=$(CURDIR)/bin:$$PATH $(GORELEASER) release --snapshot --clean --skip=docker,sign
-	cp bin/release/packages/* dist/
+	cp bin/release/chart/* dist/
 	TENURE_SNAPSHOT=$(CURDIR)/dist go test -count 1 -v ./integration/release
 	cd integration/deploy && TENURE_SNAPSHOT=$(CURDIR)/dist $(INTEGRATION_TEST) -v -run '^TestChart_InstallsFromRelease$$' .
 

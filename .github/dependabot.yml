@@ -18,7 +18,7 @@ updates:
         versions: [">1.8.0"]
 
   - package-ecosystem: npm
-    directories: [/integration/hubsim, /integration/clients, /integration/blobs/clients]
+    directories: [/integration/hubsim, /integration/gateway/testdata/javascript, /integration/blobs/clients]
     schedule:
       interval: monthly
 

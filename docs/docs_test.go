@@ -62,9 +62,7 @@ func TestDocs_ReferencesExist(t *testing.T) {
 			check(name, text, "(?m)(?:^|`)make ([a-z-]+)(?:`|$| +[A-Z#&])", func(target string) bool {
 				return strings.Contains(r.files["Makefile"], "\n"+target+":")
 			})
-			if !strings.HasPrefix(name, "clients/") { // which name the SDKs of other languages
-				check(name, withoutExamples, "`([^`\n]+)`", r.hasCode)
-			}
+			check(name, withoutExamples, "`([^`\n]+)`", r.hasCode)
 			check(name, withoutExamples, `(?:\]\(|src=")([^()\s"]+)`, func(to string) bool { return r.linked(name, to) })
 		}
 	}

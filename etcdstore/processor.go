@@ -39,9 +39,8 @@ type ProcessorStore struct {
 
 	claiming *semaphore.Weighted // held during claims, so that readers follow them in etcd's order
 
-	mu      sync.Mutex // guards the following fields, and all groups and readers
-	groups  map[tenure.Group]*processorGroup
-	resumed map[partitionKey]tenure.Ownership // from an earlier session, until they are claimed; see Resume
+	mu     sync.Mutex // guards the following fields, and all groups and readers
+	groups map[tenure.Group]*processorGroup
 
 	startBackground func() // starts report and watchHubs, once
 }
@@ -66,14 +65,10 @@ type ProcessorOptions struct {
 	// Defaults to false, so that a program can rewind a partition.
 	ForwardOnly bool
 
-	// UnknownReaders is for a process that may have readers from before this store, and cannot report them to
-	// [ProcessorStore.Resume]. It implies ForwardOnly. Another writer's checkpoint must then be listed before it is
-	// replaced, or the first write gets a conflict. Defaults to false.
+	// UnknownReaders is for a process that may have readers from before this store. It implies ForwardOnly. Another
+	// writer's checkpoint must then be listed before it is replaced, or the first write gets a conflict. Defaults to
+	// false.
 	UnknownReaders bool
-
-	// PreviousSession is the [ProcessorStore.SessionID] of the store that the process has used before this one. Readers
-	// without claims may then be open, and get a conflict unless that store wrote the checkpoint. Defaults to none.
-	PreviousSession string
 
 	// ConfirmRenewals makes a renewal that is not overdue a linearizable read, so the ownership keeps its ETag.
 	// Defaults to false: each renewal is written.
@@ -187,7 +182,6 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 		options:  *options,
 		claiming: semaphore.NewWeighted(1),
 		groups:   make(map[tenure.Group]*processorGroup),
-		resumed:  make(map[partitionKey]tenure.Ownership),
 	}
 
 	p.options.ForwardOnly = options.ForwardOnly || options.UnknownReaders
@@ -198,10 +192,6 @@ func NewProcessorStore(store *Store, options *ProcessorOptions) *ProcessorStore 
 
 	return p
 }
-
-// SessionID returns the unique ID that this store's writes carry. If the Processor outlives the store, pass it to the
-// next one as [ProcessorOptions].PreviousSession.
-func (p *ProcessorStore) SessionID() string { return p.session.ID() }
 
 // group returns the state of a group. The caller must hold the mutex.
 func (p *ProcessorStore) group(name tenure.Group) *processorGroup {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -155,10 +154,7 @@ func (p *ProcessorStore) sightingOf(kv *mvccpb.KeyValue) sighting {
 		return sighting{revision: kv.GetModRevision()}
 	}
 
-	previous := p.options.PreviousSession
-	isOwn := p.session.IsOwn(id) || (previous != "" && strings.HasPrefix(id, previous))
-
-	return sighting{position: c.Position, revision: kv.ModRevision, isOwn: isOwn}
+	return sighting{position: c.Position, revision: kv.ModRevision, isOwn: p.session.IsOwn(id)}
 }
 
 // versions returns the version of each fence of a group, by partition ID. Call it before a listing is sent.
@@ -384,7 +380,7 @@ func (p *ProcessorStore) unownedReader(at tenure.Checkpoint) *reader {
 
 	// A process that has never listed the checkpoint has no reader, and sets a position. There is nothing to remember.
 	g := p.group(at.Group)
-	mayHaveReader := g.absent != nil || p.options.UnknownReaders || p.options.PreviousSession != ""
+	mayHaveReader := g.absent != nil || p.options.UnknownReaders
 	if g.readers[at.PartitionID] == nil && !mayHaveReader {
 		return &reader{state: readerTool, unowned: semaphore.NewWeighted(1)}
 	}

@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -279,7 +280,7 @@ func (p *ProcessorStore) claimBatch(
 		id := claim.Record().PartitionID
 
 		// If the Processor does not get a partition that we have won, the record would block other owners.
-		if isGranted, err := p.grant(ctx, claim, ungranted[id].ETag); !isGranted {
+		if isGranted, err := p.grant(ctx, claim); !isGranted {
 			failures = append(failures, err, p.store.release(releasing, claim))
 			continue
 		}
@@ -314,15 +315,15 @@ func (p *ProcessorStore) claim(ctx context.Context, b processorBatch, wanted []t
 	})
 }
 
-// grant moves a partition's reader to a claim that the Processor has won with the given ETag, unless the Processor
-// cannot start at its checkpoint. The caller must hold p.claiming.
-func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (bool, error) {
+// grant moves a partition's reader to a claim that the Processor has won, unless the Processor cannot start at its
+// checkpoint. The caller must hold p.claiming.
+func (p *ProcessorStore) grant(ctx context.Context, claim *Claim) (bool, error) {
 	at := partitionOf(claim.Record())
 	previous := p.latestClaim(at)
 
 	var first fence
 	if previous == nil {
-		first = p.firstFence(ctx, claim, etag)
+		first = p.firstFence(ctx, claim)
 	}
 
 	isUsable := true
@@ -355,10 +356,34 @@ func (p *ProcessorStore) grant(ctx context.Context, claim *Claim, etag string) (
 
 	p.renew(at, r, claim)
 	r.state = r.state.next(gotOwner)
-	delete(p.resumed, at)
 	p.startBackground()
 
 	return true, nil
+}
+
+// firstFence returns the fence for the store's first claim of a partition.
+func (p *ProcessorStore) firstFence(ctx context.Context, claim *Claim) fence {
+	found := startOf(claim)
+
+	f := fence{known: found.position, foreign: found.revision}
+	if p.options.ForwardOnly {
+		f.floor = found.position
+	}
+
+	if !p.options.UnknownReaders {
+		return f
+	}
+
+	// Readers may be open already. Their process lists no checkpoints, so the store has not yet asked for the hub.
+	f.hub = cmp.Or(found.position.Generation(), p.knownHub(ctx, claim.Record().Group))
+
+	// The store knows nothing of these readers, so one of them may not have seen another writer's checkpoint.
+	start, _, _ := claim.StartCheckpoint()
+	if found.revision != 0 && start.OwnerID != claim.Record().OwnerID {
+		f.state = overtaken
+	}
+
+	return f
 }
 
 // see shows the fence the checkpoint that a new claim has found.

@@ -76,9 +76,8 @@ func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
 		return store
 	}
 	storetest.Run(t, open, storetest.Capabilities{
-		TimeOfListing: true,
-		Etcd:          newClient(),
-		Kill:          func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
-		ReplaceLease:  func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
+		Etcd:         newClient(),
+		Kill:         func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
+		ReplaceLease: func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
 	})
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,7 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/cmd/tenure/internal/serve"
 	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
 
@@ -46,21 +47,17 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 				f.endpoints = etcd.Addr()
 				folder := t.TempDir()
 				require.NoError(t, os.WriteFile(filepath.Join(folder, "a"), []byte("an event\n"), 0o600))
-				socket := filepath.Join(t.TempDir(), "socket")
-				serve := f.start("serve", "--ttl", f.ttl.String(), "--listen", "unix:"+socket)
+				address := etcdtest.FreeAddress(t)
+				gateway := f.start("serve", "--ttl", f.ttl.String(), "--drain-timeout", drainTimeout.String(),
+					"--blob-listen", address, "--account-key-file", writeAccountKey(t))
 				members := []*runner{
 					f.run("--drain-timeout", drainTimeout.String(), "--", "sleep", "60"),
 					f.start("consume", "--source", "files:"+folder, "--group", "files/billing", "--ttl", f.ttl.String(),
 						"--drain-timeout", drainTimeout.String()),
 				}
 				monitor := f.start("monitor", "--metrics-addr", "127.0.0.1:0")
-				serve.logged("serving", 1)
-				client, err := net.Dial("unix", socket)
-				require.NoError(t, err)
-				defer client.Close() //nolint:errcheck // The service has closed it.
-				_, err = client.Write([]byte(`{"jsonrpc":"2.0","id":1,"method":"hello","params":{"protocol":1}}` + "\n"))
-				require.NoError(t, err)
-				serve.logged("client connected", 1)
+				gateway.logged("serving", 1)
+				consumeThrough(t, serve.BlobConnectionString(address, []byte(accountKey)))
 				monitor.logged("serving page", 1)
 				for _, member := range members {
 					member.logged("partition claimed", 1)
@@ -70,11 +67,11 @@ func TestSignals_SIGTERMDuringEtcdOutage(t *testing.T) {
 
 				lose(etcd)
 				began := time.Now()
-				for _, each := range append(members, serve, monitor) {
+				for _, each := range append(members, gateway, monitor) {
 					each.signal(syscall.SIGTERM)
 				}
 				require.NoError(t, top.process.Signal(syscall.SIGTERM))
-				for _, each := range append(members, serve, monitor) {
+				for _, each := range append(members, gateway, monitor) {
 					_ = each.ended() // Members fail, because they do not know whether etcd has released their partitions.
 				}
 				require.NoError(t, <-top.ended)
@@ -98,8 +95,8 @@ func TestCommands_WaitForEtcd(t *testing.T) {
 		f.run("--metrics-addr", "127.0.0.1:0", "--", "sleep", "60"): "partition claimed",
 		f.start("consume", "--source", "files:"+folder, "--metrics-addr", "127.0.0.1:0",
 			"--group", "files/billing"): "partition claimed",
-		f.start("monitor", "--metrics-addr", "127.0.0.1:0"):                        "serving page",
-		f.start("serve", "--listen", "unix:"+filepath.Join(t.TempDir(), "socket")): "serving",
+		f.start("monitor", "--metrics-addr", "127.0.0.1:0"): "serving page",
+		f.start("serve", "--", "sleep", "60"):               "program started",
 	}
 	for command := range waiting {
 		command.logged("etcd does not respond yet (will retry)", 1)

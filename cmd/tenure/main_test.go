@@ -166,12 +166,8 @@ func TestCommands_UsageErrors(t *testing.T) {
 		command(t, hub, "consume", "--dev", "--"+flag+"="+value).
 			require(t, exitUsage, "--dev and --"+flag+" are mutually exclusive")
 	}
-	command(t, nil, "serve", "--tls-cert", "a", "--token-file", file+"x", "--ttl", "1ms").
-		require(t, exitUsage, "--tls-cert is only for --listen", "--tls-cert and --tls-key go together",
-			"--token-file cannot be used", "--ttl must be whole seconds")
-	require.NoError(t, os.WriteFile(file, []byte("python 0123456789abcdef0123\n\njs short\n"), 0o600))
-	command(t, nil, "serve", "--listen", ":0", "--token-file", file).
-		require(t, exitUsage, "the token on line 3 of", "fewer than 20 characters")
+	command(t, nil, "serve", "--account-key-file", file, "--ttl", "1ms").
+		require(t, exitUsage, "--account-key-file is only for --blob-listen", "--ttl must be whole seconds")
 	for _, endpoints := range []string{ // command checks that no password is printed.
 		"http://ann:open-sesame@etcd:2379", "ann:open-sesame,x@etcd:2379", `ann:open-sesame"x@etcd:2379`,
 	} {
@@ -179,7 +175,6 @@ func TestCommands_UsageErrors(t *testing.T) {
 		command(t, map[string]string{"TENURE_ENDPOINTS": endpoints}, "group", "list").require(t, exitUsage)
 	}
 	command(t, nil, "serve", "x").require(t, exitUsage, "write -- before the program")
-	command(t, nil, "serve", "--listen", ":0", "--client-ca", "ca").require(t, exitUsage, "--client-ca needs TLS")
 	r := command(t, hub, "consume", "--group", "orders/billing", "--log-format", "json")
 	r.require(t, exitUsage)
 	lines := strings.Split(strings.TrimSpace(r.stderr), "\n")

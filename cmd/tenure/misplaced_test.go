@@ -47,14 +47,14 @@ func TestSecrets_NotShownWhenMisplaced(t *testing.T) {
 		"cert": {"--key", key}, "key": {"--cert", cert}, "password-file": {"--user", "ann"},
 		"tls-cert": {"--tls-key", key}, "tls-key": {"--tls-cert", cert}, "client-ca": {"--tls-cert", cert, "--tls-key", key},
 		"consume": {"--group", "orders/billing"}, "run": {"--group", "orders/billing", "--partitions", "1", "--", "true"},
-		"monitor": {"--metrics-addr", "127.0.0.1:0"}, "serve": {"--listen", "127.0.0.1:0"},
+		"monitor": {"--metrics-addr", "127.0.0.1:0"}, "serve": {"--", "true"},
 		"account-key-file": {"--blob-listen", "127.0.0.1:0"},
 	}
 	names := map[string]string{"GROUP": "orders/billing", "PARTITION": "0", "MEMBER": "a", "FILE": cert}
 	reported := make(map[string]bool)
 	try := func(of *cobra.Command, setting string, environment map[string]string, args ...string) {
 		all := append(commandLine(of, names), "--endpoints=127.0.0.1:1", "--dial-timeout=1ms", "--log-level=debug")
-		if all = append(all, args...); !slices.Contains(args, "--blob-listen") { // It excludes --listen.
+		if all = append(all, args...); !slices.Contains(args, "--blob-listen") { // It excludes a program.
 			all = append(all, requires[of.Name()]...)
 		}
 		r := command(t, environment, all...)

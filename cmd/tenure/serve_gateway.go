@@ -66,18 +66,13 @@ func (f *gatewayFlags) define(flags *pflag.FlagSet) {
 		"time for the gateway's client to write its last checkpoints and exit after a stop signal")
 }
 
-func (f *gatewayFlags) isUsed() bool { return len(f.program) > 0 || f.listen != "" }
-
 func (f *gatewayFlags) check(p *problems) {
 	if len(f.program) == 0 {
 		p.only("for a program", "storage-env")
 	}
 
-	if !f.isUsed() {
-		p.only("for a program or --blob-listen", "drain-timeout")
-	}
-
 	if f.listen == "" {
+		p.wantf(len(f.program) > 0, "give a program after --, or --blob-listen to run as a sidecar")
 		p.only("for --blob-listen", "account-key-file")
 	} else {
 		p.wantf(len(f.program) == 0, "--blob-listen cannot be combined with a program, which gets its own port and key")
@@ -115,16 +110,13 @@ func parseStorageEnv(variable string) (name, value string) {
 	return name, value
 }
 
-// open finds the program, gets the account key and opens the listener. It does nothing unless the gateway is used.
+// open finds the program, gets the account key and opens the listener.
 func (f *gatewayFlags) open(ctx context.Context) (err error) {
-	switch {
-	case len(f.program) > 0:
+	if len(f.program) > 0 {
 		f.key = []byte(rand.Text())
 		f.path, err = findProgram(f.program[0])
-	case f.listen != "":
+	} else {
 		f.key, err = readAccountKey(f.keyFile)
-	default:
-		return nil
 	}
 
 	if err != nil {
@@ -146,10 +138,8 @@ func (f *gatewayFlags) open(ctx context.Context) (err error) {
 }
 
 func (f *gatewayFlags) close() {
-	if f.listener != nil {
-		// The gateway may have closed it.
-		_ = f.listener.Close()
-	}
+	// The gateway may have closed it.
+	_ = f.listener.Close()
 }
 
 func readAccountKey(file string) ([]byte, error) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"encoding/base64"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -88,6 +90,16 @@ func consumeThrough(t *testing.T, storage string) (store *checkpoints.BlobStore,
 			SequenceNumber: &n, Offset: new("700"),
 		}, nil))
 	}
+}
+
+const accountKey = "0123456789abcdef"
+
+// writeAccountKey returns a file for --account-key-file.
+func writeAccountKey(t *testing.T) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "key")
+	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString([]byte(accountKey))+"\n"), 0o600))
+	return file
 }
 
 func TestServe_RunsProgram(t *testing.T) {
@@ -194,18 +206,48 @@ func TestServe_ExitsWithProgram(t *testing.T) {
 
 func TestServe_Sidecar(t *testing.T) {
 	t.Parallel()
-	key, file, address := []byte("0123456789abcdef"), filepath.Join(t.TempDir(), "key"), etcdtest.FreeAddress(t)
-	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600))
+	file, address := writeAccountKey(t), etcdtest.FreeAddress(t)
 	p := startGateway(t, etcdtest.Start(t).Endpoints()[0], "--blob-listen", address, "--account-key-file", file,
 		"--drain-timeout", "0s")
 	require.Eventually(t, func() bool { return strings.Contains(p.log.String(), "serving") }, time.Minute,
 		time.Millisecond)
-	_, checkpoint := consumeThrough(t, serve.BlobConnectionString(address, key))
+	_, checkpoint := consumeThrough(t, serve.BlobConnectionString(address, []byte(accountKey)))
 	checkpoint(7)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	p.requireExit(t, exitOK)
 
 	command(t, nil, "serve", "--blob-listen", ":0", "--account-key-file", file).require(t, exitUsage, "cannot fence")
+}
+
+// Requests wait while etcd is unavailable, but must not keep the command from exiting.
+func TestServe_ExitsOnSignalWithoutEtcd(t *testing.T) {
+	t.Parallel()
+	etcd := etcdtest.Start(t)
+	p := startGateway(t, etcd.Endpoints()[0], "--", "sh", "-c", `echo "$AZURE_STORAGE_CONNECTION_STRING"; exec sleep 600`)
+	store, _ := consumeThrough(t, p.line(t))
+
+	// A claim is waiting for etcd.
+	etcd.Node(0).Stop()
+	waiting, cancel := context.WithCancel(t.Context())
+	var claiming sync.WaitGroup
+	defer claiming.Wait()
+	defer cancel()
+	claiming.Go(func() {
+		_, _ = store.ClaimOwnership(waiting, []azeventhubs.Ownership{{
+			FullyQualifiedNamespace: "ns", EventHubName: "orders", ConsumerGroup: "billing", PartitionID: "1", OwnerID: "ann",
+		}}, nil)
+	})
+
+	// A checkpoint has timed out, and its outcome is unknown.
+	limited, cancelLimited := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	defer cancelLimited()
+	require.ErrorIs(t, store.SetCheckpoint(limited, azeventhubs.Checkpoint{
+		FullyQualifiedNamespace: "ns", EventHubName: "orders", ConsumerGroup: "billing", PartitionID: "0",
+		SequenceNumber: new(int64(1)), Offset: new("100"),
+	}, nil), context.DeadlineExceeded)
+
+	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+	p.requireExit(t, exitOK)
 }
 
 func TestServe_GatewayUsageErrors(t *testing.T) {
@@ -216,7 +258,7 @@ func TestServe_GatewayUsageErrors(t *testing.T) {
 		"needs --account-key-file":            {"--blob-listen", "localhost:0"},
 		"at least 16 bytes in base64":         {"--blob-listen", "localhost:0", "--account-key-file", short},
 		"cannot be combined with a program,":  {"--blob-listen", "localhost:0", "--", "true"},
-		"--listen cannot be combined":         {"--listen", "localhost:0", "--", "true"},
+		"give a program after --":             {},
 		"--storage-env is only for a program": {"--storage-env", "X"},
 		"--storage-env must be the name":      {"--storage-env", "X=1", "--", "true"},
 		"one of =connection-string, =account": {"--storage-env", "=endpoint", "--", "true"},

@@ -1,10 +1,7 @@
 package main
 
 import (
-	"encoding/base64"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -30,9 +27,8 @@ func (at signedAt) Do(r *policy.Request) (*http.Response, error) {
 
 func TestServe_SidecarRejectsOnlyRequestsFromBeforeStart(t *testing.T) {
 	t.Parallel()
-	key := []byte("0123456789abcdef")
-	file := filepath.Join(t.TempDir(), "key")
-	require.NoError(t, os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+	key := []byte(accountKey)
+	file := writeAccountKey(t)
 	endpoint := etcdtest.Start(t).Endpoints()[0]
 	address := etcdtest.FreeAddress(t)
 

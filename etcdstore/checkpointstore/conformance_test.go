@@ -108,9 +108,8 @@ func TestConformance(t *testing.T) {
 				return &adapted{checkpointstore.On(p.Store, nil), p}
 			}
 			storetest.Run(t, open, storetest.Capabilities{
-				Adapted:       true,
-				TimeOfListing: true,
-				Etcd:          cluster.Client(t),
+				Adapted: true,
+				Etcd:    cluster.Client(t),
 				Kill: func(t *testing.T, store storetest.CheckpointStore) {
 					t.Helper()
 					process(t, store).Kill(t)

@@ -105,8 +105,6 @@ names=("extra CPU time compared with a bare transaction, µs" "time relative to 
 rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestStore_CheckpointsOfOneCaller
 names=("CPU time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestStore_CheckpointsOfOnePartition
-names+=("time relative to the Go store")
-rounds=${ROUNDS:-9} measure "a checkpoint through tenure serve, 64 callers" TestServe_ConcurrentCheckpoints
 names=("CPU time, ms" "time, ms")
 rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestStore_ListOwnership
 

@@ -69,7 +69,6 @@ var cases = []benchmarkCase{
 	{"load-job", benchJob},
 	{"store", benchStore},
 	{"three-nodes", benchThreeNodes},
-	{"serve", benchServe},
 	{"writers", benchWriters},
 }
 

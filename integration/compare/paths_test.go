@@ -3,7 +3,6 @@ package compare_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -204,42 +203,4 @@ func TestStore_ListOwnership(t *testing.T) {
 	}
 	used := cpuTimeOf(t, os.Getpid()) - before
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e3/times, time.Since(began).Seconds()*1e3/times)
-}
-
-// TestServe_ConcurrentCheckpoints measures the CPU time of tenure serve and the wall time per checkpoint when 64
-// callers share one client. It compares the wall time with the in-process Go store.
-func TestServe_ConcurrentCheckpoints(t *testing.T) {
-	const callers, times, turns = 64, 125, 4
-	a := newApart(t)
-	service := testkit.CommandContext(t.Context(), commandToMeasure(t), "serve", "--log-level", "error",
-		"--endpoints", strings.Join(a.endpoints, ","))
-	in, err := service.StdinPipe()
-	require.NoError(t, err)
-	out, err := service.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, service.Start())
-	t.Cleanup(func() { _ = service.Wait() })
-	client := open(t, struct {
-		io.Reader
-		io.WriteCloser
-	}{out, in})
-	names := make([]string, callers)
-	for i := range names {
-		names[i] = fmt.Sprintf(`"fully_qualified_namespace":"bench.example","eventhub_name":"served",`+
-			`"consumer_group":"bench","partition_id":"%d"`, i)
-		require.NoError(t, client.call(t.Context(), "claim_ownership", `{"ownerships":[{`, names[i], `,"owner_id":"one"}]}`))
-	}
-	served := func(caller int, n int64) error {
-		return client.call(t.Context(), "update_checkpoint", `{"checkpoint":{`, names[caller], `,"sequence_number":`,
-			strconv.FormatInt(n, 10), `,"offset":"123456789"}}`)
-	}
-	direct, before := startStore(t, a.client, callers), cpuTimeOf(t, service.Process.Pid)
-	var took, tookDirect time.Duration
-	for range turns {
-		took += timeWrites(t, callers, times, served)
-		tookDirect += timeWrites(t, callers, times, direct)
-	}
-	used := cpuTimeOf(t, service.Process.Pid) - before
-	fmt.Printf("FIGURES %.1f %.1f %.2f\n", used.Seconds()*1e6/callers/times/turns, took.Seconds()*1e6/turns,
-		took.Seconds()/tookDirect.Seconds())
 }

@@ -72,9 +72,6 @@ func All() []Defect {
 		{"A claim replaces a record whose last checkpoint is in flight", []build.Edit{
 			edit("etcdstore", "claim_plan.go", ` && previous.lastWrites == 0`, ``),
 		}, Finder{"etcdstore", "TestRelease_FinalCheckpointIsNotOvertaken"}},
-		{"A new session of tenure serve does not know that the client's readers are open", []build.Edit{
-			edit("etcdstore", "processor_resume.go", `p.resumed[partitionOf(o)] = o`, `_ = o`),
-		}, Finder{"cmd/tenure/internal/serve", "TestResume_DoesNotOverwriteOtherWriters"}},
 		{"A claim with an unknown outcome is not checked for having replaced a record", []build.Edit{
 			edit("etcdstore", "claim_outcome.go", `result.Err != nil || acceptsNoRecord`,
 				`result.Err == nil && acceptsNoRecord`),

@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// gateway returns the defects of the Blob gateway, and of the listings that it shares with the JSON-RPC protocol.
+// gateway returns the defects of the Blob gateway.
 func gateway() []Defect {
 	const serve, store = "cmd/tenure/internal/serve", "etcdstore"
 	return []Defect{
@@ -10,8 +10,11 @@ func gateway() []Defect {
 			edit(store, "processor_checkpoint.go", `if p.options.ForwardOnly && isBefore(`, `if false && isBefore(`),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
 		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
-			edit(store, "processor_checkpoint.go", ` || p.options.UnknownReaders || `, ` || `),
+			edit(store, "processor_checkpoint.go", ` || p.options.UnknownReaders`, ``),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
+		{"A restarted sidecar takes another writer's checkpoint for one that the readers know", []build.Edit{
+			edit(store, "processor_ownership.go", `f.state = overtaken`, `f.state = starting`),
+		}, Finder{serve, "TestCheckpoint_ResetDuringSidecarRestartIsReported"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
 			edit(store, "processor_fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
 		}, Finder{store, "TestFence_RandomHistories"}},

@@ -17,7 +17,7 @@ export class Endpoint {
   #receivers;
   #producers;
   #connections = new Set();
-  #servers = [];
+  #server;
 
   constructor(broker) {
     this.#broker = broker;
@@ -25,19 +25,18 @@ export class Endpoint {
     this.#producers = new Producers(broker);
   }
 
-  /** Listens on a loopback address, with TLS if there is a certificate. Resolves to the port. */
-  listen(port, { host = '127.0.0.1', cert, key } = {}) {
+  /** Listens on an address. Resolves to the port. */
+  listen(port, { host = '127.0.0.1' } = {}) {
     const container = rhea.create_container({ id: 'hubsim' });
     container.sasl_server_mechanisms.enable_anonymous();
     this.#handle(container);
     const server = container.listen({
-      ...(cert && { transport: 'tls', cert, key }),
       host,
       port,
       session_buffer_size: SESSION_BUFFER,
       tcp_no_delay: true,
     });
-    this.#servers.push(server);
+    this.#server = server;
     return new Promise((resolve, reject) => {
       server.once('error', reject); // listening has failed
       server.once('listening', () => resolve(server.address().port));
@@ -46,7 +45,7 @@ export class Endpoint {
 
   /** Stops accepting connections. */
   close() {
-    for (const server of this.#servers) server.close();
+    this.#server?.close();
   }
 
   /** Describes the attached receivers. */

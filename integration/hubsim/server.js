@@ -1,6 +1,5 @@
 // A simulated Event Hubs endpoint. See README.md.
 
-import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 
 import { Broker } from './broker.js';
@@ -16,7 +15,6 @@ const USAGE = `usage: node server.js [options]
   --append-rate R     how many events to append per second, to all partitions together (0)
   --groups A,B        the consumer groups besides $Default (default: any group exists)
   --body-size B       the minimum size of a generated event's body in bytes (0)
-  --cert, --key FILE  a certificate and its key, to also serve TLS on port 5671 of a free loopback address
   --serve             print the connection string, and do not read commands from stdin
   --help              print this text`;
 
@@ -49,34 +47,18 @@ const port = await endpoint.listen(number('port'), { host: values.host }).catch(
   );
   process.exit(1);
 });
-const tlsHost = values.cert ? await listenTLS(readFileSync(values.cert), readFileSync(values.key)) : undefined;
 appendAt(number('append-rate'));
 
 if (values.serve) {
-  const connect = (host, more) =>
-    `EVENTHUB_CONNECTION_STRING='Endpoint=sb://${host};SharedAccessKeyName=n;SharedAccessKey=k;EntityPath=${broker.hub}${more}'`;
+  const host = values.host === '127.0.0.1' ? 'localhost' : values.host;
   console.log(
     `Event hub ${broker.hub} with ${broker.partitions.length} partitions is running. Stop it with Ctrl-C.\n\n` +
-      `export ${connect(`${values.host === '127.0.0.1' ? 'localhost' : values.host}:${port}`, ';UseDevelopmentEmulator=true')}` +
-      (tlsHost ? `\n\nFor the Python client, which requires TLS:\n\nexport SSL_CERT_FILE='${values.cert}' ${connect(tlsHost, '')}` : ''),
+      `export EVENTHUB_CONNECTION_STRING='Endpoint=sb://${host}:${port};SharedAccessKeyName=n;SharedAccessKey=k;` +
+      `EntityPath=${broker.hub};UseDevelopmentEmulator=true'`,
   );
 } else {
-  process.stdout.write(`${JSON.stringify({ port, tls_host: tlsHost })}\n`);
+  process.stdout.write(`${JSON.stringify({ port })}\n`);
   control(broker, endpoint);
-}
-
-/** Listens on a free loopback address. The Python client always uses port 5671, so each server needs its own address. */
-async function listenTLS(cert, key) {
-  for (let last = 1; last < 255; last++) {
-    const host = `127.0.0.${last}`;
-    try {
-      await endpoint.listen(5671, { host, cert, key });
-      return host;
-    } catch (error) {
-      if (error.code !== 'EADDRINUSE') fail(`cannot listen on ${host}:5671: ${error.message}`);
-    }
-  }
-  return fail('port 5671 is in use on all loopback addresses');
 }
 
 /** Appends events at a rate. It uses the elapsed time, so that late timers do not reduce the rate. */
@@ -104,8 +86,6 @@ function arguments_() {
         'append-rate': text('0'),
         'body-size': text('0'),
         groups: text(''),
-        cert: text(''),
-        key: text(''),
         serve: { type: 'boolean', default: false },
         help: { type: 'boolean', short: 'h', default: false },
       },

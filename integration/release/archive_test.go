@@ -28,7 +28,6 @@ func one(t *testing.T, pattern string) string {
 type user struct {
 	t         *testing.T
 	dist, dir string
-	env       []string // in addition to the test's
 }
 
 func newUser(t *testing.T) *user {
@@ -57,19 +56,17 @@ func (u *user) download(pattern string) string {
 func (u *user) run(name string, args ...string) string {
 	u.t.Helper()
 	command := testkit.Command(name, args...)
-	command.Dir, command.Env, command.Stderr = u.dir, append(os.Environ(), u.env...), u.t.Output()
+	command.Dir, command.Stderr = u.dir, u.t.Output()
 	out, err := command.Output()
 	require.NoError(u.t, err, "%s %v: %s", name, args, out)
 	return string(out)
 }
 
-// installCommand unpacks the archive for this system, adds its directory to the PATH of commands, and returns it.
+// installCommand unpacks the archive for this system, and returns its directory.
 func (u *user) installCommand() string {
 	u.t.Helper()
 	u.run("tar", "-xzf", u.download("tenure_*_"+runtime.GOOS+"_"+runtime.GOARCH+".tar.gz"))
-	dir := one(u.t, filepath.Join(u.dir, "tenure_*"))
-	u.env = append(u.env, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
-	return dir
+	return one(u.t, filepath.Join(u.dir, "tenure_*"))
 }
 
 // The archive for this system is complete, and its command works.

@@ -189,9 +189,6 @@ func (s *Session) Enter(ctx context.Context) (context.Context, func(), error) {
 	}, nil
 }
 
-// ID identifies the session. It is a prefix of all results of NewID.
-func (s *Session) ID() string { return s.nonce }
-
 // NewID returns a unique ID for a claim or write, by which the session recognizes its own records.
 func (s *Session) NewID() string { return s.nonce + strconv.FormatUint(s.ids.Add(1), 36) }
 

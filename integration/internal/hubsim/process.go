@@ -23,11 +23,10 @@ const responseTimeout = 30 * time.Second
 // Server is a running simulated hub. Its methods fail the test if a command fails, so call them from the test's
 // goroutine. The methods that return connection strings may be called from any goroutine.
 type Server struct {
-	tb      Caller
-	hub     string
-	host    string
-	port    int
-	tlsHost string
+	tb   Caller
+	hub  string
+	host string
+	port int
 
 	mu        sync.Mutex // one command at a time
 	stdin     io.WriteCloser
@@ -71,9 +70,7 @@ func Launch(tb Caller, options Options) (*Server, error) {
 		"--events", strconv.Itoa(options.Events),
 		"--append-rate", strconv.Itoa(options.AppendRate),
 		"--body-size", strconv.Itoa(options.BodySize),
-		"--groups", strings.Join(options.Groups, ","),
-		"--cert", options.Cert,
-		"--key", options.Key)
+		"--groups", strings.Join(options.Groups, ","))
 	cmd.Dir = dir
 	stderr := &strings.Builder{}
 	cmd.Stderr = stderr
@@ -110,15 +107,12 @@ func Launch(tb Caller, options Options) (*Server, error) {
 			return fmt.Errorf("it did not stop within %v", responseTimeout)
 		}
 	})
-	var ready struct {
-		Port    int
-		TLSHost string `json:"tls_host"`
-	}
+	var ready struct{ Port int }
 	if err := process.read(&ready); err != nil {
 		return nil, errors.Join(fmt.Errorf("it did not start: %w", err), process.stop(),
 			errors.New(strings.TrimSpace(stderr.String())))
 	}
-	process.port, process.tlsHost = ready.Port, ready.TLSHost
+	process.port = ready.Port
 	return process, nil
 }
 
@@ -127,9 +121,6 @@ func (s *Server) Hub() string { return s.hub }
 
 // Address returns the host and port that the server listens on.
 func (s *Server) Address() string { return net.JoinHostPort(s.host, strconv.Itoa(s.port)) }
-
-// TLSHost returns the host that serves TLS on port 5671, or "" if no certificate was given.
-func (s *Server) TLSHost() string { return s.tlsHost }
 
 // ConnectionString returns a connection string for the namespace, without an EntityPath.
 func (s *Server) ConnectionString() string {

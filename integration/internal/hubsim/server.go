@@ -23,8 +23,6 @@ type Options struct {
 	Host string
 	// Port is the port to listen on. Defaults to a free port.
 	Port int
-	// Cert and Key are paths of PEM files. If set, the server also serves TLS, which the Python client requires.
-	Cert, Key string
 }
 
 // Body is the JSON body of an event that the server generated. N is the event's sequence number.

@@ -29,8 +29,5 @@ func New(client *clientv3.Client, keeper *lease.Keeper, options *etcdstore.Optio
 	return &Store{groups.New(store.Session()), store}, nil
 }
 
-// Owners returns the store of ownerships and checkpoints.
-func (s *Store) Owners() *etcdstore.Store { return s.ownerships }
-
 // Close closes both stores.
 func (s *Store) Close(ctx context.Context) error { return s.ownerships.Close(ctx) }

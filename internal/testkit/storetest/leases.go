@@ -11,7 +11,7 @@ import (
 )
 
 var leases = []test{
-	{name: "the partitions of a dead owner are free, its checkpoints remain", needs: []need{kill}, run: func(t *scope) {
+	{name: "the partitions of a dead owner are free, its checkpoints remain", run: func(t *scope) {
 		doomed := t.open(t.T)
 		owned := t.win(t.a, t.ownerships("ann", "live")...)
 		gone := t.win(doomed, t.ownerships("doomed", "0", "1", "2")...)
@@ -25,7 +25,7 @@ var leases = []test{
 		t.win(t.b, t.ownerships("bob", "1", "2")...)
 		require.NoError(t, t.update(t.b, "0", 8))
 	}},
-	{name: "a store cut off from its backend says so", needs: []need{kill}, run: func(t *scope) {
+	{name: "a store cut off from its backend says so", run: func(t *scope) {
 		dead := t.open(t.T)
 		owned := t.claim(dead, "ann", "0")
 		t.Kill(t.T, dead)
@@ -44,7 +44,7 @@ var leases = []test{
 		require.Error(t, dead.UpdateCheckpoint(soon(), t.checkpoint("0", 1)))
 		require.Empty(t, t.positions())
 	}},
-	{name: "only held partitions survive a lost lease", needs: []need{replaceLease}, run: func(t *scope) {
+	{name: "only held partitions survive a lost lease", run: func(t *scope) {
 		store := t.open(t.T)
 		held := t.win(store, t.ownerships("ann", harness.Partitions(100)...)...)
 		require.NoError(t, t.update(store, "99", 1))

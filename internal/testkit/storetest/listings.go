@@ -37,22 +37,15 @@ var listings = []test{
 		}
 		t.win(t.a, won...)
 	}},
-	{name: "ownerships are dated as declared", run: func(t *scope) {
+	{name: "ownerships are dated by the listing", run: func(t *scope) {
 		claimed := time.Now()
-		won := t.claim(t.a, "ann", "0")
+		t.claim(t.a, "ann", "0")
 		for range 2 {
 			before := time.Now()
 			listed := t.list(t.b, t.group)[0].LastModifiedTime
 			after := time.Now()
 			require.Equal(t, time.UTC, listed.Location())
-			if t.TimeOfSighting {
-				require.WithinRange(t, listed, before.Add(-time.Minute), after.Add(time.Second))
-				continue
-			}
-			if !t.TimeOfListing {
-				require.True(t, listed.Equal(won.LastModifiedTime), "listed %v, claimed %v", listed, won.LastModifiedTime)
-				continue
-			}
+
 			// On a busy machine, the renewal may be overdue by now. It is then listed with its age, rounded up.
 			if age := after.Sub(claimed); age > 3*time.Second {
 				before = claimed.Add(-age)

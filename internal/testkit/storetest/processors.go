@@ -178,9 +178,7 @@ var processors = []test{
 				require.Empty(t, t.try(t.b, t.ownerships("bob", o.PartitionID)...), "there is a record")
 			}
 			require.NotEmpty(t, o.ETag)
-			if t.TimeOfListing {
-				require.False(t, o.LastModifiedTime.IsZero())
-			}
+			require.False(t, o.LastModifiedTime.IsZero())
 			listed[i].OwnerID = "bob"
 		}
 		won := t.win(t.b, listed...)

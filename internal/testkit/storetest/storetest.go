@@ -27,24 +27,16 @@ type Capabilities struct {
 	// case-sensitive.
 	Adapted bool
 
-	// TimeOfListing means that the LastModifiedTime of a listed ownership is the time of the listing and not of the claim.
-	TimeOfListing bool
-
-	// TimeOfSighting means that the LastModifiedTime of a listed ownership is when the store first saw that record.
-	TimeOfSighting bool
-
 	// Etcd is a client of the etcd that holds the store's records.
 	Etcd *clientv3.Client
 
 	// Prefix is the prefix of the records' keys in Etcd. Defaults to "/tenure/v1".
 	Prefix string
 
-	// Kill simulates a crash of the store's process, and returns once its lease and records are deleted. It is nil if
-	// the store does not support this.
+	// Kill simulates a crash of the store's process, and returns once its lease and records are deleted.
 	Kill func(t *testing.T, store CheckpointStore)
 
-	// ReplaceLease revokes a store's lease while its process is alive, and returns when the store has a new one. It is nil
-	// if the store does not support this.
+	// ReplaceLease revokes a store's lease while its process is alive, and returns when the store has a new one.
 	ReplaceLease func(t *testing.T, store CheckpointStore)
 }
 
@@ -58,10 +50,8 @@ func missing(is bool, name string) string {
 	return name
 }
 
-func kill(c Capabilities) string         { return missing(c.Kill != nil, "Kill") }
-func replaceLease(c Capabilities) string { return missing(c.ReplaceLease != nil, "ReplaceLease") }
-func adapted(c Capabilities) string      { return missing(c.Adapted, "Adapted") }
-func exact(c Capabilities) string        { return missing(!c.Adapted, "exact names") }
+func adapted(c Capabilities) string { return missing(c.Adapted, "Adapted") }
+func exact(c Capabilities) string   { return missing(!c.Adapted, "exact names") }
 
 // test tests one behavior of a store.
 type test struct {

@@ -1,19 +1,11 @@
-// Package serve provides a checkpoint store to the Processors of the Event Hubs SDKs, over two protocols: JSON-RPC for
-// Tenure's own client packages (docs/serve-protocol.md), and the Blob storage API for unmodified programs
-// (docs/blob-gateway.md).
+// Package serve is the Blob gateway (docs/blob-gateway.md). It provides a checkpoint store to unmodified Processors of
+// the Event Hubs SDKs, over the Blob storage API.
 //
-// Both protocols are adapters for a [clientProcess], which represents one process that runs an SDK. It holds a lease
-// and an [etcdstore.ProcessorStore] on that lease, as a Go program would. The store remembers which partitions the
-// process has claimed, and rejects checkpoints for others. Closing the clientProcess revokes the lease, which releases
-// its partitions.
+//	HTTP ──▶ gateway ──▶ blobClient ──▶ clientProcess ──▶ etcdstore.ProcessorStore, lease.Keeper
 //
-//	JSON lines ──▶ rpcConnection ──▶ rpcClient ───┐
-//	                                 (resume)     ├──▶ clientProcess ──▶ etcdstore.ProcessorStore, lease.Keeper
-//	HTTP ────────▶ gateway ────────▶ blobClient ──┘    (excess)
-//	                                 (offers)
-//
-// "Client" always means such a process. The JSON-RPC protocol calls the time from a client's hello until the end of
-// its lease a session, which has nothing to do with the store's Session.
+// A "client" is the process that runs an SDK. Its [clientProcess] holds a lease and an [etcdstore.ProcessorStore] on
+// that lease, as a Go program would. The store remembers which partitions the process has claimed, and rejects
+// checkpoints for others. Closing the clientProcess revokes the lease, which releases its partitions.
 //
 // The SDKs balance partitions themselves, in rounds: a Processor lists the ownerships, renews its own by claiming them
 // again, and claims those that it considers expired. The only way to influence it is what a [listing] shows.

@@ -19,8 +19,6 @@ import (
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/limits"
-	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/internal/identity"
 )
 
 const (
@@ -28,8 +26,11 @@ const (
 	maxGatewayConnections = 1024
 
 	// maxWaitingConnections limits the others. Each takes at most maxHeaderBytes and a goroutine, for at most
-	// helloTimeout.
+	// firstRequestTimeout.
 	maxWaitingConnections = 128
+
+	// firstRequestTimeout is how long a new connection may take to send the request that authenticates it.
+	firstRequestTimeout = 10 * time.Second
 
 	maxHeaderBytes = 16 << 10
 
@@ -154,7 +155,7 @@ func (s *Server) ServeBlobs(ctx context.Context, listener net.Listener, options 
 		Reject:         g.rejectStranger,
 		MaxWaiting:     maxWaitingConnections,
 		MaxHeaderBytes: maxHeaderBytes,
-		Timeout:        helloTimeout,
+		Timeout:        firstRequestTimeout,
 	}))
 
 	stopDraining()
@@ -175,7 +176,7 @@ func (g *gateway) close(ctx context.Context) {
 	g.requests.Unlock()
 
 	for _, c := range g.allClients() {
-		c.process.close(ctx, g.server.log)
+		c.process.close(ctx)
 	}
 }
 
@@ -278,14 +279,7 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 		return c, nil
 	}
 
-	info := clientInfo{Language: of.language, Host: identity.Host(), ProcessID: g.options.ProcessID}
-	process, err := g.server.openProcess(ctx, info, etcdstore.ProcessorOptions{
-		NeedsOffset:     !of.startsWithoutOffset,
-		ForwardOnly:     true,
-		UnknownReaders:  g.options.IsSidecar,
-		ConfirmRenewals: true,
-		ExpireSkipped:   of.renewsWhatItReads,
-	})
+	process, err := g.server.openProcess(ctx, of, g.options)
 	if err != nil {
 		return nil, err
 	}

@@ -77,6 +77,13 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 			f.reset("0", event(2))
 			f.startSidecar("restarted", "python").requireRejected("0", 11)
 		},
+		"stays above another writer after a sidecar restart": func(f *fleet, p *program) {
+			p.stopGateway()
+			f.reset("0", event(50))
+			p = f.startSidecar("restarted", "python")
+			p.requireRejected("0", 11)
+			p.requireRejected("0", 12)
+		},
 		"may be a start position, if it is ahead": func(f *fleet, _ *program) {
 			seeks := f.start("seeks", "python")
 			seeks.requireRejected("0", 9)
@@ -93,6 +100,40 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A reader without a claim is still open when its hub is recreated and its sidecar restarts.
+func TestCheckpoint_WithoutClaimAfterRestartInNewHub(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		recreate := f.withHub()
+		p := f.startSidecar("ann", "python")
+		p.starts()
+		p.read(0, 10)
+		p.stopGateway()
+
+		// Its next checkpoint would skip the new hub's first events.
+		recreate()
+		p = f.startSidecar("ann", "python")
+		p.requireRejected("0", 11)
+		p.requireRejected("0", 12)
+		require.Equal(f, map[string]string{"0": "-1"}, p.starts())
+	})
+}
+
+// A program whose reader is open lists no checkpoints after its sidecar restarts. Its checkpoints must still name their
+// hub: otherwise a hub that is recreated is not read from its first event.
+func TestCheckpoint_NamesHubAfterSidecarRestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		recreate := f.withHub()
+		p := f.startSidecar("ann", "python")
+		p.take("0")
+		p.read(11, 11)
+
+		recreate()
+		require.Equal(f, map[string]string{"0": "-1"}, f.start("bob", "python").starts())
+	})
 }
 
 func TestCheckpoint_WithoutClaimIsRecorded(t *testing.T) {

@@ -35,6 +35,8 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
+func TestMain(m *testing.M) { etcdtest.Main(m) }
+
 const (
 	accountKey = "0123456789abcdef"
 

@@ -69,7 +69,7 @@ func TestRenewal_LongRoundsKeepPartitions(t *testing.T) {
 }
 
 // Each SDK takes over after its own expiration interval. So everyone must see a hung owner's true age: its own process,
-// other gateways even if they start later, and JSON-RPC clients. The age may be rounded up, but not down.
+// and other gateways even if they start later. The age may be rounded up, but not down.
 func TestRenewal_HungOwnerAgesAsOnBlobStorage(t *testing.T) {
 	t.Parallel()
 
@@ -98,7 +98,7 @@ func TestRenewal_HungOwnerAgesAsOnBlobStorage(t *testing.T) {
 			}
 
 			lives.take("1")
-			require.Equal(f, []string{"0"}, f.startRPC().expired())
+			require.Equal(f, []string{"0"}, f.start("third", "js").expired())
 			other.take("0")
 			require.Less(f, hangs.age("0"), 2*time.Second, "the stated age is not the new owner's")
 		})

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -28,6 +29,7 @@ func TestGateway_Claims(t *testing.T) {
 	require.Equal(t, azcore.ETag(fmt.Sprintf(`"0x%X"`, stored.Kvs[0].ModRevision)), *etag)
 	require.NotZero(t, stored.Kvs[0].Lease)
 	require.Regexp(t, `claimed by Go on .* \(process 7\)`, string(stored.Kvs[0].Value))
+	require.Contains(t, string(stored.Kvs[0].Value), `"host":"`)
 
 	require.Nil(t, bob.tryClaim("0", "bob", nil))
 	require.Nil(t, bob.tryClaim("0", "bob", new(azcore.ETag("0x7FFF"))))
@@ -91,6 +93,26 @@ func TestCheckpoint_FencesOldReadersAfterRestart(t *testing.T) {
 	})
 }
 
+// An operator resets a partition while its reader is open and its sidecar is down.
+func TestCheckpoint_ResetDuringSidecarRestartIsReported(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann := f.startSidecar("ann", "go")
+		ann.take("0")
+		ann.read(10, 10)
+		ann.stopGateway()
+		f.reset("0", event(2))
+
+		// The program claims the partition again, but its old reader must not undo the reset.
+		ann = f.startSidecar("ann", "go")
+		ann.take("0")
+		ann.requireRejected("0", 11)
+
+		require.Equal(f, map[string]string{"0": "200"}, ann.starts())
+		ann.read(3, 4)
+	})
+}
+
 // Java checks that a checkpoint exists before it writes one. That must not count as a reader's start.
 func TestCheckpoint_ResetIsReportedOnce(t *testing.T) {
 	t.Parallel()
@@ -116,7 +138,7 @@ func TestRenewal_WritesNothing(t *testing.T) {
 		ann, bob := f.start("ann", "go"), f.start("bob", "go")
 		ann.take("0", "1")
 		bob.take("2", "3")
-		rpc := f.startRPC()
+		third := f.start("third", "js")
 
 		// The gateways learn the length of a round from the first one.
 		pass(roundTime)
@@ -130,7 +152,7 @@ func TestRenewal_WritesNothing(t *testing.T) {
 			require.Equal(f, []string{"0", "1"}, ann.renew())
 			require.Equal(f, []string{"2", "3"}, bob.renew())
 			require.Empty(f, ann.expired())
-			require.Empty(f, rpc.expired())
+			require.Empty(f, third.expired())
 		}
 		require.Equal(f, before, f.revision())
 
@@ -364,4 +386,17 @@ func TestGateway_ListensOnlyOnLoopback(t *testing.T) {
 	listener, err := ListenLoopback(t.Context(), "localhost:0")
 	require.NoError(t, err)
 	require.NoError(t, listener.Close())
+}
+
+func TestGateway_PanicFailsOneRequest(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.options.Hub = func(context.Context, tenure.Group) string { panic("a defect") }
+		p := f.start("ann", "go")
+
+		_, err := p.store.ListCheckpoints(f.ctx, "Example:5671", "Orders", "$Default", nil)
+		require.ErrorContains(f, err, "an internal error")
+
+		p.take("0")
+	})
 }

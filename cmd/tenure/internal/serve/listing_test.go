@@ -15,45 +15,6 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-// rpcProgram calls the JSON-RPC methods of a service.
-type rpcProgram struct {
-	*fleet
-
-	client *rpcClient
-}
-
-func (f *fleet) startRPC() rpcProgram {
-	f.Helper()
-	c, err := New(f.newStore(f.connect()), f.options).openRPCClient(f.ctx, &helloParams{})
-	require.NoError(f, err)
-	f.Cleanup(func() { c.process.close(f.ctx, zap.NewNop()) })
-	return rpcProgram{f, c}
-}
-
-func (p rpcProgram) take(owner string, ids ...string) {
-	p.Helper()
-	var claims ownerships
-	for _, id := range ids {
-		claims.Ownerships = append(claims.Ownerships,
-			ownership{group: group{"example", "orders", "$default"}, PartitionID: id, OwnerID: owner})
-	}
-	won, err := p.client.claim(p.ctx, claims)
-	require.NoError(p, err)
-	require.Len(p, won.Ownerships, len(ids))
-}
-
-func (p rpcProgram) expired() (ids []string) {
-	p.Helper()
-	listed, err := p.client.list(p.ctx, listParams{group: group{"example", "orders", "$default"}})
-	require.NoError(p, err)
-	for _, o := range listed.Ownerships {
-		if o.AgeMS > time.Minute.Milliseconds() {
-			ids = append(ids, o.PartitionID)
-		}
-	}
-	return ids
-}
-
 // newLeasedStore returns a store that can claim partitions and join the group.
 func (f *fleet) newLeasedStore() *etcdstore.Store {
 	f.Helper()
@@ -75,13 +36,13 @@ func TestExpireExcess_OnlyOfOtherSDKClients(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
 		f.options.Partitions = func(context.Context, tenure.Group) []string { return strings.Split("abcdefghijkl", "") }
-		rich, poor, rpc := f.start("rich", "js"), f.start("poor", "js"), f.startRPC()
+		rich, poor, third := f.start("rich", "js"), f.start("poor", "js"), f.start("third", "js")
 		rich.take("a", "b", "c", "d", "e")
 		f.startMember("f", "g", "h", "i", "j")
-		rpc.take("rpc", "k")
+		third.take("k")
 		poor.take("l")
 		require.Equal(f, []string{"a", "b"}, poor.expired())
-		require.Equal(f, []string{"a", "b"}, rpc.expired())
+		require.Equal(f, []string{"a", "b"}, third.expired())
 		require.Empty(f, rich.expired())
 
 		poor.take("a", "b")
@@ -246,7 +207,7 @@ func TestClaim_MoveBeforeFirstCheckpoint(t *testing.T) {
 		}
 		ann, bob := f.start("ann", "js"), f.start("bob", "js")
 		ann.take("0")
-		f.startRPC().take("rpc", "1")
+		f.start("cat", "js").take("1")
 		bob.take("0", "1")
 		require.Equal(f, map[string]string{"0": "500", "1": "-1"}, bob.starts())
 		require.NoError(f, bob.checkpoint("0", 6))

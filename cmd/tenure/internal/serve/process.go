@@ -12,25 +12,14 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/lease"
 )
 
-// closeTimeout is how long an ending connection waits for pending checkpoints, and then how long it may take to revoke
-// the lease.
+// closeTimeout is how long a stopping gateway may take to write pending checkpoints and revoke a client's lease.
 const closeTimeout = 5 * time.Second
 
-// partition identifies a partition in etcd.
-type partition struct {
-	group tenure.Group
-	id    string
-}
-
-func (p partition) ownership(ownerID, etag string) tenure.Ownership {
-	return tenure.Ownership{Group: p.group, PartitionID: p.id, OwnerID: ownerID, ETag: etag}
-}
-
-// clientProcess is the state of a client, in either protocol. Each client has its own lease: with a shared one, a
-// client that exits would release the partitions of the others, or they would keep its partitions owned.
+// clientProcess is a client's lease and stores, and what it knows about the partitions of its groups.
 type clientProcess struct {
 	server *Server
 	log    *zap.Logger
@@ -53,11 +42,8 @@ type groupState struct {
 	ownedByOthers map[string]bool
 }
 
-// openProcess acquires a lease for a client and opens its store. options holds what depends on the protocol and the
-// SDK.
-func (s *Server) openProcess(
-	ctx context.Context, info clientInfo, options etcdstore.ProcessorOptions,
-) (*clientProcess, error) {
+// openProcess acquires a lease for a client and opens its store.
+func (s *Server) openProcess(ctx context.Context, of sdk, gateway GatewayOptions) (*clientProcess, error) {
 	session := s.store.Session()
 	keeper, err := lease.NewKeeper(ctx, session.Client, &lease.Options{
 		TTL:     s.options.TTL,
@@ -71,15 +57,22 @@ func (s *Server) openProcess(
 
 	p := &clientProcess{server: s, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
 	if p.store, err = s.store.WithKeeper(keeper); err != nil {
-		p.close(ctx, s.log)
+		p.close(ctx)
 		return nil, err
 	}
 
-	options.Stream = s.options.Hub
-	options.FirstCheckpoint = p.firstCheckpoint
-	options.Reason = info.claimReason()
-	options.Host = info.Host
-	p.processorStore = etcdstore.NewProcessorStore(p.store, &options)
+	host := identity.Host()
+	p.processorStore = etcdstore.NewProcessorStore(p.store, &etcdstore.ProcessorOptions{
+		Stream:          s.options.Hub,
+		NeedsOffset:     !of.startsWithoutOffset,
+		ForwardOnly:     true,
+		UnknownReaders:  gateway.IsSidecar,
+		ConfirmRenewals: true,
+		ExpireSkipped:   of.renewsWhatItReads,
+		FirstCheckpoint: p.firstCheckpoint,
+		Reason:          claimReason(of.language, host, gateway.ProcessID),
+		Host:            host,
+	})
 
 	s.processes.Store(p, nil)
 
@@ -87,14 +80,14 @@ func (s *Server) openProcess(
 }
 
 // close waits for pending checkpoints and revokes the lease.
-func (p *clientProcess) close(ctx context.Context, log *zap.Logger) {
+func (p *clientProcess) close(ctx context.Context) {
 	p.server.processes.Delete(p)
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 
 	if err := p.keeper.Close(ctx); err != nil {
-		log.Warn("client's lease not revoked, its partitions stay owned until it expires", zap.Error(err))
+		p.log.Warn("client's lease not revoked, its partitions stay owned until it expires", zap.Error(err))
 	}
 }
 
@@ -142,10 +135,10 @@ func (p *clientProcess) firstCheckpoint(
 }
 
 // claimReason returns a text that identifies the client in ownership records, because the SDKs' owner IDs are random.
-func (i clientInfo) claimReason() string {
-	reason := fmt.Sprintf("claimed by %s on %s", cmp.Or(i.Language, "a client"), cmp.Or(i.Host, "an unknown host"))
-	if i.ProcessID != 0 {
-		reason += fmt.Sprintf(" (process %d)", i.ProcessID)
+func claimReason(language, host string, processID int) string {
+	reason := fmt.Sprintf("claimed by %s on %s", cmp.Or(language, "a client"), cmp.Or(host, "an unknown host"))
+	if processID != 0 {
+		reason += fmt.Sprintf(" (process %d)", processID)
 	}
 
 	return reason

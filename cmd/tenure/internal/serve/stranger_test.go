@@ -119,7 +119,7 @@ func TestGateway_ClosesUnauthenticatedConnections(t *testing.T) {
 		all, err := io.ReadAll(p.connectStranger(start))
 		require.NoError(f, err)
 		require.Empty(f, all)
-		require.Equal(f, helloTimeout, time.Since(began))
+		require.Equal(f, firstRequestTimeout, time.Since(began))
 	})
 }
 
