@@ -105,6 +105,7 @@ names=("extra CPU time compared with a bare transaction, µs" "time relative to 
 rounds=${ROUNDS:-9} measure "a checkpoint, one caller" TestStore_CheckpointsOfOneCaller
 names=("CPU time, µs" "time, µs")
 rounds=${ROUNDS:-9} measure "a checkpoint, 64 callers on one partition" TestStore_CheckpointsOfOnePartition
+rounds=${ROUNDS:-9} measure "a checkpoint, 1,024 callers" TestStore_CheckpointsOfManyCallers
 names=("CPU time, ms" "time, ms")
 rounds=${ROUNDS:-9} measure "a list of 1,024 ownerships" TestStore_ListOwnership
 

@@ -191,6 +191,20 @@ func TestStore_CheckpointsOfOnePartition(t *testing.T) {
 	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
 }
 
+// TestStore_CheckpointsOfManyCallers measures the CPU time and wall time per checkpoint when 1,024 callers write to a
+// partition each.
+func TestStore_CheckpointsOfManyCallers(t *testing.T) {
+	commandToMeasure(t) // as above
+	const callers, times = 1024, 100
+	checkpoint := startStore(t, newApart(t).client, callers)
+
+	before := cpuTimeOf(t, os.Getpid())
+	took := timeWrites(t, callers, times, checkpoint)
+	used := cpuTimeOf(t, os.Getpid()) - before
+
+	fmt.Printf("FIGURES %.2f %.2f\n", used.Seconds()*1e6/callers/times, took.Seconds()*1e6)
+}
+
 // TestStore_ListOwnership measures the CPU time and wall time to list the owners of 1,024 partitions, which every SDK
 // Processor does in each round.
 func TestStore_ListOwnership(t *testing.T) {
