@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/cmd/tenure/internal/auth"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
@@ -169,15 +168,6 @@ func (p *problems) only(purpose string, flags ...string) {
 	for _, flag := range flags {
 		p.wantf(!p.given(flag), "--%s is only %s", flag, purpose)
 	}
-}
-
-// auth validates a server's TLS and authentication flags, and opens the token file.
-func (p *problems) auth(f auth.Files, log *zap.Logger) (tokens func() auth.Tokens) {
-	p.wantf((f.Cert == "") == (f.Key == ""), "--tls-cert and --tls-key go together; set both or neither")
-	p.wantf(f.ClientCA == "" || f.Cert != "", "--client-ca needs TLS; also set --tls-cert and --tls-key")
-	tokens, err := f.OpenTokens(log)
-	p.wantf(err == nil, "--token-file cannot be used: %w", err)
-	return tokens
 }
 
 // err returns an error with all problems, or nil.

@@ -174,7 +174,7 @@ func (s *survey) join(
 	member, err := balancer.New(s.client, group, source, handler, options)
 	require.NoError(t, err)
 	a := &app{log: zap.NewNop()}
-	server, err := a.serveStatus(t.Context(), statusFlags{metricsAddr: "127.0.0.1:0"}, nil)
+	server, err := a.serveStatus(t.Context(), statusFlags{metricsAddr: "127.0.0.1:0"})
 	require.NoError(t, err)
 	t.Cleanup(server.Close)
 	server.SetSource(memberStatus(member))

@@ -21,7 +21,7 @@ func pathFlags() []string {
 	return []string{
 		"cacert", "cert", "key", "password-file", // etcd
 		"connection-string-file", "connection-string-dir", // Event Hubs
-		"tls-cert", "tls-key", "client-ca", "token-file", "account-key-file", // our own servers
+		"account-key-file", // the Blob gateway
 	}
 }
 

@@ -45,7 +45,6 @@ func TestSecrets_NotShownWhenMisplaced(t *testing.T) {
 	}
 	requires := map[string][]string{ // by flag or command
 		"cert": {"--key", key}, "key": {"--cert", cert}, "password-file": {"--user", "ann"},
-		"tls-cert": {"--tls-key", key}, "tls-key": {"--tls-cert", cert}, "client-ca": {"--tls-cert", cert, "--tls-key", key},
 		"consume": {"--group", "orders/billing"}, "run": {"--group", "orders/billing", "--partitions", "1", "--", "true"},
 		"monitor": {"--metrics-addr", "127.0.0.1:0"}, "serve": {"--", "true"},
 		"account-key-file": {"--blob-listen", "127.0.0.1:0"},

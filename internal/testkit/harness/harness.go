@@ -53,11 +53,6 @@ func Claims(group tenure.Group, owner string, ids []string) []tenure.Ownership {
 	return claims
 }
 
-// At returns a checkpoint for an owned partition.
-func At(o tenure.Ownership, sequence int64) tenure.Checkpoint {
-	return tenure.Checkpoint{Group: o.Group, PartitionID: o.PartitionID, Position: tenure.At(sequence)}
-}
-
 // StartKeeper starts a keeper, and closes it when the test ends.
 func StartKeeper(t *testing.T, client *clientv3.Client, ttl time.Duration) *lease.Keeper {
 	t.Helper()

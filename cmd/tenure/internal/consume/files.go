@@ -153,9 +153,6 @@ func (f *Files) PositionBefore(ctx context.Context, name string, at time.Time) (
 	return f.end(ctx, name, tenure.Earliest())
 }
 
-// Group implements [Stream].
-func (f *Files) Group() tenure.Group { return f.group }
-
 // Check does nothing, because [OpenFiles] has already validated the directory.
 func (*Files) Check(context.Context) error { return nil }
 

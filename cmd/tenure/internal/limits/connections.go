@@ -110,7 +110,7 @@ func (l *Connections) Attach(server *http.Server) {
 	var open sync.Map
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		setBuffers(conn)
-		added := l.add(Network(conn.RemoteAddr()), func() { _ = conn.Close() })
+		added := l.add(networkOf(conn.RemoteAddr()), func() { _ = conn.Close() })
 		open.Store(conn, added)
 
 		return context.WithValue(ctx, connectionKey{}, added)
@@ -156,9 +156,9 @@ func Charge(ctx context.Context, bytes int) {
 	}
 }
 
-// Network returns the addresses that count as the same client. That is a single address, or a /64 of public IPv6
+// networkOf returns the addresses that count as the same client. That is a single address, or a /64 of public IPv6
 // addresses, because a machine usually has a whole /64. All clients on this machine count as one.
-func Network(client net.Addr) netip.Prefix {
+func networkOf(client net.Addr) netip.Prefix {
 	tcp, ok := client.(*net.TCPAddr)
 	if !ok {
 		// The client uses a Unix socket.

@@ -124,7 +124,7 @@ func (g *gate) run(ctx context.Context) {
 
 		// The others wait for the rest of their headers, and may be evicted meanwhile.
 		evict := func() { _ = conn.Close() }
-		uncount := g.waiting.Add(Network(conn.RemoteAddr()), evict)
+		uncount := g.waiting.Add(networkOf(conn.RemoteAddr()), evict)
 		waiters.Go(func() error {
 			defer context.AfterFunc(ctx, evict)()
 

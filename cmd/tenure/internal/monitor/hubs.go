@@ -207,8 +207,8 @@ func (h *Hubs) hub(name hubName, hasGroup bool) *hub {
 	return entry
 }
 
-// lagsOf returns the latest lags of a group's partitions. It is nil if they are unknown or too old, or if h is nil. It
-// does not query the hub.
+// lagsOf returns the latest lags of a group's partitions. It is nil if they are unknown or too old. It does not query
+// the hub.
 func (h *Hubs) lagsOf(group tenure.Group) map[string]*int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
