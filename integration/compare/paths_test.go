@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Each test in this file measures a hot path or a delay that users notice, and prints a line of figures, for which
