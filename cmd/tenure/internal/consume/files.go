@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 	"go.uber.org/zap"
@@ -23,7 +24,7 @@ const (
 
 // FilesHelp describes --source files.
 const FilesHelp = `Files: --source files:DIR is for trying Tenure without an event hub. Each file in the directory is a
-partition, and needs a name in UTF-8. Hidden files, links and subdirectories are ignored. Each line
+partition. Hidden files, links, subdirectories and names that are not UTF-8 are ignored. Each line
 is an event, once it ends with a newline. A line of more than 1 MiB stops its partition with an
 error. A process gets only the partitions whose files it sees.
 
@@ -102,9 +103,10 @@ func (f *Files) list(context.Context) ([]string, error) {
 	return names, nil
 }
 
-// isPartitionName reports whether a name is neither that of a hidden file nor a path.
+// isPartitionName reports whether a name is a valid partition ID, and neither that of a hidden file nor a path. A
+// member rejects the whole list if one ID is invalid.
 func isPartitionName(name string) bool {
-	return !strings.HasPrefix(name, ".") && !strings.Contains(name, "/")
+	return utf8.ValidString(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/")
 }
 
 // fetch returns the next lines after a position.

@@ -189,6 +189,7 @@ func TestFiles_ListsOnlyRegularFiles(t *testing.T) {
 	f.write("b", "")
 	f.write("a.log", "")
 	f.write(".hidden", "")
+	f.write("caf\xe9.log", "")
 	require.NoError(t, os.Mkdir(f.path("directory"), 0o700))
 	require.NoError(t, os.Symlink("b", f.path("link")))
 	require.NoError(t, syscall.Mkfifo(f.path("pipe"), 0o600))
