@@ -65,6 +65,37 @@ func TestFollow_DeployInsidePageRepeatsNothing(t *testing.T) {
 	require.Equal(t, []string{"a", "b", "c", "d", "e", "f", "g"}, f.welcomed())
 }
 
+// Handling such a page would repeat its mails with each fetch.
+func TestFetch_RejectsContactsWithoutNewCursor(t *testing.T) {
+	t.Parallel()
+
+	for _, next := range []string{"", "second"} {
+		client := crmThatReturns(t, contactPage{Contacts: []string{"a"}, Next: next})
+
+		_, err := client.fetch(t.Context(), "anna", "second")
+		require.ErrorContains(t, err, "no new cursor")
+	}
+}
+
+func TestFetch_KeepsCursorAtEmptyLastPage(t *testing.T) {
+	t.Parallel()
+
+	page, err := crmThatReturns(t, contactPage{}).fetch(t.Context(), "anna", "second")
+
+	require.NoError(t, err)
+	require.Equal(t, "second", page.Next)
+}
+
+func crmThatReturns(t *testing.T, page contactPage) crm {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		assert.NoError(t, json.NewEncoder(w).Encode(page))
+	}))
+	t.Cleanup(server.Close)
+
+	return crm{url: server.URL}
+}
+
 // fleet is the processes of the example, and their CRM. Only Anna has contacts. A fetch that finds none waits for as
 // long as its client does.
 type fleet struct {
