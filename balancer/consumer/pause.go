@@ -22,7 +22,8 @@ const pauseCheckInterval = 5 * time.Second
 func (o *ownership[T]) pauseReason(err error) string {
 	if truncated, ok := errors.AsType[*TruncatedError](err); ok {
 		return fmt.Sprintf("the stream has gone back to sequence number %d or earlier, and reuses the later numbers. "+
-			"With N as the last event that has survived, run: tenure checkpoint truncate '%s' '%s' --after N. "+
+			"With N as the last event that has survived, or -1 if none has, run: "+
+			"tenure checkpoint truncate '%s' '%s' --after N. "+
 			"If a reset has put the checkpoint past the end, reset it again instead",
 			truncated.Last, o.consumer.group, o.partition.ID)
 	}

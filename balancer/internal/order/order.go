@@ -8,8 +8,10 @@ import (
 	"github.com/tenure-go/tenure"
 )
 
-// useHandler is the remedy for a source without sequence numbers.
-const useHandler = "a source that has only cursors is not a stream, and needs a plain handler like examples/polling"
+// useHandler is the remedy for a source without sequence numbers. Numbers that a program makes up would lose events,
+// because the source cannot resume at them.
+const useHandler = "a source that has only cursors is not a stream, so do not make up numbers: " +
+	"write a plain handler like examples/polling"
 
 // CheckNumbers returns an error unless the events of a page and its end have sequence numbers. A stream that resumes at
 // offsets may report an offset alone until it has reached an event. The other arguments are as for [Check].
@@ -18,7 +20,7 @@ func CheckNumbers(
 ) error {
 	for i := range events {
 		if next := at(i); !next.HasSequenceNumber() {
-			return fmt.Errorf("each event needs a sequence number, but one has %v: set Event.Position with tenure.At; %s",
+			return fmt.Errorf("each event needs a sequence number from its source, but one has %v; %s",
 				next, useHandler)
 		}
 	}
