@@ -16,8 +16,8 @@ import (
 	"github.com/tenure-go/tenure/internal/record"
 )
 
-const retryHelp = `Retry now what has failed permanently, or waits for a delay that its handler has asked for with
-RetryAfter. Such a delay is stored in etcd, so it outlasts moves and deployments.
+const retryHelp = `End the delays that handlers have asked for with RetryAfter, and retry the failed parts of a job. A
+delay is stored in etcd, so it outlasts moves and deployments.
 
 A consumer's delayed events no longer wait, and keep their attempts. If their partition has an
 owner, its handler restarts and may repeat the events since its last checkpoint.
@@ -69,7 +69,7 @@ func (s *operation) retry(names []string) error {
 	}
 
 	return &problem.Error{
-		What: "these have not failed permanently, and are not delayed: " + inspect.Some(others, 8),
+		What: "these are not failed parts of a job, and are not delayed: " + inspect.Some(others, 8),
 		Do: "An event's delay is stored within a checkpoint interval. To see their state: tenure partition list " +
 			inspect.Quoted(s.group.String()),
 	}

@@ -13,6 +13,7 @@ import (
 // failingOn returns a group whose partition is owned by b, and has a failure record.
 func failingOn(failure groups.Failure) *groups.Snapshot {
 	s := &groups.Snapshot{
+		Group:      tenure.NewGroup("orders", "billing"),
 		Members:    map[string]groups.MemberRecord{"b": {OwnerID: "b"}},
 		Ownerships: map[string]tenure.Ownership{"7": {OwnerID: "b"}},
 		Failures:   map[string]groups.Failure{"7": failure},
@@ -31,13 +32,14 @@ func TestCondition_StoredFailureIsNoProgress(t *testing.T) {
 	}
 }
 
-func TestCondition_NamesLimitAndAdvisesNoRetryDuringDelay(t *testing.T) {
+func TestCondition_NamesLimitAndDelay(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 
 	for delay, want := range map[time.Duration]string{
-		10 * time.Minute: "No event is lost. Its handler has asked for a delay, so the next retry is in 10m00s.",
-		-time.Second:     "No event is lost. It is retried after the delay that its handler asks for.",
+		10 * time.Minute: "No event is lost. Its handler has asked for a delay, so the next retry is in 10m00s. " +
+			"If that delay is wrong: tenure partition retry local/orders/billing 7",
+		-time.Second: "No event is lost. It is retried after the delay that its handler asks for.",
 	} {
 		v := New(failingOn(groups.Failure{
 			OwnerID: "b", SequenceNumber: new(int64(42)), RetryAt: now.Add(delay), Limit: groups.LimitBufferBytes, Key: "m0",
