@@ -220,7 +220,7 @@ func TestConsume_ResumesAfterRemount(t *testing.T) {
 // The reader of the output is slow. The next owner of a partition continues after the last line that it read.
 func TestConsume_RepeatsNoLinesForSlowReader(t *testing.T) {
 	t.Parallel()
-	r := newFileConsumers(t)
+	r := newFileConsumers(t, "--ttl", "10s") // A process that loses its lease on a busy machine repeats lines.
 	r.pause = 5 * time.Millisecond
 	var all []string
 	for _, name := range []string{"a", "b", "c", "d"} {

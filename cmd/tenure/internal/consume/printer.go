@@ -17,7 +17,7 @@ const maxBatch = 2000
 func newPrinter[T any](
 	config Config, stream consumer.Stream[T], out *output, format func(partition string, value T) *event,
 ) (*consumer.Consumer, error) {
-	sizes := &batchSizes{limit: config.DrainTimeout / 3}
+	sizes := &batchSizes{limit: min(config.DrainTimeout/3, config.CheckpointInterval)}
 
 	// When this function returns nil, the consumer may checkpoint the events.
 	handle := func(ctx context.Context, events []consumer.Event[T]) error {
@@ -37,7 +37,8 @@ func newPrinter[T any](
 }
 
 // batchSizes keeps each partition's batches small enough that the pipe's reader consumes one well within the drain
-// timeout. Otherwise a planned move would repeat a batch.
+// timeout. Otherwise a planned move would repeat a batch. No checkpoint lies inside a batch, so it must not take longer
+// than the checkpoint interval either.
 type batchSizes struct {
 	limit time.Duration // for a batch
 	sizes sync.Map      // int, by partition
