@@ -9,8 +9,8 @@ import (
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
-// A reset can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator who resubmits
-// the skipped events would apply it twice.
+// A reset can deliver a skipped event again. If it succeeds this time, its record has to go, or an operator who
+// resubmits the skipped events would apply it twice.
 
 // maxDeletions keeps a checkpoint within etcd's limits for a transaction, however large the batch is.
 const maxDeletions = 100

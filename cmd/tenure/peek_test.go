@@ -87,7 +87,7 @@ func TestPeek_FollowsFiles(t *testing.T) {
 			r.says(fmt.Sprintf(event, "a", 0, 5))
 			appendTo(t, filepath.Join(dir, "a"), "line\n")
 			r.says(fmt.Sprintf(event, "a", 1, 10))
-			require.NoError(t, os.WriteFile(filepath.Join(dir, "b"), []byte("line\nline\n"), 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "b"), []byte(strings.Repeat("line\n", 2)), 0o600))
 			r.says(fmt.Sprintf(event, "b", 0, 5))
 			stop(t, r)
 		})

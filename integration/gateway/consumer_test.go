@@ -58,8 +58,9 @@ func (f *fleet) serve(name string, of client, env ...string) *consumer {
 }
 
 // member starts "tenure consume".
-func (f *fleet) member(name string) *consumer {
+func (f *fleet) member() *consumer {
 	f.t.Helper()
+	const name = "member"
 	return f.launch(name, []string{
 		tenuretest.Command(f.t), "consume", "--owner-id", name, "--from", "earliest",
 		"--group", f.hub.Hub() + "/$Default", "--share-group",

@@ -134,7 +134,7 @@ func TestFleet_MemberPythonAndJavaScriptShareGroup(t *testing.T) {
 
 	// The clients join a member, and default to the latest event.
 	f.start = "latest"
-	member := f.member("member")
+	member := f.member()
 	f.awaitBalanced(member)
 	asyncio := f.serve("python-asyncio", pythonAsyncio)
 	node := f.serve("javascript", javascript)
@@ -156,7 +156,7 @@ func TestTakeover_ResumesAtMemberStartPosition(t *testing.T) {
 		t.Helper()
 		f := newFleetAt(t, hubsim.Options{Partitions: 1})
 		f.start = "latest"
-		member := f.member("member")
+		member := f.member()
 		require.Eventually(t, func() bool { return f.count(record.KindCheckpoint) == 1 }, awaitTimeout, pollInterval,
 			"the member stores its start")
 		member.process.Kill()

@@ -40,7 +40,7 @@ func TestFleet_MemberAndClientsShareGroup(t *testing.T) {
 	f := newFleet(t, 6)
 	f.expiration = reopenExpiration
 	f.start = "latest"
-	member := f.member("member")
+	member := f.member()
 	f.awaitBalanced(member)
 	jvm, node := f.serve("java", javaBatches), f.serve("javascript", javascript)
 	f.awaitBalanced(member, jvm, node)

@@ -29,7 +29,7 @@ func TestScaleOut_BalancesPythonConsumers(t *testing.T) {
 func TestScaleOut_NeverListsMemberPartitionsAsExpired(t *testing.T) {
 	// The shares have no remainder. Python stops at the smallest one, so the member might keep all of it.
 	f := newFleet(t, 30)
-	member := f.member("member")
+	member := f.member()
 	f.awaitBalanced(member)
 	first := f.serve("first", pythonAsyncio)
 	f.awaitBalanced(member, first)

@@ -62,7 +62,7 @@ func parsePlace(at tenure.Position) (place, bool) {
 	offset, offsetErr := strconv.ParseUint(offsetText, 10, 62)
 	checksum, checksumErr := strconv.ParseUint(checksumText, 16, 32)
 
-	p := place{number: at.SequenceNumber(), offset: int64(offset), checksum: uint32(checksum)} //nolint:gosec // They fit.
+	p := place{number: at.SequenceNumber(), offset: int64(offset), checksum: uint32(checksum)}
 	return p, offsetErr == nil && checksumErr == nil
 }
 
