@@ -111,8 +111,7 @@ func (a *app) readEnvironment(command *cobra.Command) (ignored []string, err err
 		}
 	}
 
-	// Only as a program's parent is serve the main process of a deployment. Otherwise the variables are its client's.
-	if command.Name() == "serve" && command.Flags().NArg() > 0 {
+	if command.Name() == "serve" {
 		for _, name := range []string{"ttl", "drain-timeout", "metrics-addr"} {
 			flags.AddFlag(command.Flags().Lookup(name))
 		}

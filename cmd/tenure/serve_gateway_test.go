@@ -285,3 +285,12 @@ func TestServe_ProgramEnvironment(t *testing.T) {
 	require.Equal(t, []string{"NO_PROXY=*", "no_proxy=*", storage}, f.environment([]string{"NO_PROXY=*"}))
 	require.Equal(t, []string{"NO_PROXY=127.0.0.1", "no_proxy=127.0.0.1", storage}, f.environment(nil))
 }
+
+func TestServe_SidecarReadsEnvironment(t *testing.T) {
+	t.Parallel()
+
+	r := command(t, map[string]string{"TENURE_TTL": "soon"},
+		"serve", "--blob-listen", "127.0.0.1:0", "--account-key-file", writeAccountKey(t))
+
+	r.require(t, exitUsage, "TENURE_TTL")
+}
