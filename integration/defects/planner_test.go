@@ -2,7 +2,7 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// planning returns the defects in the planner's rules for multiple streams and failing partitions.
+// planning returns the defects in the planner's rules for multiple streams, rollouts and failing partitions.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{
@@ -10,6 +10,13 @@ func planning() []Defect {
 			edit(planner, "planner.go", `Tally: p.tally(in, owners)}`,
 				`Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
 		}, Finder{simulated, "TestStreams_UnownedPartitionsDoNotWaitForTurn"}},
+		{"A member whose handlers all fail is ready, so its rollout goes on", []build.Edit{
+			edit("balancer", "health.go", `	if m.status.handlerWorked.Load() {
+		return nil
+	}`, `	if true {
+		return nil
+	}`),
+		}, Finder{simulated, "TestRollout_BadReleaseStopsAtFirstPod"}},
 		{"A partition's failures are forgotten although it still fails", []build.Edit{
 			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
 		}, Finder{"balancer", "TestPoisonPartition_MovesNoOtherPartition"}},
