@@ -8,6 +8,7 @@ import (
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/background"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/hubconn"
+	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/status"
 	"github.com/tenure-go/tenure/internal/groups"
@@ -128,4 +129,8 @@ func (a *app) monitorGroups(ctx context.Context, f monitorFlags, served *status.
 
 		a.log.Info("serving page", zap.String("url", served.URL()))
 	})
+}
+
+func (a *app) newPulse(store *groups.Store) *monitor.Pulse {
+	return monitor.NewPulse(func(ctx context.Context) inspect.Etcd { return a.etcd.Check(ctx, store.Client) })
 }

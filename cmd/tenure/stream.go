@@ -48,7 +48,7 @@ func (a *app) openStream( //nolint:ireturn // --source selects the type.
 		return nil, nil //nolint:nilnil // The stream is optional.
 	}
 
-	stream, err := f.Open(a.request(group, owners))
+	stream, err := f.Open(consume.Request{Group: group, Owners: owners, Lookup: a.lookup.get, Log: a.log})
 	if err != nil {
 		return nil, err
 	}
@@ -59,11 +59,6 @@ func (a *app) openStream( //nolint:ireturn // --source selects the type.
 	}
 
 	return stream, nil
-}
-
-// request returns a request for read-only access to a stream.
-func (a *app) request(group tenure.Group, owners map[string]tenure.Ownership) consume.Request {
-	return consume.Request{Group: group, Owners: owners, Lookup: a.lookup.get, Log: a.log}
 }
 
 // ownedByMembers returns the ownerships held by the group's members. The result is never nil. Event Hubs SDK processors

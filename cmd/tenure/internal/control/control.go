@@ -31,7 +31,7 @@ type Change struct {
 	Force bool
 }
 
-// Kinds returns the kinds of controls that an action sets or removes, or nil for an unknown action.
+// Kinds returns the kinds of controls that an action sets or removes.
 func Kinds(action string) []groups.ControlKind {
 	switch action {
 	case "cordon":

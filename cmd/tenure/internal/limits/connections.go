@@ -161,7 +161,7 @@ func Charge(ctx context.Context, bytes int) {
 func networkOf(client net.Addr) netip.Prefix {
 	tcp, ok := client.(*net.TCPAddr)
 	if !ok {
-		// The client uses a Unix socket.
+		// Only an in-memory connection has no TCP address.
 		return netip.Prefix{}
 	}
 

@@ -16,10 +16,10 @@ func isUnsafe(r rune) bool {
 	return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 }
 
-// Escape makes finished output safe for a terminal. It writes control characters, bidirectional controls and invalid
+// escape makes finished output safe for a terminal. It writes control characters, bidirectional controls and invalid
 // bytes as \uXXXX, which does not change the value of JSON. It keeps newlines, tabs and colors, so use [Printable] for
 // text that must stay on its line. If there is nothing to escape, it returns text itself.
-func Escape(text []byte) []byte {
+func escape(text []byte) []byte {
 	var escaped []byte
 	copied := 0
 
@@ -50,13 +50,13 @@ func Escape(text []byte) []byte {
 	return append(escaped, text[copied:]...)
 }
 
-// Escaping returns a writer that applies [Escape] to each write. A write must not end within a character.
+// Escaping returns a writer that applies [escape] to each write. A write must not end within a character.
 func Escaping(w io.Writer) io.Writer { return escaping{w: w} }
 
 type escaping struct{ w io.Writer }
 
 func (e escaping) Write(text []byte) (int, error) {
-	if _, err := e.w.Write(Escape(text)); err != nil {
+	if _, err := e.w.Write(escape(text)); err != nil {
 		return 0, err //nolint:wrapcheck // Callers must see the underlying writer's error.
 	}
 

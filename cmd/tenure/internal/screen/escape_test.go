@@ -18,7 +18,7 @@ func TestEscape_WritesControlsAsCodes(t *testing.T) {
 		"a\x9bb":                         `a\ufffdb`,
 		"\x1b[1;31mé\x1b[m\t\ufffd~\n":   "\x1b[1;31mé\x1b[m\t\ufffd~\n",
 	} {
-		require.Equal(t, want, string(Escape([]byte(text))))
+		require.Equal(t, want, string(escape([]byte(text))))
 	}
 }
 
@@ -29,7 +29,7 @@ func TestEscape_PreservesJSONValue(t *testing.T) {
 		encoded, err := json.Marshal(value)
 		require.NoError(rt, err)
 
-		escaped := Escape(encoded)
+		escaped := escape(encoded)
 		require.False(rt, strings.ContainsFunc(string(escaped), isUnsafe))
 
 		var decoded string

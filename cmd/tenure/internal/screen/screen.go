@@ -192,7 +192,7 @@ func Show(ctx context.Context, terminal Terminal, model tea.Model) error {
 
 // View returns a view that fills the terminal with a text.
 func View(title, text string) tea.View {
-	v := tea.NewView(string(Escape([]byte(text))))
+	v := tea.NewView(string(escape([]byte(text))))
 	v.AltScreen = true
 	v.WindowTitle = Printable(title)
 

@@ -34,7 +34,6 @@ const (
 	idleTimeout    = 2 * time.Minute
 
 	maxHeaderBytes = 64 << 10
-	maxBodyBytes   = 1 << 20
 
 	// connectionLimit is enough for probes, Prometheus and several browsers.
 	connectionLimit = 128
@@ -113,7 +112,7 @@ func serve(
 	mux.HandleFunc("/", s.page)
 
 	s.server = &http.Server{
-		Handler:           http.MaxBytesHandler(checkHost(hosts, mux), maxBodyBytes),
+		Handler:           checkHost(hosts, mux),
 		ErrorLog:          stdlog.New(errorLog{log: log}, "", 0),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       requestTimeout,

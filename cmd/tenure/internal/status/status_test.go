@@ -2,12 +2,9 @@ package status
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -83,8 +80,8 @@ func TestServer_PanicFailsOneRequest(t *testing.T) {
 	require.Equal(t, http.StatusOK, code)
 }
 
-// Concurrent requests for metrics share one collection, and the server limits the size of request bodies.
-func TestServer_RequestLimits(t *testing.T) {
+// Concurrent requests for metrics share one collection.
+func TestServer_SharesCollectionOfMetrics(t *testing.T) {
 	t.Parallel()
 	server, err := Listen(t.Context(), "localhost:0", nil, new(authfail.Log), zap.NewNop())
 	require.NoError(t, err)
@@ -94,14 +91,10 @@ func TestServer_RequestLimits(t *testing.T) {
 		Metrics: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tenure_test", Help: "For this test."}, func() float64 {
 			return float64(collections.Add(1))
 		}),
-		Page: http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
-			n, _ := io.Copy(io.Discard, request.Body)
-			_, _ = fmt.Fprint(response, n)
-		}),
 	})
-	// request returns the response's body, or an error as text.
-	request := func(method, path string, body io.Reader) string {
-		r, err := http.NewRequestWithContext(t.Context(), method, server.URL()+path, body)
+	// scrape returns the response's body, or an error as text.
+	scrape := func() string {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL()+"/metrics", nil)
 		if err != nil {
 			return err.Error()
 		}
@@ -116,11 +109,9 @@ func TestServer_RequestLimits(t *testing.T) {
 	start := time.Now()
 	var requests sync.WaitGroup
 	for range 50 {
-		requests.Go(func() { assert.Contains(t, request(http.MethodGet, "/metrics", nil), "tenure_test ") })
+		requests.Go(func() { assert.Contains(t, scrape(), "tenure_test ") })
 	}
 	requests.Wait()
 	const metricsMaxAge = 200 * time.Millisecond
 	require.LessOrEqual(t, int(collections.Load()), 1+int(time.Since(start)/metricsMaxAge))
-	tooLong := strings.NewReader(strings.Repeat(" ", maxBodyBytes+1))
-	require.Equal(t, strconv.Itoa(maxBodyBytes), request(http.MethodPost, "/", tooLong))
 }
