@@ -218,6 +218,11 @@ func runBusy(t *testing.T, k kind, partitions, calls int) {
 	l := &load{partitions: partitions, calls: calls, seen: make(map[string]bool)}
 	p := newProgram(t, partitions, l.work)
 
+	// The race detector slows the embedded etcd down, which can raise the gate's tolerance to its maximum.
+	if testkit.UnderRace {
+		p.options.LeaseTTL = time.Minute
+	}
+
 	var lost atomic.Int64
 	p.options.OnEvent = func(e balancer.Event) {
 		if e.Kind == balancer.EventLost {
