@@ -20,6 +20,7 @@ type Dependent interface {
 	// ends. ctx is canceled when the new term ends. cause is the reason the old term ended.
 	Reclaim(ctx context.Context, term *Term, cause error) error
 
-	// Close stops the dependent. [Keeper.Close] calls it before ending the term.
+	// Close stops the dependent. [Keeper.Close] calls it before ending the term. It must return when ctx is canceled.
+	// ctx has a deadline, which also applies to revoking the lease, so Close should leave part of the time for that.
 	Close(ctx context.Context)
 }

@@ -228,14 +228,18 @@ func (k *Keeper) trusted() (current *Term, changed <-chan struct{}, err error) {
 }
 
 // Close closes the dependent, ends the term with [ErrKeeperClosed], waits for the keeper's goroutines and revokes the
-// lease. When it returns nil, the lease's keys are deleted. If it runs out of time, or the lease cannot be revoked
-// within its TTL, Close returns an error, and the keys are deleted when the lease expires. Calling Close again retries,
-// and does nothing if the keeper is already closed.
+// lease. When it returns nil, the lease's keys are deleted. It takes at most [Keeper.TTL] in total, even if ctx has no
+// deadline. If it runs out of time, Close returns an error, and the keys are deleted when the lease expires. Calling
+// Close again retries, and does nothing if the keeper is already closed.
 //
 // If ctx is canceled before or during the call, Close still tries for up to 2 s, so "defer keeper.Close(ctx)" deletes
 // the keys even after a signal. The extra 2 s also apply if ctx has already expired, but never extend a deadline that
 // was still in the future when Close was called.
 func (k *Keeper) Close(ctx context.Context) error {
+	// If etcd does not respond for a TTL, the lease expires, so there is no point in trying for longer.
+	ctx, cancel := context.WithTimeout(ctx, k.ttl)
+	defer cancel()
+
 	cleanup, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 
@@ -271,11 +275,7 @@ func (k *Keeper) Close(ctx context.Context) error {
 		return fmt.Errorf("lease: close: %w", context.Cause(cleanup))
 	}
 
-	// The leases are no longer renewed. After a TTL they expire, so there is no point in trying for longer.
-	bounded, cancel := context.WithTimeout(cleanup, k.ttl)
-	defer cancel()
-
-	return k.revokeAll(bounded, clientv3.NoLease)
+	return k.revokeAll(cleanup, clientv3.NoLease)
 }
 
 // run keeps a lease alive, and replaces it when it is lost, until ctx is canceled.

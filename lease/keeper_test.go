@@ -336,3 +336,27 @@ func TestReclaim_CauseStaysClusterChangeUntilSuccess(t *testing.T) {
 		require.NotErrorIs(t, <-causes, ErrClusterChanged, "that is over")
 	})
 }
+
+func TestClose_DependentAndRevocationShareOneTTL(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fakeEtcd, clock *bubbleClock) {
+		t.Helper()
+		k := fakeKeeper(t, f, clock.now)
+		currentTerm(t, k)
+
+		// The dependent waits for etcd for as long as it may.
+		require.NoError(t, k.Attach(&fakeDependent{close: func(ctx context.Context) {
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Hour):
+			}
+		}}))
+		f.set(func() { f.silent = true })
+
+		began := time.Now()
+		require.ErrorIs(t, k.Close(context.Background()), context.DeadlineExceeded)
+		require.Equal(t, k.TTL(), time.Since(began))
+
+		// The keeper's goroutines may outlive a Close that has run out of time.
+		<-k.stopped
+	})
+}
