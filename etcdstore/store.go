@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/loglimit"
 	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/timelimit"
@@ -182,18 +183,37 @@ func (s *Store) open() error {
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. Calling Close again retries, and does nothing if the lease is revoked.
 //
-// If ctx is canceled or has expired, Close still tries for up to 2 s, as [lease.Keeper.Close] does.
+// Close takes at most the lease's TTL, even if etcd does not respond and ctx has no deadline, and waits for checkpoints
+// for at most half of its time. A store without a keeper waits for at most 5 s. If ctx is canceled or has expired,
+// Close still tries for up to 2 s, as [lease.Keeper.Close] does.
 func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
 		// The keeper calls stop before it revokes the lease.
 		return s.session.Keeper.Close(ctx)
 	}
 
-	ctx, cancel := timelimit.ForCleanup(ctx)
+	ctx, cancel := s.cleanupContext(ctx)
 	defer cancel()
 
 	s.stop(ctx)
 	return nil
+}
+
+// cleanupContext returns the context for a call that releases or closes. It outlives ctx by up to 2 s, but lasts for at
+// most one TTL: if etcd does not respond for that long, the lease expires, which releases everything.
+func (s *Store) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ttl := defaults.MinLeaseTTL
+	if s.session.Keeper != nil {
+		ttl = s.session.Keeper.TTL()
+	}
+
+	ctx, cancelTimeout := context.WithTimeout(ctx, ttl)
+	ctx, cancel := timelimit.ForCleanup(ctx)
+
+	return ctx, func() {
+		cancel()
+		cancelTimeout()
+	}
 }
 
 // stop waits for checkpoints in flight and stops the store's goroutines. It uses at most half of the time until ctx's
@@ -217,19 +237,16 @@ func (s *Store) stop(ctx context.Context) {
 	s.session.Wait()
 }
 
-// awaitWrites acquires s.writing exclusively, and reports whether it has done so within half of ctx's time.
+// awaitWrites acquires s.writing exclusively, and reports whether it has done so within half of ctx's time. ctx
+// must have a deadline.
 func (s *Store) awaitWrites(ctx context.Context) bool {
 	if s.writing.TryAcquire(math.MaxInt64) {
 		return true
 	}
 
-	waiting, cancel := context.WithCancel(ctx)
+	deadline, _ := ctx.Deadline()
+	waiting, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
-
-	if deadline, ok := ctx.Deadline(); ok {
-		waiting, cancel = context.WithTimeout(waiting, time.Until(deadline)/2)
-		defer cancel()
-	}
 
 	// etcd accepts no checkpoints until it has space again, so waiting would only delay the revocation.
 	if s.session.NoSpace(waiting) {

@@ -3,6 +3,7 @@ package etcdsim
 import (
 	"context"
 	"math"
+	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -66,6 +67,27 @@ func (l *Link) Refuse() {
 		l.refused = true
 		l.reset()
 	})
+}
+
+// Outages returns the ways in which etcd becomes unreachable, by name. Each outage ends after an hour, so that a call
+// that waits for etcd fails its test instead of hanging.
+func Outages() map[string]func(testing.TB, *Link) {
+	forAnHour := func(begin func(*Link)) func(testing.TB, *Link) {
+		return func(tb testing.TB, l *Link) {
+			begin(l)
+			end := time.AfterFunc(time.Hour, l.Heal)
+			tb.Cleanup(func() {
+				end.Stop()
+				l.Heal()
+			})
+		}
+	}
+
+	return map[string]func(testing.TB, *Link){
+		"refused":        forAnHour((*Link).Refuse),
+		"requests lost":  forAnHour(func(l *Link) { l.Cut(ToServer) }),
+		"responses lost": forAnHour(func(l *Link) { l.Cut(ToClient) }),
+	}
 }
 
 func (l *Link) reset() {
