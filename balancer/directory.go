@@ -199,5 +199,6 @@ func (d *Directory) failure(partition string, err error) error {
 	return fmt.Errorf("balancer: partition %.128q of %v: %w: %w", partition, d.group, ErrNotDelivered, err)
 }
 
-// Close stops the watch, and makes waiting calls of Do return. It does not close the etcd client. It is idempotent.
+// Close stops the watch, and makes waiting calls of Do return. It takes less than a second, even if etcd does not
+// respond. It does not close the etcd client. It is idempotent.
 func (d *Directory) Close() { d.store.Close() }

@@ -386,3 +386,23 @@ func TestOptions_RejectsUnusableAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectory_CloseDoesNotWaitForEtcd(t *testing.T) {
+	t.Parallel()
+	for name, disconnect := range etcdsim.Outages() {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, f *fleet) {
+				client, link := f.simulated.Client()
+				d := f.directory(client)
+
+				// A request finds no owner, so the directory keeps trying to read the ownership from etcd.
+				disconnect(t, link)
+				require.ErrorIs(t, d.Do(soon(t), "0", onlyTo("a")), ErrNotDelivered)
+
+				began := time.Now()
+				d.Close()
+				require.Less(t, time.Since(began), time.Second)
+			})
+		})
+	}
+}

@@ -85,8 +85,9 @@ func (l *Lock) Fence() clientv3.Cmp {
 //     error also wraps [tenure.ErrUnreachable], [tenure.ErrNoLeader] or [tenure.ErrNoSpace];
 //   - [tenure.ErrPermissionDenied], [tenure.ErrUnsupported] or [tenure.ErrInvalidArgument].
 //
-// If etcd does not respond, WithLock tries to release the lock for up to LeaseTTL, or for 2 s if ctx is canceled or fn
-// was not called. It then logs a warning, and the lock is released when its lease expires.
+// If etcd does not respond, WithLock waits a second for it to confirm that fn still held the lock. It tries to release
+// the lock for up to LeaseTTL, or for 2 s if ctx is canceled or fn was not called. It then logs a warning, and the lock
+// is released when its lease expires.
 //
 // Each caller writes a record at key + "/" + its lease ID. This is the layout of "etcdctl lock" and etcd's concurrency
 // package, so they can share the lock. The client's user needs read and write permission for the prefix key + "/". All
@@ -122,7 +123,8 @@ func WithLock(
 //
 // If ctx is canceled, Lead returns nil, unless fn returns an error other than ctx's error or cause, which it may wrap.
 // Lead fails with [tenure.ErrInvalidArgument], [tenure.ErrUnsupported] or [tenure.ErrPermissionDenied] only before it
-// first joins the queue, when these indicate a configuration error.
+// first joins the queue, when these indicate a configuration error. If etcd does not respond, resigning takes as long
+// as releasing the lock does for WithLock.
 func Lead(
 	ctx context.Context, etcd *clientv3.Client, key string, fn func(ctx context.Context, lock *Lock) error,
 	options *LockOptions,

@@ -676,3 +676,61 @@ func TestLock_WaiterRequeuesIfRecordIsDeleted(t *testing.T) {
 		require.NoError(t, await(t, second.returned))
 	})
 }
+
+func TestLock_IsGivenUpWithinTTLDuringOutage(t *testing.T) {
+	const ttl = 10 * time.Second
+	for name, disconnect := range etcdsim.Outages() {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(_ context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+				client, link := etcd.Client()
+				options := lease.OnGoClock(&lease.LockOptions{LeaseTTL: ttl, Logger: zap.NewNop()})
+
+				// The function returns because its write has timed out.
+				var returned time.Time
+				err := lease.WithLock(context.Background(), client, lockKey, func(ctx context.Context, _ *lease.Lock) error {
+					disconnect(t, link)
+					defer func() { returned = time.Now() }()
+					return putWithinSecond(ctx, client)
+				}, options)
+
+				// Checking the record takes a second, and revoking the lease a TTL.
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+				require.LessOrEqual(t, time.Since(returned), time.Second+ttl)
+			})
+		})
+	}
+}
+
+func TestLead_ReturnsSoonAfterCancellationDuringOutage(t *testing.T) {
+	for name, disconnect := range etcdsim.Outages() {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(ctx context.Context, t *testing.T, etcd *etcdsim.Etcd) {
+				client, link := etcd.Client()
+				ctx, stop := context.WithCancel(ctx)
+				defer stop()
+
+				// The leader's write times out, and then the program stops.
+				var stopped time.Time
+				err := lease.Lead(ctx, client, lockKey, func(ctx context.Context, _ *lease.Lock) error {
+					disconnect(t, link)
+					require.Error(t, putWithinSecond(ctx, client))
+					stop()
+					stopped = time.Now()
+					return nil
+				}, lease.OnGoClock(&lease.LockOptions{Logger: zap.NewNop()}))
+
+				// Checking the record takes a second, and revoking the lease two.
+				require.NoError(t, err)
+				require.LessOrEqual(t, time.Since(stopped), 3*time.Second)
+			})
+		})
+	}
+}
+
+func putWithinSecond(ctx context.Context, client *clientv3.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	_, err := client.Put(ctx, "label", "printed")
+	return err
+}

@@ -9,8 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/defaults"
 	"github.com/tenure-go/tenure/internal/groups"
 	"github.com/tenure-go/tenure/internal/testkit"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/faultproxy"
 )
@@ -124,4 +126,34 @@ func TestRun_PartFinishesDuringOutage(t *testing.T) {
 		require.EqualValues(t, 1, calls.Load())
 		require.Equal(t, 1, p.logged("part done"))
 	})
+}
+
+func TestRun_ReturnsInTimeDuringOutage(t *testing.T) {
+	t.Parallel()
+	const ttl = 10 * time.Second
+	for name, disconnect := range etcdsim.Outages() {
+		// The process records either that the part is done, or that its attempt has ended.
+		for outcome, result := range map[string]error{"done": nil, "failed": errBroken} {
+			t.Run(name+", "+outcome, func(t *testing.T) {
+				run(t, 1, func(t *testing.T, f *fleet) {
+					client, link := f.sim.Client()
+					called := make(chan struct{})
+					p := f.startWith(client, "a", balancer.Fixed("0"), Whole(func(context.Context, Part) error {
+						disconnect(t, link)
+						close(called)
+						return result
+					}), func(o *Options) { o.LeaseTTL = ttl })
+
+					// The first attempts to write that record time out.
+					<-called
+					<-time.After(3 * time.Second)
+
+					began := time.Now()
+					p.stop()
+					require.ErrorIs(t, p.result(), context.Canceled)
+					require.LessOrEqual(t, time.Since(began), defaults.DrainTimeout+ttl)
+				})
+			})
+		}
+	}
 }
