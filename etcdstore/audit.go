@@ -3,12 +3,12 @@ package etcdstore
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -55,7 +55,7 @@ func (s *Store) audit(ctx context.Context, term *lease.Term) error {
 
 	// Another client may have deleted one of the lease's other records, such as the member's.
 	for _, r := range s.session.Leased() {
-		if !slices.ContainsFunc(attached, func(key []byte) bool { return string(key) == r.Key() }) {
+		if !slices.ContainsFunc(attached, func(key []byte) bool { return strings.HasSuffix(string(key), r.Key()) }) {
 			if err := r.Restore(ctx); err != nil {
 				return err
 			}
@@ -151,6 +151,9 @@ func (s *Store) isOrphan(key string, read txn.Result, term *lease.Term) bool {
 }
 
 // attachedKeys returns the keys on a lease. If the lease is gone, it ends the term and returns the term's error.
+//
+// If the program has wrapped the client's KV in a namespace but not its Lease, each key begins with that namespace,
+// which the store does not know. So only the ends of these keys can be compared with the store's.
 func (s *Store) attachedKeys(ctx context.Context, term *lease.Term) ([][]byte, error) {
 	response, err := txn.Retry(ctx, s.session.Txn, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return s.session.Client.TimeToLive(ctx, term.ID(), clientv3.WithAttachedKeys())
@@ -180,8 +183,8 @@ type difference struct {
 func (s *Store) differences(term *lease.Term, attached [][]byte) (all []difference) {
 	onLease := make(map[string]bool, len(attached))
 	for _, key := range attached {
-		if _, kind, _, err := s.session.Keys.Parse(string(key)); err == nil && kind == record.KindOwnership {
-			onLease[string(key)] = true
+		if ownership, ok := s.session.Keys.OwnershipAtEnd(string(key)); ok {
+			onLease[ownership] = true
 		}
 	}
 

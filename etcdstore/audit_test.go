@@ -3,19 +3,24 @@ package etcdstore
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/namespace"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+	"google.golang.org/grpc"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/session"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -262,4 +267,84 @@ func TestClaim_DetectsLossWhileIdle(t *testing.T) {
 	require.ErrorIs(t, context.Cause(owned[1].Context()), tenure.ErrOwnershipLost)
 	require.ErrorContains(t, owned[1].Err(), "its record was deleted: an operator has released it by force")
 	require.NoError(t, owned[2].Err())
+}
+
+// startInNamespace returns a store whose client adds a prefix to the keys of its KV. Its Lease does not remove that
+// prefix from the keys that it lists.
+func (t *simulation) startInNamespace(prefix string, interceptors ...grpc.UnaryClientInterceptor) simulatedStore {
+	client, link := t.etcd.Client(func(c *clientv3.Config) {
+		c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(interceptors...))
+	})
+	client.KV = namespace.NewKV(client.KV, prefix)
+
+	return simulatedStore{Store: startStore(t.T, client, t.keeper(client), &Options{Logger: zap.NewNop()}), link: link}
+}
+
+func TestAudit_DeletesOrphanIfOnlyKVHasNamespace(t *testing.T) {
+	t.Parallel()
+	for _, prefix := range []string{"team/", "team", record.DefaultPrefix + "/team"} {
+		t.Run(prefix, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, 1, func(t *simulation) {
+				s := t.startInNamespace(prefix)
+				key := prefix + s.session.Keys.Key(t.group, record.KindOwnership, "a/b")
+
+				// etcd applies a claim, but its caller times out.
+				s.link.Cut(etcdsim.ToClient)
+				_, err := s.Claim(t.within(time.Second), t.group, "ann", []string{"a/b"}, nil)
+				require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+				require.NotNil(t, t.etcd.Value(key))
+
+				s.link.Heal()
+				require.NoError(t, s.Audit(t.Context()))
+				require.Nil(t, t.etcd.Value(key))
+			})
+		})
+	}
+}
+
+// restoreCounter is a record on the lease, like a member's.
+type restoreCounter struct {
+	session.Leased
+
+	key      string
+	restores int
+}
+
+func (r *restoreCounter) Key() string { return r.key }
+
+func (r *restoreCounter) Restore(context.Context) error {
+	r.restores++
+	return nil
+}
+
+func TestAudit_FindsItsRecordsIfOnlyKVHasNamespace(t *testing.T) {
+	t.Parallel()
+	simulate(t, 1, func(t *simulation) {
+		var rereads atomic.Int64
+		s := t.startInNamespace("team/", func(
+			ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+			options ...grpc.CallOption,
+		) error {
+			if hasText(request, "/ownership/") {
+				rereads.Add(1)
+			}
+
+			return invoke(ctx, method, request, reply, conn, options...)
+		})
+
+		// The lease has an ownership and a member's record.
+		s.session.Manage()
+		o := t.own(s, "ann")
+		member := &restoreCounter{key: s.session.Keys.Key(t.group, record.KindMember, "ann")}
+		_, err := s.session.Client.Put(t.Context(), member.key, "", clientv3.WithLease(o.term.ID()))
+		require.NoError(t, err)
+		s.session.Attach(member)
+
+		// The audit takes neither for deleted.
+		rereads.Store(0)
+		require.NoError(t, s.Audit(t.Context()))
+		assert.Zero(t, rereads.Load())
+		assert.Zero(t, member.restores)
+	})
 }
