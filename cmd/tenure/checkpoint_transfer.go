@@ -53,25 +53,35 @@ If FILE is the URL of an Azure Blob storage container, the command writes the ch
 Event Hubs clients that use the container resume from them. Stop the fleet first. See
 docs/migration.md for the steps.
 
-The .NET, Java, JavaScript and Python clients look for blobs with lowercase names, while the Go
-client uses the names exactly as configured. The command writes the lowercase names and every other
-spelling that already exists in the container. --exact-names also writes the spelling used in GROUP.
+A client that looks for its checkpoints under another spelling finds none, and by default skips to
+the latest event. A container therefore needs --names:
+
+  lowercase  for .NET, Java, JavaScript and Python, which convert the names to lowercase
+  exact      for Go and Rust, which use the names as configured. Write GROUP as
+             namespace/hub/group, in the same case as the program does
+
+The command writes nothing if the container has blobs of the group in another spelling.
 
 A checkpoint without an offset, as Java writes it, is exported with a warning. The Java and .NET
 clients continue at its sequence number, but the Go, JavaScript and Python clients cannot use it.
 ` + blobHelp
 
 func (a *app) checkpointExportCommand() *cobra.Command {
-	var dryRun, exactNames bool
+	var dryRun bool
+	var names string
 	command := &cobra.Command{
 		Use: "export GROUP [FILE]", Short: "Write checkpoints to a file or to Blob storage", Long: exportHelp,
 		Example: "  tenure checkpoint export orders/billing billing.jsonl\n" +
-			"  tenure checkpoint export ns.servicebus.windows.net/orders/billing \\\n" +
-			"    https://account.blob.core.windows.net/checkpoints --dry-run",
+			"  tenure checkpoint export 'ns.servicebus.windows.net/orders/$Default' \\\n" +
+			"    https://account.blob.core.windows.net/checkpoints --names exact --dry-run",
 		RunE: func(command *cobra.Command, args []string) error {
 			file := append(args, "-")[1]
-			if (dryRun || exactNames) && !isContainer(file) {
-				return problem.Misuse("--dry-run and --exact-names are only for containers", "Pass a container URL as FILE.")
+			if isContainer(file) {
+				if err := checkNames(names, args[0]); err != nil {
+					return err
+				}
+			} else if dryRun || names != "" {
+				return problem.Misuse("--dry-run and --names are only for containers", "Pass a container URL as FILE.")
 			}
 
 			return a.withGroup(command.Context(), args[0], func(s *groupScope) error {
@@ -82,7 +92,7 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 
 				switch {
 				case isContainer(file):
-					return s.exportToBlobs(file, snapshot, exactNames, dryRun)
+					return s.exportToBlobs(file, snapshot, names, dryRun)
 				case file == "-":
 					return transfer.WriteLines(s.stdout, snapshot)
 				}
@@ -92,10 +102,41 @@ func (a *app) checkpointExportCommand() *cobra.Command {
 		},
 	}
 
-	command.Flags().BoolVar(&exactNames, "exact-names", false,
-		"also write blobs named exactly like GROUP, for a Go client that has not used the container yet")
+	command.Flags().StringVar(&names, "names", "",
+		"the `spelling` of blob names that the fleet's client reads: lowercase or exact; required for a container")
 	command.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes in the container without making them")
 	return command
+}
+
+// The values of --names.
+const (
+	lowercaseNames = "lowercase"
+	exactNames     = "exact"
+)
+
+// checkNames returns an error unless --names and GROUP state how the fleet's client spells the names of blobs. There
+// is no default, because etcd has only the lowercase names, and the container may be new or from another client.
+func checkNames(names, text string) error {
+	if names == lowercaseNames {
+		return nil
+	}
+
+	if names != exactNames {
+		return problem.Misuse(fmt.Sprintf("--names is %q, but a container needs lowercase or exact", names),
+			"Use --names lowercase for .NET, Java, JavaScript and Python, and --names exact for Go and Rust. "+
+				"With the wrong one, the client finds no checkpoints and may skip events.")
+	}
+
+	// Tenure prints the group $Default as $default. If an operator copies that, the program would not find the blobs.
+	typed, err := tenure.ParseGroup(text)
+	isExact := err == nil && strings.Count(text, "/") == 2 && typed != record.FoldGroup(typed)
+	if !isExact {
+		return problem.Misuse(fmt.Sprintf("--names exact needs the program's spelling, but GROUP is %q", text),
+			"Write GROUP as namespace/hub/group with the program's capitals, as in $Default; Tenure lists names "+
+				"without them. If the program's names have no capitals, use --names lowercase.")
+	}
+
+	return nil
 }
 
 // exportToFile writes the checkpoints to a file. It keeps an existing file under another name, because those
@@ -163,14 +204,11 @@ func checkReadable(s *groups.Snapshot) error {
 }
 
 // exportToBlobs writes the checkpoints to a container.
-func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, exactNames, dryRun bool) error {
-	names := s.group
-	if exactNames {
+func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, names string, dryRun bool) error {
+	spelling := record.FoldGroup(s.group)
+	if names == exactNames {
 		// s.group is case-folded, so parse the name again as the user wrote it.
-		names, _ = tenure.ParseGroup(s.called)
-		if record.FoldGroup(names) != record.FoldGroup(s.group) {
-			return problem.Misuse("--exact-names needs the full name of the group", "Write GROUP as namespace/hub/group.")
-		}
+		spelling, _ = tenure.ParseGroup(s.called)
 	}
 
 	container, err := s.openBlobs(address)
@@ -196,8 +234,12 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, ex
 	bounded, cancel := context.WithTimeout(s.ctx, blobLimit)
 	defer cancel()
 
+	if err := container.CheckSpelling(bounded, spelling); err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+
 	if dryRun {
-		found, err := container.Read(bounded, names)
+		found, err := container.Read(bounded, spelling)
 		if err != nil {
 			return fmt.Errorf("read the checkpoints in the container: %w", err)
 		}
@@ -214,12 +256,12 @@ func (s *groupScope) exportToBlobs(address string, snapshot *groups.Snapshot, ex
 		s.log.Warn("partitions still have owners, whose next checkpoints are not exported", zap.Int("partitions", len(owned)))
 	}
 
-	if err := container.Write(bounded, names, wanted); err != nil {
+	if err := container.Write(bounded, spelling, wanted); err != nil {
 		return fmt.Errorf("not all checkpoints were written, run the command again: %w", err)
 	}
 
-	return s.sayf("%s written, from revision %d",
-		screen.Count(len(wanted), "checkpoint", "checkpoints"), snapshot.Revision)
+	return s.sayf("%s written under %v, from revision %d",
+		screen.Count(len(wanted), "checkpoint", "checkpoints"), spelling, snapshot.Revision)
 }
 
 // sorted returns checkpoints in partition order.

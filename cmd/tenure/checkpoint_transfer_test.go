@@ -110,3 +110,24 @@ func TestCheckpointImport_ResolvesShortGroupName(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, local.Kvs, 1)
 }
+
+// An export to a container stops before it connects to anything, unless the operator has stated the client's spelling.
+func TestExport_RequiresSpellingOfNames(t *testing.T) {
+	t.Parallel()
+	const container = "https://account.invalid/checkpoints"
+	export := func(args ...string) result {
+		return command(t, nil, append([]string{"checkpoint", "export"}, args...)...)
+	}
+
+	// No spelling suits every client.
+	export("ns.example/orders/$Default", container).require(t, exitUsage, "needs lowercase or exact", "Go and Rust")
+	export("ns.example/orders/$Default", container, "--names", "go").require(t, exitUsage, `--names is "go"`)
+
+	// A name that was copied from "tenure group list" has lost its capitals, and a short one lacks the namespace.
+	export("ns.example/orders/$default", container, "--names", "exact").
+		require(t, exitUsage, `GROUP is "ns.example/orders/$default"`, "--names lowercase")
+	export("orders/$Default", container, "--names", "exact").require(t, exitUsage, "namespace/hub/group")
+
+	// A file has no blob names.
+	export("ns.example/orders/$Default", "--names", "exact").require(t, exitUsage, "only for containers")
+}

@@ -31,7 +31,7 @@ func TestCommands_DryRunHasNoEffect(t *testing.T) {
 		"checkpoint reset":    {"orders/billing", "--all", "--force", "--to", "earliest"},
 		"checkpoint delete":   {"orders/billing", "--all", "--force"},
 		"checkpoint import":   {"orders/billing", file, "--force"},
-		"checkpoint export":   {"orders/stopped", container.URL + "/account/checkpoints?sig=s"},
+		"checkpoint export":   {"orders/stopped", container.URL + "/account/checkpoints?sig=s", "--names", "lowercase"},
 		"checkpoint truncate": {"orders/stopped", "0", "--after", "3"},
 		"group delete":        {"orders/stopped"},
 	}

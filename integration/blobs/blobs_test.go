@@ -198,7 +198,7 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 	require.Contains(t, s.mustRun(true, "checkpoint", "import", group, s.URL()), "8 unchanged")
 
 	// An export fails for a checkpoint without a sequence number.
-	refused := s.run(true, "checkpoint", "export", group, s.URL())
+	refused := s.run(true, "checkpoint", "export", group, s.URL(), "--names", "lowercase")
 	require.True(t, refused.failed)
 	require.Contains(t, refused.log, `the checkpoint of partition "4" has no sequence number`)
 	s.mustRun(false, "checkpoint", "delete", group, "4", "5", "7")
@@ -209,11 +209,11 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 	// Export to another container, and then again over the existing blobs.
 	back := w.newContainer()
 	require.Regexp(t, `(?m)^2 +- +sequence:812 offset:1234$`,
-		back.mustRun(true, "checkpoint", "export", group, back.URL(), "--dry-run"))
-	require.Empty(t, back.read(namespace, hub, consumers), "a dry run writes nothing")
+		back.mustRun(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase", "--dry-run"))
+	require.Empty(t, back.names(), "a dry run writes nothing")
 	for range 2 {
 		// The command finds the namespace itself.
-		written := back.mustRun(true, "checkpoint", "export", hub+"/"+consumers, back.URL())
+		written := back.mustRun(true, "checkpoint", "export", hub+"/"+consumers, back.URL(), "--names", "lowercase")
 		require.Contains(t, written, "5 checkpoints written")
 	}
 	var read []struct {
@@ -229,8 +229,6 @@ func TestImport_RoundTripsWithExport(t *testing.T) {
 	require.Equal(t, wanted, found, "client for JavaScript")
 	lower := strings.Split(folded, "/")
 	require.Equal(t, wanted, back.read(lower[0], lower[1], lower[2]), "client for Go, lower case")
-	back.mustRun(true, "checkpoint", "export", group, back.URL(), "--exact-names")
-	require.Equal(t, wanted, back.read(namespace, hub, consumers), "client for Go, exact names")
 }
 
 // Java's handler of single events writes no offset. A fleet with such checkpoints can move back to Blob storage.
@@ -248,11 +246,11 @@ func TestExport_WritesCheckpointsWithoutOffset(t *testing.T) {
 	back.put(folded+"/checkpoint/0", map[string]string{"sequencenumber": "9", "offset": "900"})
 
 	const warning = `checkpoints have no offset.*Go, Python and JavaScript.*\["0"\].*--source eventhubs`
-	dry := back.run(true, "checkpoint", "export", group, back.URL(), "--dry-run")
+	dry := back.run(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase", "--dry-run")
 	require.False(t, dry.failed, dry.log)
 	require.Regexp(t, warning, dry.log)
 
-	written := back.run(true, "checkpoint", "export", group, back.URL())
+	written := back.run(true, "checkpoint", "export", group, back.URL(), "--names", "lowercase")
 	require.False(t, written.failed, written.log)
 	require.Regexp(t, warning, written.log)
 	for partition, want := range map[string]map[string]*string{
@@ -309,20 +307,84 @@ func TestImport_LegacyLayout(t *testing.T) {
 	require.Regexp(t, `only checkpoints of retired clients.*\["1", ?"3"\]`, r.log)
 }
 
-// An export writes names in every spelling found in the container, so that a Go client finds its checkpoints.
-func TestExport_WritesEverySpelling(t *testing.T) {
+// A fleet of Go clients moves to a new container, and later to etcd again. Rust spells the names as Go does.
+func TestExport_ExactNamesLeaveNoStaleCopy(t *testing.T) {
 	t.Parallel()
 	w := newStorageTest(t)
+	w.importCheckpoint()
+
+	// The client finds the export.
 	s := w.newContainer()
-	require.NoError(t, s.goStore.SetCheckpoint(t.Context(), goCheckpoint("0", 1, "2"), nil))
+	written := s.mustRun(true, "checkpoint", "export", group, s.URL(), "--names", "exact")
+	require.Contains(t, written, "written under "+group)
+	require.Equal(t, map[string]string{"0": "5 50"}, s.read(namespace, hub, consumers))
+
+	// It moves on, and no other blob contradicts it at the next import.
+	require.NoError(t, s.goStore.SetCheckpoint(t.Context(), goCheckpoint("0", 9, "90"), nil))
 	s.mustRun(true, "checkpoint", "import", group, s.URL())
-	s.putText("unrelated", "")
-	require.NoError(t, s.goStore.SetCheckpoint(t.Context(), goCheckpoint("0", 9, "9"), nil))
+	require.Equal(t, map[string]string{"0": "9 90"}, s.positions())
+}
+
+// The operator chooses lowercase names, although a Go client has used the container.
+func TestExport_RefusesSpellingThatFleetDoesNotUse(t *testing.T) {
+	t.Parallel()
+	w := newStorageTest(t)
+	w.importCheckpoint()
+
+	// The client has claimed a partition, but has not written a checkpoint.
+	s := w.newContainer()
+	s.put(group+"/ownership/0", map[string]string{"ownerid": ""})
+
+	// The dry run and the export both name the client's spelling, and write nothing.
+	for _, dryRun := range []string{"--dry-run=true", "--dry-run=false"} {
+		refused := s.run(true, "checkpoint", "export", group, s.URL(), "--names", "lowercase", dryRun)
+		require.True(t, refused.failed)
+		require.Contains(t, refused.log, "the container has blobs under "+group)
+	}
+
+	require.Equal(t, []string{group + "/ownership/0"}, s.names())
+}
+
+// A fleet used the JavaScript client before it moved to etcd, and returns to its container with the Go client.
+func TestExport_RefusesUntilStaleSpellingIsDeleted(t *testing.T) {
+	t.Parallel()
+	w := newStorageTest(t)
+	s := w.importCheckpoint()
+
+	// The old blob would contradict the Go client's checkpoints.
+	refused := s.run(true, "checkpoint", "export", group, s.URL(), "--names", "exact")
+	require.True(t, refused.failed)
+	require.Contains(t, refused.log, "the container has blobs under "+folded)
+
+	// The operator deletes it, as the error advises.
+	_, err := s.NewBlobClient(folded+"/checkpoint/0").Delete(t.Context(), nil)
+	require.NoError(t, err)
+
+	s.mustRun(true, "checkpoint", "export", group, s.URL(), "--names", "exact")
+	require.Equal(t, []string{group + "/checkpoint/0"}, s.names())
+}
+
+// importCheckpoint imports a checkpoint of partition 0 from a new container with lowercase names, which it returns.
+func (w *storageTest) importCheckpoint() *blobContainer {
+	w.t.Helper()
+	s := w.newContainer()
+	s.put(folded+"/checkpoint/0", map[string]string{"sequencenumber": "5", "offset": "50"})
 	s.mustRun(true, "checkpoint", "import", group, s.URL())
-	s.mustRun(true, "checkpoint", "export", strings.ToLower(group), s.URL())
-	lower := strings.Split(folded, "/")
-	require.Equal(t, map[string]string{"0": "9 9"}, s.read(namespace, hub, consumers))
-	require.Equal(t, map[string]string{"0": "9 9"}, s.read(lower[0], lower[1], lower[2]))
+	return s
+}
+
+// names returns the names of all blobs.
+func (s *blobContainer) names() []string {
+	s.test.t.Helper()
+	page, err := s.NewListBlobsFlatPager(nil).NextPage(s.test.t.Context())
+	require.NoError(s.test.t, err)
+
+	var names []string
+	for _, item := range page.Segment.BlobItems {
+		names = append(names, *item.Name)
+	}
+
+	return names
 }
 
 // If blobs are invalid, an import names them and changes nothing.
@@ -374,13 +436,14 @@ func TestSASToken_SufficesAndIsRedacted(t *testing.T) {
 	reading, secret := token(sas.ContainerPermissions{Read: true, List: true})
 	s.mustRun(false, "checkpoint", "import", group, reading)
 	require.Equal(t, map[string]string{"0": "1 2"}, s.positions())
-	denied := s.run(false, "checkpoint", "export", group, reading)
+	denied := s.run(false, "checkpoint", "export", group, reading, "--names", "exact")
 	require.True(t, denied.failed)
 	require.Contains(t, denied.log, "is denied")
 	require.NotContains(t, denied.log, secret)
 	writing, _ := token(sas.ContainerPermissions{Read: true, List: true, Write: true, Create: true})
-	s.mustRun(false, "checkpoint", "export", group, writing)
-	require.Equal(t, new("1"), s.metadata(folded + "/checkpoint/0")["Sequencenumber"])
+	s.put(group+"/checkpoint/0", map[string]string{"offset": "0", "sequencenumber": "0"})
+	s.mustRun(false, "checkpoint", "export", group, writing, "--names", "exact")
+	require.Equal(t, new("1"), s.metadata(group + "/checkpoint/0")["Sequencenumber"])
 }
 
 func (s *blobContainer) metadata(name string) map[string]*string {

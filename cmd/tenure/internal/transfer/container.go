@@ -136,40 +136,50 @@ func offsetOf(at tenure.Position) *string {
 	return nil
 }
 
-// Write writes checkpoints in the format of the Event Hubs clients. Most clients read lowercase names, but the Go
-// client reads them as configured. Write therefore stores each checkpoint under the lowercase name, and under every
-// spelling of the group that occurs in the container or in names. If it fails, some checkpoints may have been written.
-func (c *Container) Write(ctx context.Context, names tenure.Group, all []tenure.Checkpoint) error {
-	store, err := checkpoints.NewBlobStore(c.client, nil)
-	if err != nil {
-		return fmt.Errorf("create the blob store: %w", err)
-	}
-
-	found, err := c.list(ctx, names)
+// CheckSpelling returns an error if the container has blobs of the group whose names are spelled differently.
+//
+// If the fleet reads those, it would miss an export under this spelling. If it does not, they would remain as a stale
+// copy that contradicts the fleet's checkpoints at the next import. Writing both spellings leaves such a copy too.
+func (c *Container) CheckSpelling(ctx context.Context, spelling tenure.Group) error {
+	found, err := c.list(ctx, spelling)
 	if err != nil {
 		return err
 	}
 
-	found.spellings[names] = true
-	found.spellings[record.FoldGroup(names)] = true
+	delete(found.spellings, spelling.String())
+	if len(found.spellings) == 0 {
+		return nil
+	}
+
+	others := strings.Join(inspect.Sorted(found.spellings), " and ")
+	return problem.Misuse(fmt.Sprintf("the export is for %v, but the container has blobs under %s", spelling, others),
+		"If the fleet's client wrote those, select their spelling with --names and GROUP. "+
+			"Otherwise delete them, including the ownerships, or use another container.")
+}
+
+// Write writes checkpoints in the format of the Event Hubs clients, under exactly the given spelling of the group. If
+// it fails, some checkpoints may have been written.
+func (c *Container) Write(ctx context.Context, spelling tenure.Group, all []tenure.Checkpoint) error {
+	store, err := checkpoints.NewBlobStore(c.client, nil)
+	if err != nil {
+		return fmt.Errorf("create the blob store: %w", err)
+	}
 
 	writing, ctx := errgroup.WithContext(ctx)
 	writing.SetLimit(parallelWrites)
 
 	for _, checkpoint := range all {
 		writing.Go(func() error {
-			for spelling := range found.spellings {
-				err := store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
-					FullyQualifiedNamespace: spelling.Namespace,
-					EventHubName:            spelling.Stream,
-					ConsumerGroup:           spelling.Name,
-					PartitionID:             checkpoint.PartitionID,
-					SequenceNumber:          record.NullableNumber(checkpoint.Position),
-					Offset:                  offsetOf(checkpoint.Position),
-				}, nil)
-				if err != nil {
-					return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))
-				}
+			err := store.SetCheckpoint(ctx, azeventhubs.Checkpoint{
+				FullyQualifiedNamespace: spelling.Namespace,
+				EventHubName:            spelling.Stream,
+				ConsumerGroup:           spelling.Name,
+				PartitionID:             checkpoint.PartitionID,
+				SequenceNumber:          record.NullableNumber(checkpoint.Position),
+				Offset:                  offsetOf(checkpoint.Position),
+			}, nil)
+			if err != nil {
+				return fmt.Errorf("partition %s: %w", checkpoint.PartitionID, c.explain(ctx, err))
 			}
 
 			return nil
@@ -198,9 +208,9 @@ type Contents struct {
 	Others map[string]bool
 
 	group     tenure.Group
-	spellings map[tenure.Group]bool // of the group's names, which can differ in case
-	names     map[string]string     // names of the checkpoints' blobs, by partition
-	problems  []error               // one for each invalid blob
+	spellings map[string]bool   // of the group's names, which can differ in case
+	names     map[string]string // names of the checkpoints' blobs, by partition
+	problems  []error           // one for each invalid blob
 }
 
 // Read reads a group's records. If blobs are invalid, it returns an error that names them all.
@@ -230,7 +240,7 @@ func (c *Container) list(ctx context.Context, group tenure.Group) (*Contents, er
 		Owners:      make(map[string]bool),
 		Others:      make(map[string]bool),
 		group:       group,
-		spellings:   make(map[tenure.Group]bool),
+		spellings:   make(map[string]bool),
 		names:       make(map[string]string),
 	}
 
@@ -282,7 +292,7 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 
 	switch kind {
 	case "ownership":
-		l.spellings[spelling] = true
+		l.spellings[spelling.String()] = true
 
 		// The blob of a relinquished partition has no owner.
 		if owner := valueOf(metadata, "ownerid"); owner != nil {
@@ -292,7 +302,7 @@ func (l *Contents) addBlob(name string, metadata map[string]*string, modified ti
 			}
 		}
 	case "checkpoint":
-		l.spellings[spelling] = true
+		l.spellings[spelling.String()] = true
 		if err := l.addCheckpoint(name, partition, metadata); err != nil {
 			l.problems = append(l.problems, fmt.Errorf("blob %q: %w", name, err))
 		}
