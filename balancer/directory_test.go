@@ -372,13 +372,13 @@ func TestDirectory_OpenErrors(t *testing.T) {
 
 func TestOptions_RejectsUnusableAddress(t *testing.T) {
 	t.Parallel()
+	client := etcdtest.NewClient(t, etcdtest.Shared())
 	for address, valid := range map[string]bool{
 		"": true, "10.0.3.7:8080": true, "[fd00::7]:80": true, "https://chat-0.chat:8443\n": true, "unix:/run/a": true,
 		":8080": false, "0.0.0.0:8080": false, "[::]:8080": false, "http://:8080": false, "http://0.0.0.0:80/": false,
 		`"a:80"`: false, "a :80": false, "a\xff:80": false, strings.Repeat("a", 257): false,
 	} {
-		_, err := New(&clientv3.Client{}, tenure.NewGroup("chat", "rooms"), Fixed("0"), idleHandler,
-			&Options{Address: address})
+		_, err := New(client, tenure.NewGroup("chat", "rooms"), Fixed("0"), idleHandler, &Options{Address: address})
 		if valid {
 			require.NoError(t, err, address)
 		} else {

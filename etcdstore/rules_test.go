@@ -373,10 +373,11 @@ func TestStore_WithoutKeeper(t *testing.T) {
 
 func TestNew_ReportsAllInvalidOptions(t *testing.T) {
 	t.Parallel()
-	_, err := New(t.Context(), new(clientv3.Client), &Options{LeaseTTL: 1500 * time.Millisecond})
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+	_, err := New(t.Context(), client, &Options{LeaseTTL: 1500 * time.Millisecond})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 
-	_, err = New(t.Context(), new(clientv3.Client), &Options{Prefix: "//", LeaseTTL: -time.Second})
+	_, err = New(t.Context(), client, &Options{Prefix: "//", LeaseTTL: -time.Second})
 	require.ErrorContains(t, err, "Prefix")
 	require.ErrorContains(t, err, `Options.LeaseTTL is "-1s"`)
 }
@@ -387,6 +388,6 @@ func TestNewWithKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, "Prefix")
 	require.ErrorContains(t, err, "client")
-	_, err = NewWithKeeper(new(clientv3.Client), nil, &Options{Prefix: "\xff"})
+	_, err = NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared()), nil, &Options{Prefix: "\xff"})
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 }

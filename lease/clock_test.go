@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 func TestClock_CountsForwardWallClockJumps(t *testing.T) {
@@ -32,7 +33,7 @@ func TestClock_Advances(t *testing.T) {
 }
 
 func TestOptions_Clock(t *testing.T) {
-	client := clientv3.NewCtxClient(t.Context())
+	client := etcdtest.NewClient(t, etcdtest.Shared())
 
 	given, err := (&Options{Clock: func() time.Duration { return 42 }}).withDefaults(client)
 	require.NoError(t, err)

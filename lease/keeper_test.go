@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {
@@ -21,10 +22,11 @@ func TestNewKeeper_ReportsAllInvalidOptions(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, `client is "nil"`)
 	require.ErrorContains(t, err, `Options.TTL is "1.5s", want whole seconds, at least 1s`)
-	_, err = NewKeeper(t.Context(), &clientv3.Client{}, &Options{TTL: -time.Second})
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+	_, err = NewKeeper(t.Context(), client, &Options{TTL: -time.Second})
 	require.ErrorContains(t, err, `Options.TTL is "-1s"`)
 
-	filled, err := (*Options)(nil).withDefaults(&clientv3.Client{})
+	filled, err := (*Options)(nil).withDefaults(client)
 	require.NoError(t, err)
 	require.Equal(t, defaultReadKey, filled.ReadKey)
 }

@@ -227,7 +227,7 @@ func Holder(ctx context.Context, etcd *clientv3.Client, key string) (string, err
 
 func validateKey(etcd *clientv3.Client, key string) *validate.Problems {
 	problems := new(validate.Problems)
-	problems.At("etcd").Check(etcd != nil, "", "nil", "an etcd client")
+	problems.At("etcd").Client(etcd)
 	problems.At("key").Check(key != "", "", key, "a key in etcd, such as /labels/printer")
 	return problems
 }

@@ -70,7 +70,7 @@ func (o *Options) withDefaults(client *clientv3.Client) (Options, error) {
 	}
 
 	problems := new(validate.Problems)
-	problems.At("client").Check(client != nil, "", "nil", "an etcd client")
+	problems.At("client").Client(client)
 	problems.At("Options").LeaseTTL("TTL", filled.TTL)
 	if err := problems.Err(); err != nil {
 		return Options{}, fmt.Errorf("lease: %w", err)

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -61,7 +61,7 @@ func TestNew_BalancesByLoadOnlyIfNumbersAreDense(t *testing.T) {
 		"unstated":          {silent, balancer.Options{Lag: lag}, false},
 		"unstated, by load": {silent, balancer.Options{Lag: lag, BalanceBy: balancer.ByLoad}, true},
 	} {
-		c, err := New(&clientv3.Client{}, test.stream, handler, &Options{Options: test.options})
+		c, err := New(etcdtest.NewClient(t, etcdtest.Shared()), test.stream, handler, &Options{Options: test.options})
 		require.NoError(t, err, name)
 		require.Equal(t, test.byLoad, c.options.BalanceBy == balancer.ByLoad, name)
 	}

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/internal/groups"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
 // JSON would store this cursor as {}, and the first page would be copied forever.
@@ -19,7 +19,8 @@ func TestNew_RejectsLossyCursor(t *testing.T) {
 	t.Parallel()
 	type position struct{ id int }
 	step := func(_ context.Context, _ Part, at *position) (bool, error) { return at.id > 2, nil }
-	_, err := New(clientv3.NewCtxClient(t.Context()), tenure.NewGroup("a", "b"), balancer.Fixed("0"), Steps(step), nil)
+	client := etcdtest.NewClient(t, etcdtest.Shared())
+	_, err := New(client, tenure.NewGroup("a", "b"), balancer.Fixed("0"), Steps(step), nil)
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 	require.ErrorContains(t, err, "cursor.id is not exported")
 }

@@ -64,12 +64,11 @@ type Session struct {
 
 // KeysFor validates the arguments of a store, and returns the keys under its prefix.
 func KeysFor(client *clientv3.Client, prefix string) (record.Keys, error) {
+	problems := new(validate.Problems)
+	problems.At("client").Client(client)
 	keys, err := record.NewKeys(cmp.Or(prefix, defaults.OfClient(client).Prefix))
-	if client == nil {
-		err = errors.Join(err, &tenure.ArgumentError{Field: "client", Value: "nil", Want: "an etcd client"})
-	}
 
-	return keys, err
+	return keys, errors.Join(err, problems.Err())
 }
 
 // New returns a session. Call [Session.End] to stop its goroutines.

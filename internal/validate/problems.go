@@ -9,6 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/tenure-go/tenure"
 )
 
@@ -64,6 +66,20 @@ func (p *Problems) Add(field, value, want string) {
 func (p *Problems) Check(ok bool, field string, value any, want string) {
 	if !ok {
 		p.Add(field, fmt.Sprint(value), want)
+	}
+}
+
+// Client rejects an etcd client without a gRPC connection, such as the in-process client of an embedded etcd. Keepers
+// grant and renew their leases on that connection, and not through the client's own methods.
+func (p *Problems) Client(client *clientv3.Client) {
+	const want = "a client from clientv3.New or etcdenv.Connect; for an embedded etcd, connect to one of its " +
+		"ListenClientUrls instead of calling v3client.New"
+
+	switch {
+	case client == nil:
+		p.Add("", "nil", want)
+	case client.ActiveConnection() == nil:
+		p.Add("", "a client without a connection", want)
 	}
 }
 
