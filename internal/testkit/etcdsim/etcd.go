@@ -23,6 +23,7 @@ import (
 type Etcd struct {
 	tb      testing.TB
 	log     *zap.Logger // for etcd's own code; discards everything
+	records *memory
 	lessor  lease.Lessor
 	kv      mvcc.WatchableKV
 	started time.Time
@@ -53,16 +54,19 @@ func New(tb testing.TB, seed uint64) *Etcd {
 		tb: tb, log: zap.NewNop(), random: rand.New(rand.NewPCG(seed, 0)), raftTerm: 2, stopped: make(chan struct{}),
 		started: time.Now(), timer: time.NewTimer(time.Hour),
 	}
-	records := &memory{buckets: make(map[backend.BucketID][]record)}
-	e.lessor = lease.NewLessor(e.log, records, version{}, lease.LessorConfig{MinLeaseTTL: 1})
-	e.kv = mvcc.New(e.log, records, e.lessor, mvcc.StoreConfig{})
-	e.lessor.SetRangeDeleter(func() lease.TxnDelete { return e.kv.Write(traceutil.TODO()) })
+	e.records = &memory{buckets: make(map[backend.BucketID][]record)}
+	e.lessor = lease.NewLessor(e.log, e.records, version{}, lease.LessorConfig{MinLeaseTTL: 1})
+	e.kv = mvcc.New(e.log, e.records, e.lessor, mvcc.StoreConfig{})
+	e.lessor.SetRangeDeleter(e.beginDelete)
 	e.lessor.Promote(0)
 	e.running.Go(e.run)
 	e.running.Go(e.expire)
 	tb.Cleanup(e.close)
 	return e
 }
+
+//nolint:ireturn // etcd defines the type.
+func (e *Etcd) beginDelete() lease.TxnDelete { return e.kv.Write(traceutil.TODO()) }
 
 func (e *Etcd) close() {
 	close(e.stopped)

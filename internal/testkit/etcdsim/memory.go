@@ -32,6 +32,19 @@ func (m *memory) Size() int64                      { return 0 }
 func (m *memory) SizeInUse() int64                 { return 0 }
 func (m *memory) OpenReadTxN() int64               { return 0 }
 
+// clone returns a copy that shares only the keys and values, which never change.
+func (m *memory) clone() *memory {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	copied := &memory{buckets: make(map[backend.BucketID][]record, len(m.buckets))}
+	for id, records := range m.buckets {
+		copied.buckets[id] = slices.Clone(records)
+	}
+
+	return copied
+}
+
 // memoryTx is a read or write transaction.
 type memoryTx struct{ *memory }
 
