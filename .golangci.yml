@@ -84,7 +84,7 @@ linters:
           list-mode: strict
           files:
             - "**/balancer/eventhubs/*.go"
-            - "**/etcdstore/checkpointstore/*.go"
+            - "**/etcdstore/sdkadapter/*.go"
             - "**/internal/hubclient/*.go"
             - "**/internal/hubclient/amqpcompat/*.go"
             - "!$test"

@@ -40,9 +40,9 @@ func layers() []layer {
 			"internal/driver", "internal/plan",
 		}},
 		{"Records in etcd, and the client", []string{
-			"etcdstore", "etcdstore/checkpointstore", "etcdstore/etcdenv", "internal/groups", "internal/session",
+			"etcdstore", "etcdstore/sdkadapter", "etcdstore/etcdenv", "internal/groups", "internal/session",
 			"internal/txn", "internal/record", "internal/seqset", "internal/connect",
-			"internal/authfail", "internal/reload",
+			"internal/authfail", "internal/reload", "internal/sdkstore",
 		}},
 		{"Leases and locks", []string{"lease", "internal/etcdrpc", "internal/identity", "internal/starvation"}},
 		{"Types and helpers", []string{

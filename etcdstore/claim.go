@@ -202,7 +202,7 @@ func (s *Store) newAttempts(wanted []tenure.Ownership, options *ClaimOptions) []
 
 	attempts := make([]*attempt, 0, len(wanted))
 	for _, ownership := range wanted {
-		request := claimRequest{owner: ownership.OwnerID, restart: options.Restart}
+		request := claimRequest{owner: ownership.OwnerID, restart: options.Restart, isExact: options.isExact}
 
 		listed := steal[ownership.PartitionID]
 		if listed != nil {

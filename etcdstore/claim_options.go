@@ -37,6 +37,9 @@ type ClaimOptions struct {
 	// Host is the owner's machine or pod. The tenure command and the monitor show it if the owner ID is a UUID.
 	// Defaults to none.
 	Host string
+
+	// isExact replaces only the records in Steal, whatever the store knows about its own.
+	isExact bool
 }
 
 // wanted returns the ownerships to claim, or all problems with the arguments.

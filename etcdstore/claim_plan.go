@@ -4,6 +4,7 @@ package etcdstore
 type claimRequest struct {
 	owner   string // "" relinquishes the partition
 	restart bool   // see ClaimOptions.Restart
+	isExact bool   // see ClaimOptions.isExact
 	steal   bool   // the caller has named the record to replace, in ClaimOptions.Steal
 	etag    int64  // that record's ModRevision; 0 if the caller has named none, or expects none
 }
@@ -51,7 +52,7 @@ func planExactly(revision int64) claimPlan {
 // does no I/O. The caller must hold Store.mu.
 func planClaim(request claimRequest, known *entry) claimPlan {
 	// If the record is not this store's, the store knows nothing that the caller does not.
-	if known == nil || known.claim == nil {
+	if known == nil || known.claim == nil || request.isExact {
 		return planExactly(request.etag)
 	}
 

@@ -104,7 +104,7 @@ func TestClose_ReturnsWithinTTLWithSharedPipeline(t *testing.T) {
 	forEachOutage(t, func(t *simulation, disconnect func(*etcdsim.Link)) {
 		first := t.startWithoutKeeper()
 		keeper := t.keeper(first.session.Client)
-		s, err := first.WithKeeper(keeper)
+		s, err := first.withKeeper(keeper)
 		require.NoError(t, err)
 		o := claimAll(t.T, s, t.group, "ann", []string{"0"})[0]
 

@@ -1,10 +1,14 @@
 // Package etcdstore claims the partitions of a consumer group in etcd, and stores their checkpoints. A partition has at
 // most one owner, a dead owner loses its partitions, and etcd rejects the checkpoints of former owners.
 //
-// Package balancer assigns partitions to processes and runs handlers for them. Use package etcdstore directly if your
-// program does its own assignment. [ProcessorStore] offers the four calls that the Event Hubs SDKs expect of a
-// checkpoint store, and package etcdstore/checkpointstore adapts that to the Go SDK's types.
-// To share a list of work that ends, use package balancer/job.
+// It has two interfaces to the same records:
+//
+//   - [CheckpointStore] has the four calls of the Event Hubs SDKs' checkpoint stores. Start with [NewCheckpointStore].
+//     Package etcdstore/sdkadapter converts it to the Go SDK's types.
+//   - [Store] returns a [Claim] for each partition, which reports when it ends. The rest of this page describes it.
+//
+// With both, your program decides which process owns which partition. Package balancer does that for you, and runs a
+// handler for each. To share a list of work that ends, use package balancer/job.
 //
 // # Usage
 //

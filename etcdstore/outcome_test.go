@@ -369,7 +369,7 @@ func TestClose_WaitsForAbandonedWrites(t *testing.T) {
 func TestClose_RejectsWritesAfterDrain(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
-	s, err := startStore(t, client, nil).WithKeeper(harness.StartKeeper(t, client, 10*time.Second))
+	s, err := startStore(t, client, nil).withKeeper(harness.StartKeeper(t, client, 10*time.Second))
 	require.NoError(t, err)
 	o := claimAll(t, s, group, "owner", []string{"0"})[0]
 	call, err := s.session.Begin(t.Context())

@@ -47,7 +47,7 @@ type Claim struct {
 	lastWrites int  // pending releases with a checkpoint; the record must remain until they complete
 }
 
-// origin describes the records that a claim has found. The readers of a [ProcessorStore] outlive their claims, so it
+// origin describes the records that a claim has found. The readers of a [CheckpointStore] outlive their claims, so it
 // needs this to relate one claim to the next.
 type origin struct {
 	replaced      int64 // the ModRevision of the ownership that the claim has replaced; 0 if none or unknown

@@ -209,7 +209,7 @@ func TestClaim_ReplacesRelinquishedRecord(t *testing.T) {
 	})
 }
 
-// A store from WithKeeper closes while the pipeline, which stays open, still repeats one of its checkpoints.
+// A store from withKeeper closes while the pipeline, which stays open, still repeats one of its checkpoints.
 func TestClose_ReturnsInTimeWithSharedPipeline(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"no space", "unreachable"} {
@@ -217,7 +217,7 @@ func TestClose_ReturnsInTimeWithSharedPipeline(t *testing.T) {
 			t.Parallel()
 			simulate(t, 1, func(t *simulation) {
 				first := t.start()
-				s, err := first.WithKeeper(t.keeper(first.session.Client))
+				s, err := first.withKeeper(t.keeper(first.session.Client))
 				require.NoError(t, err)
 				o := claimAll(t.T, s, t.group, "ann", []string{"0"})[0]
 				if fault == "no space" {

@@ -52,7 +52,7 @@ type Store struct {
 	meters   *meters
 	pipeline *pipeline // batches checkpoints
 
-	sharesPipeline bool // whether pipeline belongs to another store, see WithKeeper
+	sharesPipeline bool // whether pipeline belongs to another store, see withKeeper
 
 	// Each checkpoint holds writing in shared mode until etcd responds, even if the caller has returned. Close acquires
 	// it exclusively.
@@ -153,12 +153,10 @@ func NewWithKeeper(client *clientv3.Client, keeper *lease.Keeper, options *Optio
 	return s, nil
 }
 
-// WithKeeper returns another store that claims partitions on the given keeper's lease. Both stores batch their
+// withKeeper returns another store that claims partitions on the given keeper's lease. Both stores batch their
 // checkpoints into the same requests, and share the detected server limits and the counters in [Store.Metrics]. Close
-// the returned store before this one. Use it in processes that run many consumers, each with its own lease.
-//
-// It returns [lease.ErrInUse] if another store uses the keeper.
-func (s *Store) WithKeeper(keeper *lease.Keeper) (*Store, error) {
+// the returned store before this one.
+func (s *Store) withKeeper(keeper *lease.Keeper) (*Store, error) {
 	other := &Store{session: s.session.WithKeeper(keeper), meters: s.meters, pipeline: s.pipeline, sharesPipeline: true}
 	return other, other.open()
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/job"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/lease"
 )
@@ -33,7 +32,9 @@ func callsWithClient(ctx context.Context) map[string]func(*clientv3.Client) (any
 
 		"etcdstore.New":           func(c *clientv3.Client) (any, error) { return etcdstore.New(ctx, c, nil) },
 		"etcdstore.NewWithKeeper": func(c *clientv3.Client) (any, error) { return etcdstore.NewWithKeeper(c, nil, nil) },
-		"checkpointstore.New":     func(c *clientv3.Client) (any, error) { return checkpointstore.New(ctx, c, nil) },
+		"etcdstore.NewCheckpointStore": func(c *clientv3.Client) (any, error) {
+			return etcdstore.NewCheckpointStore(ctx, c, nil)
+		},
 
 		"balancer.OpenDirectory": func(c *clientv3.Client) (any, error) { return balancer.OpenDirectory(ctx, c, group, nil) },
 		"balancer.New": func(c *clientv3.Client) (any, error) {

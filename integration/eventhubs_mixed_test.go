@@ -16,7 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -29,10 +30,10 @@ func (s *hubTest) startProcessor(name string, endpoints ...string) *runningConsu
 	if len(endpoints) == 0 {
 		endpoints = s.etcd
 	}
-	store, err := checkpointstore.New(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
-		&checkpointstore.Options{LeaseTTL: memberTTL})
+	store, err := etcdstore.NewCheckpointStore(s.t.Context(), etcdtest.NewClient(s.t, endpoints),
+		&etcdstore.CheckpointStoreOptions{LeaseTTL: memberTTL})
 	require.NoError(s.t, err)
-	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), store,
+	processor, err := azeventhubs.NewProcessor(s.client(name, quickRetries).SDK(), sdkadapter.New(store),
 		&azeventhubs.ProcessorOptions{
 			UpdateInterval:        500 * time.Millisecond,
 			LoadBalancingStrategy: azeventhubs.ProcessorStrategyGreedy,

@@ -66,7 +66,7 @@ func TestLinkage_LibrariesExcludeEtcdServer(t *testing.T) {
 	}
 
 	libraries := []string{
-		module + "/lease", module + "/etcdstore", module + "/etcdstore/checkpointstore", module + "/etcdstore/etcdenv",
+		module + "/lease", module + "/etcdstore", module + "/etcdstore/sdkadapter", module + "/etcdstore/etcdenv",
 		module + "/balancer", module + "/internal/plan", module + "/balancer/eventhubs", module + "/balancer/health",
 	}
 	found := deps(libraries...)

@@ -5,17 +5,14 @@ package integration_test
 import (
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/internal/build"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
@@ -29,7 +26,7 @@ func TestOtherEtcdVersions(t *testing.T) {
 			t.Run("conformance", func(t *testing.T) {
 				t.Parallel()
 				etcd := etcdtest.StartEtcdBinary(t, server, 1)
-				runConformanceTests(t, func() *clientv3.Client { return etcd.Client(t) })
+				storetest.Run(t, func() *clientv3.Client { return etcd.Client(t) }, nil)
 			})
 			t.Run("faults", func(t *testing.T) {
 				t.Parallel()
@@ -54,30 +51,4 @@ func etcdBinary(t *testing.T, version string) string {
 	binary, err := build.Program(version, "integration/servers/"+version, ".")
 	require.NoError(t, err)
 	return binary
-}
-
-// runConformanceTests runs the conformance tests for stores with clients from newClient.
-func runConformanceTests(t *testing.T, newClient func() *clientv3.Client) {
-	t.Helper()
-	var mu sync.Mutex
-	processes := make(map[storetest.CheckpointStore]*processtest.Process)
-	process := func(store storetest.CheckpointStore) *processtest.Process {
-		mu.Lock()
-		defer mu.Unlock()
-		return processes[store]
-	}
-	open := func(t *testing.T) storetest.CheckpointStore {
-		t.Helper()
-		p := processtest.StartWith(t, newClient, nil)
-		mu.Lock()
-		defer mu.Unlock()
-		store := etcdstore.NewProcessorStore(p.Store, nil)
-		processes[store] = p
-		return store
-	}
-	storetest.Run(t, open, storetest.Capabilities{
-		Etcd:         newClient(),
-		Kill:         func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).Kill(t) },
-		ReplaceLease: func(t *testing.T, store storetest.CheckpointStore) { t.Helper(); process(store).ReplaceLease(t) },
-	})
 }

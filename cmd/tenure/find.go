@@ -207,12 +207,9 @@ func shellExpansionHint(text string) string {
 // Hubs, which is case-insensitive.
 func parseGroup(text string) (tenure.Group, error) {
 	group, err := tenure.ParseGroup(text)
-	if group.Namespace != "local" {
-		group = record.FoldGroup(group)
-	}
 
 	// The error already describes the name.
-	return group, err
+	return record.FoldGroup(group), err
 }
 
 // findMember returns the member with an owner ID, or with a displayed name that is unique.

@@ -17,7 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 )
 
 // Each test in this file measures a hot path or a delay that users notice, and prints a line of figures, for which
@@ -65,9 +66,10 @@ func startStore(t *testing.T, etcd *clientv3.Client, partitions int) writeCheckp
 func startListedStore(t *testing.T, etcd *clientv3.Client, partitions int) (write writeCheckpoint, list func()) {
 	t.Helper()
 	const namespace, hub, group = "bench.example", "paths", "bench"
-	store, err := checkpointstore.New(t.Context(), etcd, nil)
+	opened, err := etcdstore.NewCheckpointStore(t.Context(), etcd, nil)
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, store.Close(context.WithoutCancel(t.Context()))) })
+	t.Cleanup(func() { require.NoError(t, opened.Close(context.WithoutCancel(t.Context()))) })
+	store := sdkadapter.New(opened)
 	claims := make([]azeventhubs.Ownership, partitions)
 	for i := range claims {
 		claims[i] = azeventhubs.Ownership{

@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -55,12 +56,12 @@ func (p *processors) add(n int) {
 	p.t.Helper()
 	for range n {
 		client := etcdtest.NewClient(p.t, p.w.endpoints)
-		store, err := checkpointstore.New(p.t.Context(), client, nil)
+		store, err := etcdstore.NewCheckpointStore(p.t.Context(), client, nil)
 		require.NoError(p.t, err)
 		consumer, err := azeventhubs.NewConsumerClientFromConnectionString(p.hub.HubConnectionString(), "",
 			p.group.spec.Group.Name, nil)
 		require.NoError(p.t, err)
-		processor, err := azeventhubs.NewProcessor(consumer, store, &azeventhubs.ProcessorOptions{
+		processor, err := azeventhubs.NewProcessor(consumer, sdkadapter.New(store), &azeventhubs.ProcessorOptions{
 			LoadBalancingStrategy: p.strategy, UpdateInterval: p.interval,
 		})
 		require.NoError(p.t, err)

@@ -6,31 +6,41 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 func gateway() []Defect {
 	const serve, store = "cmd/tenure/internal/serve", "etcdstore"
 	return []Defect{
-		{"The gateway lets a program without a claim move a checkpoint back", []build.Edit{
-			edit(store, "processor_checkpoint.go", `if p.options.ForwardOnly && isBefore(`, `if false && isBefore(`),
-		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
+		{"A reader that starts below the floor is rejected forever", []build.Edit{
+			edit(store, "fence.go", `f.floor.list()`, ``),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A reader that starts a little later each time is rejected until it passes the floor", []build.Edit{
+			edit(store, "fence.go", ` || f.restarts == maxRestartsBelowFloor`, ``),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A listing lets a leftover reader that ignores its rejection through the floor", []build.Edit{
+			edit(store, "fence.go", `if !isBefore(f.rejected, at) ||`, `if true ||`),
+		}, Finder{store, "TestFence_RandomHistories"}},
+		{"A renewal ends with its caller's context, and loses the partitions", []build.Edit{
+			edit(store, "checkpointstore_ownership.go", `timelimit.Outlive(ctx, cs.session.Keeper.TTL())`,
+				`timelimit.Outlive(ctx, 0)`),
+		}, Finder{store, "TestClaimOwnership_RenewalThatTimesOutKeepsPartitions"}},
 		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
-			edit(store, "processor_checkpoint.go", ` || p.options.UnknownReaders`, ``),
+			edit(store, "checkpointstore_checkpoint.go", ` || cs.options.UnknownReaders`, ``),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},
 		{"A restarted sidecar takes another writer's checkpoint for one that the readers know", []build.Edit{
-			edit(store, "processor_ownership.go", `f.state = overtaken`, `f.state = starting`),
+			edit(store, "checkpointstore_ownership.go", `f.state = overtaken`, `f.state = starting`),
 		}, Finder{serve, "TestCheckpoint_ResetDuringSidecarRestartIsReported"}},
 		{"A listing that reveals a new hub lets a reader of the old one skip its events", []build.Edit{
-			edit(store, "processor_fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
+			edit(store, "fence.go", `f.lowerCeiling(reached)`, `_ = reached`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A listing lets a reader from before a reset undo it", []build.Edit{
-			edit(store, "processor_fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
+			edit(store, "fence.go", `if isDeleted || isBefore(s.position, at) {`, `if isDeleted {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A rejected reader cannot start again below its floor after a reset", []build.Edit{
-			edit(store, "processor_fence.go", `listed: reading, listedNewHub: recreated,
+			edit(store, "fence.go", `listed: reading, listedNewHub: recreated,
 			stored: reading, rejected: starting,`, `listed: reading, listedNewHub: recreated,
 			stored: reading, rejected: reading,`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"Another owner's checkpoint sets no floor", []build.Edit{
-			edit(store, "processor_fence.go", `if change == foundOwners {`, `if false {`),
+			edit(store, "fence.go", `if change == foundOwners {`, `if false {`),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A hung owner's partitions never expire for the others", []build.Edit{
-			edit(store, "processor_renewal.go", `age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]`,
+			edit(store, "checkpointstore_renewal.go", `age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]`,
 				`age := time.Duration(0)`),
 		}, Finder{serve, "TestRenewal_HungOwnerAgesAsOnBlobStorage"}},
 		{"The gateway answers a failed claim with a status that Python takes for success", []build.Edit{
@@ -46,7 +56,7 @@ func gateway() []Defect {
 			edit(serve, "blob_client.go", `time.Now().Add(c.process.keeper.TTL())`, `time.Now()`),
 		}, Finder{serve, "TestGateway_SurvivesOutage"}},
 		{"The claim that reopens a partition keeps its etag", []build.Edit{
-			edit(store, "processor_ownership.go", ` && isRenewal && !own.isOverdue()`, ` && isRenewal`),
+			edit(store, "checkpointstore_ownership.go", ` && isValid && !own.isOverdue()`, ` && isValid`),
 		}, Finder{serve, "TestRenewal_OfExpiredOwnershipWinsOnce"}},
 		{"A member's excess is listed as expired", []build.Edit{
 			edit(serve, "listing.go", `excess > 0 && isOfProcessor(o) {`, `excess > 0 {`),

@@ -16,7 +16,13 @@ import (
 //     .NET, Java, JavaScript and Python checkpoint stores fold it too. Other letters are unchanged, because languages
 //     and locales disagree about them.
 //   - The namespace has no port. An emulator's is localhost:5672 for some clients, and localhost for others.
+//
+// A group in the namespace "local" is not an event hub's, and is returned as it is.
 func FoldGroup(g tenure.Group) tenure.Group {
+	if g == tenure.NewGroup(g.Stream, g.Name) {
+		return g
+	}
+
 	if host, port, found := strings.Cut(g.Namespace, ":"); found && isNumber(port) {
 		g.Namespace = host
 	}

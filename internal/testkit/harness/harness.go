@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,10 +30,10 @@ func Context(t *testing.T) context.Context {
 	return ctx
 }
 
-// Group returns a group that only this test uses.
+// Group returns a group that only this test uses. Its names are in lower case, as a checkpoint store would fold them.
 func Group(t *testing.T) tenure.Group {
 	t.Helper()
-	return tenure.Group{Namespace: "ns", Stream: testkit.UniqueName(t), Name: "group"}
+	return tenure.Group{Namespace: "ns", Stream: strings.ToLower(testkit.UniqueName(t)), Name: "group"}
 }
 
 // Partitions returns the ids 0 to n-1.

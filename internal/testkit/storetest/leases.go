@@ -17,7 +17,7 @@ var leases = []test{
 		gone := t.win(doomed, t.ownerships("doomed", "0", "1", "2")...)
 		require.NoError(t, t.update(doomed, "0", 7))
 		gone[1] = t.winOne(doomed, as("", gone[1]))
-		t.Kill(t.T, doomed)
+		t.kill(doomed)
 		t.requireOwned(owned...)
 		require.Equal(t, map[string]int64{"0": 7}, t.positions())
 		won := t.try(t.b, as("bob", gone[0]))
@@ -28,7 +28,7 @@ var leases = []test{
 	{name: "a store cut off from its backend says so", run: func(t *scope) {
 		dead := t.open(t.T)
 		owned := t.claim(dead, "ann", "0")
-		t.Kill(t.T, dead)
+		t.kill(dead)
 		soon := func() context.Context {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			t.Cleanup(cancel)
@@ -52,7 +52,7 @@ var leases = []test{
 		t.winOne(store, as("", held[1]))
 		kept := held[2:]
 
-		t.ReplaceLease(t.T, store)
+		t.replaceLease(store)
 		listed := t.list(store, t.group)
 		require.ElementsMatch(t, append(partitionsOf(kept), stolen.PartitionID), partitionsOf(listed))
 		before := make(map[string]string, len(held))

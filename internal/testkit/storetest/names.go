@@ -77,8 +77,9 @@ var names = []test{
 		won := t.claim(t.a, "ann", "0")
 		t.requireOwned(won)
 	}},
-	{name: "names in another case mean another group", needs: []need{exact}, run: func(t *scope) {
-		for i, group := range spellings(t.group) {
+	{name: "local names in another case mean another group", run: func(t *scope) {
+		local := tenure.NewGroup(t.group.Namespace, "billing")
+		for i, group := range []tenure.Group{local, tenure.NewGroup(local.Stream, "Billing")} {
 			won := t.winOne(t.a, tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "ann"})
 			at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i))}
 			require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
@@ -86,29 +87,28 @@ var names = []test{
 			t.requireCheckpoints(group, at)
 		}
 	}},
-	{name: "names in another case mean the same group and come back as written",
-		needs: []need{adapted}, run: func(t *scope) {
-			won := t.claim(t.a, "Ann", "0")
-			for i, group := range spellings(t.group) {
-				claim := tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "Bob"}
-				require.Empty(t, t.try(t.b, claim), "there is an ownership")
-				claim.OwnerID, claim.ETag = won.OwnerID, won.ETag
-				won = t.winOne(t.a, claim)
-				require.Equal(t, group, won.Group)
-				t.requireListed(t.b, group, won)
+	{name: "names in another case mean the same group and come back as written", run: func(t *scope) {
+		won := t.claim(t.a, "Ann", "0")
+		for i, group := range spellings(t.group) {
+			claim := tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "Bob"}
+			require.Empty(t, t.try(t.b, claim), "there is an ownership")
+			claim.OwnerID, claim.ETag = won.OwnerID, won.ETag
+			won = t.winOne(t.a, claim)
+			require.Equal(t, group, won.Group)
+			t.requireListed(t.b, group, won)
 
-				at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i)).WithOffset("100")}
-				require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
-				for _, other := range spellings(t.group) {
-					at.Group = other
-					t.requireCheckpoints(other, at)
-				}
+			at := tenure.Checkpoint{Group: group, PartitionID: "0", Position: tenure.At(int64(i)).WithOffset("100")}
+			require.NoError(t, t.a.UpdateCheckpoint(t.Context(), at))
+			for _, other := range spellings(t.group) {
+				at.Group = other
+				t.requireCheckpoints(other, at)
 			}
-			twice := t.ownerships("Ann", "1", "1")
-			twice[1].Group = spellings(t.group)[1]
-			_, err := t.a.ClaimOwnership(t.Context(), twice)
-			require.ErrorIs(t, err, tenure.ErrInvalidArgument)
-		}},
+		}
+		twice := t.ownerships("Ann", "1", "1")
+		twice[1].Group = spellings(t.group)[1]
+		_, err := t.a.ClaimOwnership(t.Context(), twice)
+		require.ErrorIs(t, err, tenure.ErrInvalidArgument)
+	}},
 	{name: "partition ids in another case are other partitions", run: func(t *scope) {
 		t.claim(t.a, "ann", "p")
 		t.claim(t.a, "bob", "P")

@@ -74,8 +74,9 @@ var processors = []test{
 		owned := t.claim(t.a, "ann", "0")
 		require.ErrorIs(t, t.update(t.b, "0", 2), tenure.ErrOwnershipLost)
 		t.winOne(t.a, as("", owned))
-		require.ErrorIs(t, t.update(t.b, "0", 3), tenure.ErrOwnershipLost)
 		require.Equal(t, map[string]int64{"0": 1}, t.positions())
+		require.NoError(t, t.update(t.b, "0", 3), "a relinquished partition has no owner")
+		require.Equal(t, map[string]int64{"0": 3}, t.positions())
 	}},
 	{name: "the last owner writes while the partition is unowned", run: func(t *scope) {
 		t.claim(t.a, "ann", "0")

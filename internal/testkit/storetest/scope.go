@@ -22,9 +22,8 @@ import (
 // scope holds a test's two stores and its group.
 type scope struct {
 	*testing.T
-	Capabilities
+	backend
 
-	open  Open
 	a, b  CheckpointStore
 	group tenure.Group
 }
@@ -191,13 +190,13 @@ const (
 
 // key returns the key of a record in wire format version 1.
 func (t *scope) key(kind, partition string) string {
-	return strings.Join([]string{t.Prefix, t.group.String(), kind, url.PathEscape(partition)}, "/")
+	return strings.Join([]string{"/tenure/v1", t.group.String(), kind, url.PathEscape(partition)}, "/")
 }
 
 // record reads a record from etcd, or returns nil if there is none.
 func (t *scope) record(kind, partition string) *mvccpb.KeyValue {
 	t.Helper()
-	resp, err := t.Etcd.Get(t.Context(), t.key(kind, partition))
+	resp, err := t.etcd.Get(t.Context(), t.key(kind, partition))
 	require.NoError(t, err)
 	if len(resp.Kvs) == 0 {
 		return nil
@@ -210,18 +209,18 @@ func (t *scope) put(kind, partition, value string, leased bool) {
 	t.Helper()
 	var options []clientv3.OpOption
 	if leased {
-		granted, err := t.Etcd.Grant(t.Context(), 60)
+		granted, err := t.etcd.Grant(t.Context(), 60)
 		require.NoError(t, err)
 		options = append(options, clientv3.WithLease(granted.ID))
 	}
-	_, err := t.Etcd.Put(t.Context(), t.key(kind, partition), value, options...)
+	_, err := t.etcd.Put(t.Context(), t.key(kind, partition), value, options...)
 	require.NoError(t, err)
 }
 
 // vanish deletes an ownership, as the expiry of its lease would.
 func (t *scope) vanish(partition string) {
 	t.Helper()
-	resp, err := t.Etcd.Delete(t.Context(), t.key(ownershipKind, partition))
+	resp, err := t.etcd.Delete(t.Context(), t.key(ownershipKind, partition))
 	require.NoError(t, err)
 	require.EqualValues(t, 1, resp.Deleted)
 }

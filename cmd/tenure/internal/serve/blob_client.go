@@ -11,16 +11,17 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 	"github.com/tenure-go/tenure/lease"
 )
 
 const (
-	// These bound what a client can make the gateway remember. The last two are per group.
+	// These bound what a client can make the gateway remember. All but the first are per group.
 	maxGroups     = 256
 	maxPartitions = 4096
 	maxContainers = 16
+	maxOwners     = 16
 
 	// errorBackoff is how long a partition stays hidden after its claim returned an error.
 	errorBackoff = 5 * time.Second
@@ -28,8 +29,9 @@ const (
 
 // blobClient implements the operations of the Blob gateway.
 type blobClient struct {
-	process *clientProcess
-	sdk     sdk
+	process   *clientProcess
+	sdk       sdk
+	isSidecar bool // see GatewayOptions
 
 	mu     sync.Mutex // guards groups and all that is in it; acquired before process.mu
 	groups map[tenure.Group]*blobGroup
@@ -46,7 +48,7 @@ type blobGroup struct {
 	errorAt   time.Time               // when a claim last returned an error
 	lastOwner string                  // of the latest claim
 
-	// For holdOff.
+	// For holdOff, and for recognizing a steal.
 	term         *lease.Term                 // of the latest listing
 	records      map[string]tenure.Ownership // of the latest listing, with the client's claims and releases since
 	holdOffUntil time.Time                   // until then, other owners may still be reclaiming their partitions
@@ -113,7 +115,7 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *blobCo
 	// If the program restarts and its sidecar does not, the lease survives, and the partitions of the old owner ID would
 	// stay owned although no reader is left. So release them when the new ID first claims.
 	if ended := c.noteOwner(o, from); len(ended) > 0 {
-		released, err := c.process.processorStore.Release(ctx, ended...)
+		released, err := c.process.store.Release(ctx, ended...)
 		c.process.log.Info("client restarted, released its previous partitions",
 			zap.Int("partitions", released), zap.Error(err))
 	}
@@ -121,15 +123,18 @@ func (c *blobClient) claim(ctx context.Context, o tenure.Ownership, from *blobCo
 	c.mu.Lock()
 	g := c.groups[o.Group]
 	last := g.claims[o.PartitionID]
+	owner := g.records[o.PartitionID].OwnerID
 	c.mu.Unlock()
 
-	// If the latest claim failed because the checkpoint is unusable, the SDK tries again in each round. Each time, the
-	// store would write the claim, find the checkpoint unusable again, and delete the claim. So read it first.
-	if last.isFailure() && c.process.processorStore.IsUnclaimable(ctx, o.Group, o.PartitionID) {
+	// If the checkpoint is unusable, the store writes the claim, finds that out, and deletes the claim. That would leave
+	// another owner's partition unread until its next round. And after a failure, the SDK would repeat it in each round.
+	// So in both cases, read the checkpoint first.
+	isSteal := owner != "" && owner != o.OwnerID
+	if (isSteal || last.isFailure()) && c.process.store.IsUnclaimable(ctx, o.Group, o.PartitionID) {
 		return o, blobRejected("the checkpoint of partition %q is corrupt or has no offset", o.PartitionID)
 	}
 
-	won, err := c.process.processorStore.ClaimOwnership(ctx, []tenure.Ownership{o})
+	won, err := c.process.store.ClaimOwnership(ctx, []tenure.Ownership{o})
 
 	switch c.noteOutcome(g, o.PartitionID, won, err) {
 	case claimWon:
@@ -163,7 +168,7 @@ func (c *blobClient) noteOutcome(g *blobGroup, id string, won []tenure.Ownership
 // release releases a partition. As on Blob storage, the etag must match: Python releases a partition whenever a reader
 // closes, even if another Processor of the same process has taken it.
 func (c *blobClient) release(ctx context.Context, o tenure.Ownership) error {
-	released, err := c.process.processorStore.Release(ctx, o)
+	released, err := c.process.store.Release(ctx, o)
 	if released == 0 {
 		return blobRejected("this client does not own partition %q with that etag", o.PartitionID)
 	}
@@ -176,9 +181,10 @@ func (c *blobClient) release(ctx context.Context, o tenure.Ownership) error {
 	return err
 }
 
-// noteOwner records which connection carried a claim. A new owner ID means that the program has restarted, or runs a
-// second Processor. noteOwner then returns the ownerships of the earlier IDs whose connections are all closed. Closed
-// connections alone prove nothing, because .NET replaces its connections every five minutes.
+// noteOwner records which connection carried a claim. A new owner ID means that the process runs a second Processor or,
+// with a sidecar, that the program has restarted. In a sidecar, noteOwner then returns the ownerships of the earlier
+// IDs whose connections are all closed. Closed connections alone prove nothing, because .NET replaces its connections
+// every five minutes.
 func (c *blobClient) noteOwner(o tenure.Ownership, from *blobConnection) (ended []tenure.Ownership) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -197,15 +203,20 @@ func (c *blobClient) noteOwner(o tenure.Ownership, from *blobConnection) (ended 
 			owned := slices.DeleteFunc(c.process.owned(o.Group), func(own tenure.Ownership) bool {
 				return own.OwnerID != earlier
 			})
-			if len(owned) == 0 || len(connections) == 0 {
-				delete(g.owners, earlier)
-				ended = append(ended, owned...)
-				continue
-			}
 
-			c.process.log.Warn("several Processors share this gateway, their checkpoints are not fenced against each other",
-				zap.Stringer("group", o.Group), zap.Strings("owners", []string{earlier, o.OwnerID}),
-				zap.String("remedy", "run one gateway for each process"))
+			switch {
+			case len(owned) == 0 && len(g.owners) >= maxOwners:
+				// Until there are this many, earlier IDs stay known. If two Processors close their connections after each
+				// request, the second looks like a restart of the first. When the first claims again, it must not look new.
+				delete(g.owners, earlier)
+			case len(owned) == 0:
+			case c.isSidecar && len(connections) == 0:
+				ended = append(ended, owned...)
+			default:
+				c.process.log.Warn("several Processors share this gateway, their checkpoints are not fenced against each other",
+					zap.Stringer("group", o.Group), zap.Strings("owners", []string{earlier, o.OwnerID}),
+					zap.String("remedy", "run one gateway for each process"))
+			}
 		}
 
 		g.owners[o.OwnerID] = make(map[*blobConnection]bool)
@@ -235,7 +246,7 @@ func (c *blobClient) noteContainer(ctx context.Context, group tenure.Group, cont
 		return
 	}
 
-	session := c.process.store.Session()
+	session := c.process.server.store.Session()
 	key := session.Keys.Control(group, record.ControlContainer)
 	value := string(record.Encode(record.Container{Name: container}))
 	isSame := []clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", value)}
@@ -289,7 +300,7 @@ func (c *blobClient) list(ctx context.Context, group tenure.Group) ([]blob, erro
 	for _, o := range l.sorted() {
 		if o.OwnerID == "" {
 			// A record without an owner must look expired too, for an SDK that goes by the time.
-			o.LastModifiedTime = l.at.Add(-etcdstore.ExpiredAge)
+			o.LastModifiedTime = l.at.Add(-sdkstore.ExpiredAge)
 		}
 
 		blobs = append(blobs, ownershipBlob(*o, o.LastModifiedTime))
@@ -349,7 +360,7 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 		}
 
 		isInBackoff := outcomes[id] == claimErrored && hasRecentError
-		if isInBackoff || c.process.processorStore.IsUnclaimable(ctx, group, id) {
+		if isInBackoff || c.process.store.IsUnclaimable(ctx, group, id) {
 			hidden = append(hidden, id)
 		}
 	}
@@ -360,7 +371,7 @@ func (c *blobClient) hideFailedClaims(ctx context.Context, group tenure.Group, l
 // listCheckpoints returns a group's checkpoints. For SDKs that need an offset it omits those without one, which
 // would fail the whole listing. These SDKs cannot claim such a partition.
 func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([]blob, error) {
-	listed, err := c.process.processorStore.ListCheckpoints(ctx, group)
+	listed, err := c.process.store.ListCheckpoints(ctx, group)
 
 	var blobs []blob
 	for _, cp := range listed {
@@ -376,9 +387,9 @@ func (c *blobClient) listCheckpoints(ctx context.Context, group tenure.Group) ([
 // store so. Java reads it before each write. If that counted as a start too, a reader from before a reset would pass
 // for a new one, and could undo the reset.
 func (c *blobClient) readCheckpoint(ctx context.Context, group tenure.Group, id string) (blob, error) {
-	read := c.process.processorStore.ReadCheckpoint
+	read := c.process.store.ReadCheckpoint
 	if c.sdk.probesCheckpoints {
-		read = c.process.processorStore.PeekCheckpoint
+		read = c.process.store.PeekCheckpoint
 	}
 
 	cp, found, err := read(ctx, group, id)

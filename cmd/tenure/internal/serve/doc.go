@@ -1,9 +1,9 @@
 // Package serve is the Blob gateway (docs/blob-gateway.md). It provides a checkpoint store to unmodified Processors of
 // the Event Hubs SDKs, over the Blob storage API.
 //
-//	HTTP ──▶ gateway ──▶ blobClient ──▶ clientProcess ──▶ etcdstore.ProcessorStore, lease.Keeper
+//	HTTP ──▶ gateway ──▶ blobClient ──▶ clientProcess ──▶ etcdstore.CheckpointStore, lease.Keeper
 //
-// A "client" is the process that runs an SDK. Its [clientProcess] holds a lease and an [etcdstore.ProcessorStore] on
+// A "client" is the process that runs an SDK. Its [clientProcess] holds a lease and an [etcdstore.CheckpointStore] on
 // that lease, as a Go program would. The store remembers which partitions the process has claimed, and rejects
 // checkpoints for others. Closing the clientProcess revokes the lease, which releases its partitions.
 //

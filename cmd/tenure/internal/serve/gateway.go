@@ -215,7 +215,7 @@ func (g *gateway) newHTTPServer(ctx context.Context) *http.Server {
 // drain waits until the client has released its partitions and closed its connections, for at most the drain timeout.
 // A client that is between two connections may still have checkpoints to write.
 func (g *gateway) drain(ctx context.Context) {
-	ownsAny := func(c *blobClient) bool { return len(c.process.processorStore.Owned()) > 0 }
+	ownsAny := func(c *blobClient) bool { return len(c.process.store.Owned()) > 0 }
 	isInUse := func() bool { return g.isConnected() || slices.ContainsFunc(g.allClients(), ownsAny) }
 	if g.options.DrainTimeout == 0 || !isInUse() {
 		return
@@ -289,7 +289,9 @@ func (g *gateway) client(ctx context.Context, of sdk) (*blobClient, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	g.clients[of] = &blobClient{process: process, sdk: of, groups: make(map[tenure.Group]*blobGroup)}
+	g.clients[of] = &blobClient{
+		process: process, sdk: of, isSidecar: g.options.IsSidecar, groups: make(map[tenure.Group]*blobGroup),
+	}
 
 	return g.clients[of], nil
 }
@@ -436,7 +438,7 @@ func (g *gateway) perform(r *http.Request, q *blobRequest) ([]blob, error) {
 	default:
 		// This is opWriteCheckpoint. The store's fence for the partition admits or rejects it.
 		at := tenure.Checkpoint{Group: q.Group, PartitionID: q.PartitionID, Position: q.Position}
-		err := c.process.processorStore.UpdateCheckpoint(ctx, at)
+		err := c.process.store.UpdateCheckpoint(ctx, at)
 		return []blob{emptyBlob(time.Now())}, err
 	}
 }

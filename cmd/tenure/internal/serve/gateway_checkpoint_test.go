@@ -46,9 +46,8 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 			require.Equal(f, map[string]string{"0": "1000"}, next.starts())
 			next.read(11, 12)
 		},
-		"cannot move back": func(_ *fleet, p *program) {
-			p.requireRejected("0", 9)
-			p.read(10, 11)
+		"may move back behind its own checkpoint": func(_ *fleet, p *program) {
+			p.read(3, 11)
 		},
 		"cannot write while there is an owner": func(f *fleet, p *program) {
 			f.start("bob", "go").take("0")
@@ -84,9 +83,14 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 			p.requireRejected("0", 11)
 			p.requireRejected("0", 12)
 		},
-		"may be a start position, if it is ahead": func(f *fleet, _ *program) {
+		"is told of a reset forward, even after a listing for a lag metric": func(f *fleet, p *program) {
+			f.reset("0", event(50))
+			p.starts()
+			p.requireRejected("0", 11)
+		},
+		"may be any start position": func(f *fleet, _ *program) {
 			seeks := f.start("seeks", "python")
-			seeks.requireRejected("0", 9)
+			require.NoError(f, seeks.checkpoint("0", 9))
 			require.NoError(f, seeks.checkpoint("0", 500))
 		},
 	} {
@@ -283,6 +287,40 @@ func TestCheckpoint_ResetBeforeFirstOneIsReported(t *testing.T) {
 		f.reset("0", event(2))
 		p.starts() // for a lag metric
 		p.requireRejected("0", 1001)
+	})
+}
+
+// The hub refuses the stored offset, as after a geo failover, and the Go SDK opens the partition at its earliest event.
+func TestCheckpoint_ReaderFallsBackToEarliest(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.reset("0", event(5000))
+
+		// A parent knows that its program has no older reader.
+		p := f.start("ann", "go")
+		p.take("0")
+		p.starts()
+		p.read(0, 2)
+	})
+}
+
+// The same behind a sidecar, whose program may have a reader from before it.
+func TestCheckpoint_ReaderFallsBackToEarliestBehindSidecar(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		f.reset("0", event(5000))
+
+		// The first checkpoint might be such a reader's.
+		p := f.startSidecar("ann", "go")
+		p.take("0")
+		p.starts()
+		p.requireRejected("0", 0)
+
+		// The program closes the reader, and the SDK opens another one in its next round.
+		pass(roundTime)
+		p.renew()
+		p.starts()
+		p.read(0, 2)
 	})
 }
 

@@ -89,7 +89,6 @@ func TestCheckpoint_FencesOldReadersAfterRestart(t *testing.T) {
 		require.NoError(f, ann.checkpoint("0", 51))
 
 		require.NoError(f, ann.checkpoint("1", 5), "a program may set a start position")
-		ann.requireRejected("1", 4)
 	})
 }
 
@@ -165,13 +164,55 @@ func TestRenewal_WritesNothing(t *testing.T) {
 func TestGateway_DetectsRestartedProgram(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(f *fleet) {
-		first := f.start("first", "js")
+		first := f.startSidecar("first", "js")
 		first.take("0", "1", "2")
 		first.transport.CloseIdleConnections()
 		synctest.Wait()
 		first.another("second", accountKey).take("0")
 		require.Equal(f, map[string][]string{"second": {"0"}}, f.owners())
 	})
+}
+
+// Two Processors of one process share a gateway, and close their connections after each request.
+func TestGateway_ProcessorsWithoutKeepAliveAreNoRestart(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann, bob := f.start("ann", "js").withoutKeepAlive("ann", "bob")
+
+		// A parent would have seen its program exit, so it releases nothing.
+		ann.take("0", "1")
+		pass(roundTime / 2)
+		bob.take("2", "3")
+		require.Equal(f, map[string][]string{"ann": {"0", "1"}, "bob": {"2", "3"}}, f.owners())
+		require.Equal(f, 1, f.logs.FilterMessageSnippet("several Processors share").Len())
+	})
+}
+
+// A sidecar cannot tell the second of these Processors from a restart of the first, but it errs only once.
+func TestGateway_SidecarTakesSecondProcessorForRestartOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(f *fleet) {
+		ann, bob := f.startSidecar("ann", "js").withoutKeepAlive("ann", "bob")
+
+		for range 5 {
+			ann.take("0", "1")
+			pass(roundTime / 2)
+			bob.take("2", "3")
+			pass(roundTime / 2)
+		}
+
+		require.Equal(f, map[string][]string{"ann": {"0", "1"}, "bob": {"2", "3"}}, f.owners())
+		require.Equal(f, 1, f.logs.FilterMessageSnippet("client restarted").Len())
+	})
+}
+
+// withoutKeepAlive returns two programs on the same gateway that use a new connection for each request.
+func (p *program) withoutKeepAlive(firstOwner, secondOwner string) (first, second *program) {
+	first, second = p.another(firstOwner, accountKey), p.another(secondOwner, accountKey)
+	first.transport.DisableKeepAlives = true
+	second.transport.DisableKeepAlives = true
+
+	return first, second
 }
 
 // etcd is unreachable for longer than the TTL and the expiration interval, and one gateway reconnects before the other.

@@ -11,23 +11,22 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 	"github.com/tenure-go/tenure/lease"
 )
 
 // closeTimeout is how long a stopping gateway may take to write pending checkpoints and revoke a client's lease.
 const closeTimeout = 5 * time.Second
 
-// clientProcess is a client's lease and stores, and what it knows about the partitions of its groups.
+// clientProcess is a client's lease and store, and what it knows about the partitions of its groups.
 type clientProcess struct {
 	server *Server
 	log    *zap.Logger
 
-	// The client's lease, and the stores on it.
-	keeper         *lease.Keeper
-	store          *etcdstore.Store
-	processorStore *etcdstore.ProcessorStore
+	// The client's lease, and the store on it.
+	keeper *lease.Keeper
+	store  sdkstore.Store
 
 	mu     sync.Mutex
 	groups map[tenure.Group]*groupState // guarded by mu
@@ -56,23 +55,18 @@ func (s *Server) openProcess(ctx context.Context, of sdk, gateway GatewayOptions
 	}
 
 	p := &clientProcess{server: s, log: s.log, keeper: keeper, groups: make(map[tenure.Group]*groupState)}
-	if p.store, err = s.store.WithKeeper(keeper); err != nil {
+	p.store, err = s.store.ForGateway(keeper, sdkstore.Options{
+		Generation:      s.options.Hub,
+		NeedsOffset:     !of.startsWithoutOffset,
+		UnknownReaders:  gateway.IsSidecar,
+		ExpireSkipped:   of.renewsWhatItReads,
+		FirstCheckpoint: p.firstCheckpoint,
+		Reason:          claimReason(of.language, identity.Host(), gateway.ProcessID),
+	})
+	if err != nil {
 		p.close(ctx)
 		return nil, err
 	}
-
-	host := identity.Host()
-	p.processorStore = etcdstore.NewProcessorStore(p.store, &etcdstore.ProcessorOptions{
-		Stream:          s.options.Hub,
-		NeedsOffset:     !of.startsWithoutOffset,
-		ForwardOnly:     true,
-		UnknownReaders:  gateway.IsSidecar,
-		ConfirmRenewals: true,
-		ExpireSkipped:   of.renewsWhatItReads,
-		FirstCheckpoint: p.firstCheckpoint,
-		Reason:          claimReason(of.language, host, gateway.ProcessID),
-		Host:            host,
-	})
 
 	s.processes.Store(p, nil)
 
@@ -102,7 +96,7 @@ func (p *clientProcess) state(group tenure.Group) *groupState {
 
 // owned returns the ownerships that the client has in a group, as far as it knows.
 func (p *clientProcess) owned(group tenure.Group) []tenure.Ownership {
-	return slices.DeleteFunc(p.processorStore.Owned(), func(o tenure.Ownership) bool { return o.Group != group })
+	return slices.DeleteFunc(p.store.Owned(), func(o tenure.Ownership) bool { return o.Group != group })
 }
 
 // firstCheckpoint returns the checkpoint to write when the client claims a partition that has none, or zero. Without a

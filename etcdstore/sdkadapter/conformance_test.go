@@ -1,4 +1,4 @@
-package checkpointstore_test
+package sdkadapter_test
 
 import (
 	"context"
@@ -6,21 +6,18 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
-	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
-	"github.com/tenure-go/tenure/internal/testkit/processtest"
 	"github.com/tenure-go/tenure/internal/testkit/storetest"
 )
 
 // adapted wraps the checkpoint store in the types of the conformance suite.
-type adapted struct {
-	store   azeventhubs.CheckpointStore
-	process *processtest.Process
-}
+type adapted struct{ store azeventhubs.CheckpointStore }
 
 var _ storetest.CheckpointStore = (*adapted)(nil)
 
@@ -96,28 +93,9 @@ func TestConformance(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster := etcdtest.StartCluster(t, members)
-			process := func(t *testing.T, store storetest.CheckpointStore) *processtest.Process {
-				t.Helper()
-				a, ok := store.(*adapted)
-				require.True(t, ok)
-				return a.process
-			}
-			open := func(t *testing.T) storetest.CheckpointStore {
-				t.Helper()
-				p := processtest.Start(t, cluster.Endpoints(), nil)
-				return &adapted{checkpointstore.On(p.Store, nil), p}
-			}
-			storetest.Run(t, open, storetest.Capabilities{
-				Adapted: true,
-				Etcd:    cluster.Client(t),
-				Kill: func(t *testing.T, store storetest.CheckpointStore) {
-					t.Helper()
-					process(t, store).Kill(t)
-				},
-				ReplaceLease: func(t *testing.T, store storetest.CheckpointStore) {
-					t.Helper()
-					process(t, store).ReplaceLease(t)
-				},
+			newClient := func() *clientv3.Client { return cluster.Client(t) }
+			storetest.Run(t, newClient, func(store *etcdstore.CheckpointStore) storetest.CheckpointStore {
+				return &adapted{sdkadapter.New(store)}
 			})
 		})
 	}

@@ -16,7 +16,7 @@ import (
 // moves forward. From that it derives two bounds, for the two ways in which a leftover reader can do harm:
 //
 //	the checkpoint was moved    a leftover reader would             so the fence keeps
-//	forward by another owner    move it back, and repeat events     a floor, until another writer moves it
+//	forward by another owner    move it back, and repeat events     a floor, until a new reader starts below it
 //	back, or to a new hub       move it forward, and skip events    a ceiling, until it is reached or reported
 //
 // For example, process A is at event 10 when B takes the partition and checkpoints 60. A claims the partition again and
@@ -36,7 +36,7 @@ type fence struct {
 	foreign int64           // the ModRevision of the latest checkpoint that another writer has left
 	written tenure.Position // the process's own latest write
 
-	floor   tenure.Position // checkpoints below it are rejected; zero for none
+	floor   floor           // checkpoints below it are rejected
 	ceiling tenure.Position // a leftover reader may be here or beyond; zero for none
 
 	// changes counts the checkpoints of other writers and the new hubs, and writes counts the process's own checkpoints.
@@ -180,9 +180,9 @@ func (f *fence) see(s sighting, change fenceInput) {
 
 	// Another owner has handled the events up to its checkpoint, so a lower one is a leftover reader's. A tool's
 	// checkpoint shows no such thing.
-	f.floor = tenure.Position{}
+	f.floor = floor{}
 	if change == foundOwners {
-		f.floor = s.position
+		f.floor.at = s.position
 	}
 
 	f.known = s.position
@@ -216,6 +216,7 @@ func (f *fence) list(s sighting, hub string) {
 		f.ceiling = tenure.Position{}
 	}
 
+	f.floor.list()
 	f.state = f.state.next(listed)
 }
 
@@ -242,9 +243,9 @@ func (f *fence) reached() tenure.Position {
 // If a reader of the old hub wrote its event 41, the next reader would skip the new hub's events up to 41.
 func (f *fence) enterHub(hub string, reached tenure.Position) {
 	// Sequence numbers start again in the new hub, so a floor from the old one would reject all of its first events.
-	isFloorInNewHub := f.floor == f.known && isSameHub(f.floor.Generation(), hub)
+	isFloorInNewHub := f.floor.at == f.known && isSameHub(f.floor.at.Generation(), hub)
 	if !isFloorInNewHub {
-		f.floor = tenure.Position{}
+		f.floor = floor{}
 	}
 
 	f.lowerCeiling(reached)
@@ -274,17 +275,17 @@ func (f *fence) admit(at tenure.Position) verdict {
 	return v
 }
 
-// judge returns the verdict on a checkpoint, and changes nothing.
+// judge returns the verdict on a checkpoint.
 func (f *fence) judge(at tenure.Position) verdict {
 	// Another owner has come further, so this checkpoint would repeat its events.
-	if isBefore(at, f.floor) {
+	if f.floor.rejects(at) {
 		return belowFloor
 	}
 
 	// No reader has started since the other writer's checkpoint, so this one is a leftover reader's. It is harmless if it
 	// has passed the floor, but offsets alone cannot show that.
 	hasNotRestarted := f.state == overtaken || f.state == reported
-	mayBeBelowFloor := !f.floor.IsZero() && !areComparable(at, f.floor)
+	mayBeBelowFloor := !f.floor.at.IsZero() && !areComparable(at, f.floor.at)
 	if hasNotRestarted && mayBeBelowFloor {
 		return incomparable
 	}
@@ -339,6 +340,9 @@ func (f *fence) store(at tenure.Position, changes int) {
 		f.ceiling = tenure.Position{}
 	}
 
+	// The partition makes progress, so earlier rejections are no sign of a stall.
+	f.floor = floor{at: f.floor.at}
+
 	f.hub = cmp.Or(f.hub, at.Generation())
 	f.known = at
 	f.written = at
@@ -347,6 +351,53 @@ func (f *fence) store(at tenure.Position, changes int) {
 
 // version changes whenever the checkpoint does, as far as the fence knows.
 func (f *fence) version() int { return f.changes + f.writes }
+
+// A floor is what another owner has reached. It stops a leftover reader from moving the checkpoint back.
+//
+// But a new reader may start below it too. If the hub refuses the stored offset, as after a geo failover, the Go SDK
+// starts at the earliest event. A floor that stayed would stall the partition, whereas a rewind only repeats events.
+// So the floor ends once the process seems to have replaced a rejected reader:
+//
+//	rejected 11, rejected 12                  a leftover reader ignores the rejection: the floor stays
+//	rejected 11, a listing, then 12           the same, and the listing was for another partition: the floor stays
+//	rejected 11, a listing, then 11 or less   readers move forward, so this is a new one: the floor ends
+//
+// A new reader may also start a little later each time, for example because the earliest events expire. That looks like
+// the second case, so the floor ends after maxRestartsBelowFloor such rounds in any case.
+type floor struct {
+	at tenure.Position // zero for none
+
+	// Since the latest checkpoint that was stored:
+	rejected  tenure.Position // the latest one that the floor has rejected; zero for none
+	hasListed bool            // the process has listed the checkpoint since that rejection
+	restarts  int             // how often a checkpoint below the floor has followed a rejection and a listing
+}
+
+// maxRestartsBelowFloor limits how often a floor rejects a process that lists the checkpoint after each rejection.
+const maxRestartsBelowFloor = 5
+
+// list accounts for a listing, with which the process may open a new reader.
+func (f *floor) list() { f.hasListed = !f.rejected.IsZero() }
+
+// rejects reports whether the floor rejects a checkpoint. It ends the floor if the checkpoint is a new reader's.
+func (f *floor) rejects(at tenure.Position) bool {
+	if !isBefore(at, f.at) {
+		return false
+	}
+
+	if f.hasListed {
+		f.restarts++
+		if !isBefore(f.rejected, at) || f.restarts == maxRestartsBelowFloor {
+			*f = floor{}
+			return false
+		}
+	}
+
+	f.rejected = at
+	f.hasListed = false
+
+	return true
+}
 
 // isSameHub reports whether two generations may identify the same hub.
 func isSameHub(a, b string) bool { return a == b || a == "" || b == "" }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -24,11 +26,16 @@ import (
 // writes each checkpoint, and where and when that reader started. It checks these rules:
 //
 //  1. A process never writes while another one owns the partition.
-//  2. It never writes below what another process has left, within one hub and since the latest reset.
+//  2. A leftover reader never writes below what another process has left, within one hub and since the latest reset or
+//     restore. Two things excuse it: a new reader of its process has started below that too, or the process has listed
+//     the checkpoints after a rejection, and then writes as if it had replaced the reader (see looksRestarted).
+//     The rule is for former owners (see excuseNewcomer).
 //  3. After a reset or a new hub, the reader that wrote a process's latest checkpoint does not make the next reader
 //     skip events, unless the process has had a rejection since, or a new reader has caught up with it.
-//  4. The owner's latest reader is rejected only after the checkpoint has moved back, a reset, or a new hub.
-//  5. Whatever has happened, an owner that reopens the partition after a rejection makes progress.
+//  4. The owner's latest reader is rejected only if it has started below the listed checkpoint, or after the checkpoint
+//     has moved back, a reset, a restore or a new hub.
+//  5. Whatever has happened, an owner that reopens the partition after a rejection makes progress, wherever the new
+//     reader starts.
 type world struct {
 	*testing.T
 
@@ -41,20 +48,30 @@ type world struct {
 
 	processes []*process
 	hub       string
-	epoch     int      // counts the resets and the new hubs
-	writer    *process // of the stored checkpoint; nil for the operator
-	wentBack  bool     // a process has written below its own checkpoint, which it may, and which looks like a reset
-	handover  map[*process]tenure.Position
+	epoch     int  // counts the resets and the new hubs
+	wentBack  bool // a process has written below its own checkpoint, which it may, and which looks like a reset
+
+	snapshot   *etcdsim.Snapshot
+	isRestored bool
+
+	handover map[*process]tenure.Position // what another process has left for each one
 }
 
 // process is a program with its store.
 type process struct {
-	*etcdstore.ProcessorStore
+	etcdstore.Inspected
 
 	name    string
-	options etcdstore.ProcessorOptions
+	on      func(*etcdstore.Store, sdkstore.Options) etcdstore.Inspected
+	options sdkstore.Options
 	lease   *etcdstore.Store
 	readers []*openReader // the last one is the latest
+
+	hasClaimed bool // since the store started
+
+	// For rule 2, since the process's latest checkpoint that was stored:
+	rejected []int64 // the checkpoints that were rejected
+	listedAt []int   // for each listing that followed one of them, how many there were
 
 	// For rule 3:
 	lastWriter *openReader // since the store started
@@ -69,7 +86,8 @@ type openReader struct {
 	at    int64 // the last event that it has handled
 	known int64 // where it started, or its last checkpoint that was stored
 
-	isCurrent bool // no other reader has written or started since
+	isCurrent    bool // no other reader has written or started since
+	startedBelow bool // it has started before the listed checkpoint, and no other process has written since
 }
 
 func TestFence_RandomHistories(t *testing.T) {
@@ -86,7 +104,7 @@ func TestFence_RandomHistories(t *testing.T) {
 				}
 			})
 
-			// Every third history has no resets and no new hubs, so that rule 4 applies throughout.
+			// Every third history has no resets, restores, new hubs or rewinds, so that rule 4 applies throughout.
 			for range 60 {
 				w.step(seed%3 != 0)
 			}
@@ -108,13 +126,12 @@ func newWorld(t *testing.T, seed uint64) *world {
 	}
 	w.tool = w.open()
 
-	for name, options := range []etcdstore.ProcessorOptions{
-		{},
-		{ForwardOnly: true, ConfirmRenewals: true},
-		{ForwardOnly: true, ConfirmRenewals: true, UnknownReaders: true},
+	for _, p := range []*process{
+		{name: "library", on: etcdstore.On},
+		{name: "child", on: etcdstore.OnAsGateway},
+		{name: "sidecar", on: etcdstore.OnAsGateway, options: sdkstore.Options{UnknownReaders: true}},
 	} {
-		options.Stream = func(context.Context, tenure.Group) string { return w.hub }
-		p := &process{name: []string{"library", "child", "sidecar"}[name], options: options}
+		p.options.Generation = func(context.Context, tenure.Group) string { return w.hub }
 		w.start(p)
 		w.processes = append(w.processes, p)
 	}
@@ -135,7 +152,8 @@ func (w *world) start(p *process) {
 	p.lease = w.open()
 	p.lastWriter = nil
 	p.suspect = nil
-	p.ProcessorStore = etcdstore.NewProcessorStore(p.lease, &p.options)
+	p.hasClaimed = false
+	p.Inspected = p.on(p.lease, p.options)
 }
 
 func (w *world) notef(format string, values ...any) {
@@ -147,12 +165,19 @@ func (w *world) step(disrupts bool) {
 	p := w.processes[w.random.IntN(len(w.processes))]
 
 	switch n := w.random.IntN(100); {
+	case n < 3 && disrupts:
+		w.claim(p)
+		w.openReaderBelow(p, w.random.Int64N(20)-1)
+
 	case n < 12:
 		w.claim(p)
 		w.openReader(p)
 
 	case n < 20 && w.owner().OwnerID == p.name:
 		w.claim(p)
+
+	case n < 23:
+		w.relinquish(p)
 
 	case n < 26:
 		w.notef("%s releases", p.name)
@@ -163,7 +188,7 @@ func (w *world) step(disrupts bool) {
 		w.notef("%s lists for another purpose", p.name)
 		w.list(p)
 
-	case n < 37 && p.options.ForwardOnly && w.owner().OwnerID == "":
+	case n < 37 && w.owner().OwnerID == "":
 		w.notef("%s reads without a claim", p.name)
 		w.openReader(p)
 
@@ -183,6 +208,13 @@ func (w *world) step(disrupts bool) {
 		w.beginEpoch()
 		w.hub = fmt.Sprint("hub ", w.epoch)
 		w.notef("the hub is recreated")
+
+	case n < 46 && disrupts:
+		w.notef("an operator takes a snapshot")
+		w.snapshot = new(w.etcd.Snapshot())
+
+	case n < 49 && w.snapshot != nil:
+		w.restore()
 
 	case len(p.readers) > 0:
 		r := p.readers[w.random.IntN(len(p.readers))]
@@ -229,22 +261,63 @@ func (w *world) next() int64 {
 func (w *world) claim(p *process) {
 	w.notef("%s claims", p.name)
 
-	// A claim without an ETag loses until the store has noticed that its previous one has ended.
-	if w.owner().ETag == "" {
-		require.NoError(w, p.lease.Audit(w.ctx))
+	try := func() bool {
+		won, err := p.ClaimOwnership(w.ctx, []tenure.Ownership{
+			{Group: w.group, PartitionID: "0", OwnerID: p.name, ETag: w.owner().ETag},
+		})
+		require.NoError(w, err)
+
+		return len(won) == 1
 	}
 
-	won, err := p.ClaimOwnership(w.ctx, []tenure.Ownership{
-		{Group: w.group, PartitionID: "0", OwnerID: p.name, ETag: w.owner().ETag},
-	})
+	// The first claim after a restore may expect a record that the restore has removed, and cost a round.
+	require.True(w, try() || (w.isRestored && try()), "the claim is lost")
+
+	w.excuseNewcomer(p)
+	p.hasClaimed = true
+}
+
+// relinquish leaves a record without an owner, if the process owns the partition.
+func (w *world) relinquish(p *process) {
+	w.notef("%s relinquishes", p.name)
+
+	owned := p.Owned()
+	for i := range owned {
+		owned[i].OwnerID = ""
+	}
+
+	_, err := p.ClaimOwnership(w.ctx, owned)
 	require.NoError(w, err)
-	require.Len(w, won, 1)
+}
+
+// restore restores etcd from the snapshot. The processes keep running.
+func (w *world) restore() {
+	w.notef("etcd is restored")
+	w.etcd.Restore(*w.snapshot)
+	w.isRestored = true
+
+	// The checkpoint moves back, but unlike after a reset, a reader that continues has handled the events in between.
+	w.wentBack = true
+	clear(w.handover)
+
+	for _, p := range w.processes {
+		if p.suspect != nil && p.suspect.hub == w.hub {
+			p.suspect = nil
+		}
+	}
 }
 
 // list returns the event after which a reader starts.
 func (w *world) list(p *process) int64 {
 	listed, err := p.ListCheckpoints(w.ctx, w.group)
 	require.NoError(w, err)
+
+	if n := len(p.rejected); n > 0 && !slices.Contains(p.listedAt, n) {
+		p.listedAt = append(p.listedAt, n)
+	}
+
+	w.excuseNewcomer(p)
+
 	if len(listed) == 0 {
 		return -1
 	}
@@ -263,6 +336,40 @@ func (w *world) openReader(p *process) *openReader {
 	p.readers = append(p.readers[max(len(p.readers)-1, 0):], r)
 
 	return r
+}
+
+// openReaderBelow opens a reader that starts after an earlier event than the listed one, if there is such an event. The
+// Go SDK does that if the hub refuses the stored offset.
+func (w *world) openReaderBelow(p *process, start int64) *openReader {
+	r := w.openReader(p)
+	if start < r.at {
+		w.notef("it starts after %d instead", start)
+		r.at = start
+		r.known = start
+		r.startedBelow = true
+	}
+
+	return r
+}
+
+// excuseNewcomer exempts a process that has never owned the partition from rule 2, when it lists or claims. It may then
+// set any position, even from a reader without a claim. A sidecar does not know what its process has owned.
+func (w *world) excuseNewcomer(p *process) {
+	if !p.hasClaimed && !p.options.UnknownReaders {
+		delete(w.handover, p)
+	}
+}
+
+// looksRestarted reports whether a checkpoint follows a rejection and a listing, and either is not past a checkpoint
+// that was rejected before that listing, or this has happened five times.
+func (p *process) looksRestarted(at int64) bool {
+	if len(p.listedAt) == 0 {
+		return false
+	}
+
+	beforeListing := p.rejected[:p.listedAt[len(p.listedAt)-1]]
+
+	return at <= slices.Max(beforeListing) || len(p.listedAt) >= 5
 }
 
 // supersede notes that all readers but one have been overtaken.
@@ -291,7 +398,6 @@ func (w *world) reset(to tenure.Position) {
 	require.NoError(w, w.tool.SetCheckpoint(w.ctx, tenure.Checkpoint{Group: w.group, PartitionID: "0", Position: to}))
 
 	w.beginEpoch()
-	w.writer = nil
 	clear(w.handover)
 }
 
@@ -299,9 +405,6 @@ func (w *world) reset(to tenure.Position) {
 func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	owner := w.owner().OwnerID
 	next := w.next()
-	if w.writer != nil && w.writer != p {
-		w.handover[p] = w.stored()
-	}
 
 	r.at += events
 	err := p.UpdateCheckpoint(w.ctx, tenure.Checkpoint{Group: w.group, PartitionID: "0", Position: tenure.At(r.at)})
@@ -309,8 +412,9 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 
 	if err != nil {
 		require.True(w, errors.Is(err, tenure.ErrOwnershipLost) || errors.Is(err, tenure.ErrCheckpointConflict), err)
-		require.False(w, owner == p.name && r.isCurrent && w.isUndisturbed(), "rule 4")
+		require.False(w, owner == p.name && r.isCurrent && !r.startedBelow && w.isUndisturbed(), "rule 4")
 		p.excusedIn = w.epoch
+		p.rejected = append(p.rejected, r.at)
 
 		return false
 	}
@@ -318,8 +422,21 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	require.Contains(w, []string{"", p.name}, owner, "rule 1")
 
 	stored := w.stored()
-	if left := w.handover[p]; !left.IsZero() && left.Generation() == stored.Generation() {
-		require.GreaterOrEqual(w, r.at, left.SequenceNumber(), "rule 2")
+	left := w.handover[p]
+	if !left.IsZero() && left.Generation() == stored.Generation() && r.at < left.SequenceNumber() {
+		require.True(w, r.startedBelow || p.looksRestarted(r.at), "rule 2")
+		delete(w.handover, p)
+	}
+
+	for _, other := range w.processes {
+		if other == p {
+			continue
+		}
+
+		w.handover[other] = stored
+		for _, leftover := range other.readers {
+			leftover.startedBelow = false
+		}
 	}
 
 	skips := r == p.suspect && w.next() > next+1 && (r.hub != w.hub || r.known >= next)
@@ -332,7 +449,8 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	w.wentBack = w.wentBack || w.next() < next
 	r.known = r.at
 	p.lastWriter = r
-	w.writer = p
+	p.rejected = nil
+	p.listedAt = nil
 	w.supersede(r)
 
 	return true
@@ -342,17 +460,25 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 func (w *world) requireProgress() {
 	p := w.processes[w.random.IntN(len(w.processes))]
 	w.claim(p)
-	r := w.openReader(p)
 
+	// Each new reader starts at the listed checkpoint, at the earliest event, or one event later than the previous one.
 	rejections := 0
+	start := []func() int64{
+		func() int64 { return math.MaxInt64 },
+		func() int64 { return -1 },
+		func() int64 { return int64(rejections) },
+	}
+	kind := w.random.IntN(len(start))
+
+	r := w.openReaderBelow(p, start[kind]())
 	for range 40 {
 		if !w.checkpoint(p, r, 3) {
 			rejections++
-			r = w.openReader(p)
+			r = w.openReaderBelow(p, start[kind]())
 		}
 	}
 
-	// One may be for a reset that the store has not seen yet, and one for a ceiling.
-	require.LessOrEqual(w, rejections, 2, "rule 5")
+	// One may be for a reset that the store has not seen yet, and one for a ceiling. The others are for a floor.
+	require.LessOrEqual(w, rejections, []int{2, 3, 7}[kind], "rule 5")
 	require.Equal(w, r.at+1, w.next(), "rule 5")
 }

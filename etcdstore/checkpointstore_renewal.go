@@ -9,6 +9,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 )
 
 // A lease shows that a process is alive, but not that its Processor still works. Processors show that by renewing
@@ -27,24 +28,20 @@ const (
 	maxRestarts = 3
 )
 
-// ExpiredAge is the age with which a [ProcessorStore] lists an ownership that a Processor should treat as expired. It
-// exceeds any SDK's expiration interval.
-const ExpiredAge = 24 * time.Hour
-
 // renew records a claim that the Processor has won. The caller must hold the mutex.
-func (p *ProcessorStore) renew(at partitionKey, r *reader, claim *Claim) {
+func (cs *CheckpointStore) renew(at partitionKey, r *reader, claim *Claim) {
 	own := &r.ownership
-	g := p.group(at.group)
+	g := cs.group(at.group)
 
 	// The time between two renewals measures a round. But if the Processor skipped the partition and claims it again only
 	// after it has expired, that time is its expiration interval, and would delay the next overdue report.
-	if own.isContinuedBy(claim) && !p.wasSkipped(at.group, own) {
+	if own.isContinuedBy(claim) && !cs.wasSkipped(at.group, own) {
 		latest := time.Since(own.renewedAt)
 		own.round = min(latest, cmp.Or(own.interval, latest))
 		own.interval = latest
 		g.learn(own.round)
 	} else if claim.Record().OwnerID != "" {
-		p.countRestart(at, r)
+		cs.countRestart(at, r)
 	}
 
 	own.round = cmp.Or(own.round, g.round)
@@ -52,6 +49,23 @@ func (p *ProcessorStore) renew(at partitionKey, r *reader, claim *Claim) {
 	own.returned = claim.FencingToken()
 	own.isGone = false
 	own.renewedAt = time.Now()
+}
+
+// noteOwner warns if a group's partitions are claimed for a second owner ID. All writes of a store look alike to its
+// fences, so one of these owners could move the other's checkpoints back. The caller must hold the mutex.
+func (cs *CheckpointStore) noteOwner(won tenure.Ownership) {
+	if won.OwnerID == "" || cs.isGateway {
+		return
+	}
+
+	g := cs.group(won.Group)
+	if g.owner != "" && g.owner != won.OwnerID {
+		cs.session.Log.Warn("several owners share a checkpoint store, their checkpoints are not fenced against each other",
+			zap.Stringer("group", won.Group), zap.Strings("owners", []string{g.owner, won.OwnerID}),
+			zap.String("remedy", "create one checkpoint store for each Processor"))
+	}
+
+	g.owner = won.OwnerID
 }
 
 // learn records the length of a round. Ownerships that have had no renewal yet get theirs in the same rounds.
@@ -77,7 +91,7 @@ func (o *processorOwnership) isOverdue() bool {
 }
 
 // date sets the LastModifiedTime of listed ownerships. processors are the group's records of that kind.
-func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processors []*mvccpb.KeyValue) {
+func (cs *CheckpointStore) date(listed []tenure.Ownership, now time.Time, processors []*mvccpb.KeyValue) {
 	// The ages that other processes have stated for their overdue ownerships.
 	type claimID struct{ partition, etag string }
 	ages := make(map[claimID]time.Duration)
@@ -89,18 +103,18 @@ func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processo
 		}
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 
 	for i, o := range listed {
 		age := ages[claimID{partition: o.PartitionID, etag: o.ETag}]
 
 		// The store measures the age of its own ownerships. One whose claim has ended with the lease is not valid, and is
 		// listed as new, because the Processor could not renew it during the outage.
-		if own := p.ownershipOf(partitionOf(o)); own.isValidFor(o.OwnerID) && own.claim.Record().ETag == o.ETag {
+		if own := cs.ownershipOf(partitionOf(o)); own.isValidFor(o.OwnerID) && own.claim.Record().ETag == o.ETag {
 			age = time.Since(own.renewedAt)
-			if p.options.ExpireSkipped && p.wasSkipped(o.Group, own) {
-				age = ExpiredAge
+			if cs.options.ExpireSkipped && cs.wasSkipped(o.Group, own) {
+				age = sdkstore.ExpiredAge
 			}
 		}
 
@@ -110,7 +124,7 @@ func (p *ProcessorStore) date(listed []tenure.Ownership, now time.Time, processo
 
 // countRestart warns if a partition is claimed anew again and again while its checkpoint stays the same. That is what
 // the SDKs do if the handler fails at one event. It affects only the log. The caller must hold the mutex.
-func (p *ProcessorStore) countRestart(at partitionKey, r *reader) {
+func (cs *CheckpointStore) countRestart(at partitionKey, r *reader) {
 	own := &r.ownership
 	own.restarts++
 	if own.claim == nil || own.restartAt != r.fence.known {
@@ -119,7 +133,7 @@ func (p *ProcessorStore) countRestart(at partitionKey, r *reader) {
 	}
 
 	if own.restarts >= maxRestarts {
-		p.session.Log.Warn("partition is claimed again and again without progress",
+		cs.session.Log.Warn("partition is claimed again and again without progress",
 			zap.Stringer("group", at.group), zap.String("partition", at.id), zap.Int("attempts", own.restarts+1),
 			zap.Int64("sequence_number", own.restartAt.SequenceNumber()),
 			zap.String("remedy", "if the handler fails at event N, fix it, or stop the fleet and run: "+
@@ -129,12 +143,12 @@ func (p *ProcessorStore) countRestart(at partitionKey, r *reader) {
 
 // wasSkipped reports whether the owner has renewed another ownership for two rounds without this one. After an error of
 // the handler, JavaScript and Java let an ownership expire instead of releasing it. The caller must hold the mutex.
-func (p *ProcessorStore) wasSkipped(group tenure.Group, own *processorOwnership) bool {
+func (cs *CheckpointStore) wasSkipped(group tenure.Group, own *processorOwnership) bool {
 	if !own.isOverdue() {
 		return false
 	}
 
-	for _, r := range p.groups[group].readers {
+	for _, r := range cs.groups[group].readers {
 		other := &r.ownership
 		isRenewing := other.interval > 0 && other.isValidFor(own.claim.Record().OwnerID) && !other.isOverdue()
 		if isRenewing && 2*other.interval < time.Since(own.renewedAt) {

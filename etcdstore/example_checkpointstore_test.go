@@ -6,23 +6,37 @@ import (
 	"fmt"
 	"log"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 )
 
+// openCheckpointStore opens the checkpoint store of a process.
+func openCheckpointStore(ctx context.Context) (store *etcdstore.CheckpointStore, closeStore func()) {
+	client, err := clientv3.New(clientv3.Config{Endpoints: etcdtest.Shared()}) // in a program: the addresses of your etcd
+	if err != nil {
+		log.Panic(err)
+	}
+
+	if store, err = etcdstore.NewCheckpointStore(ctx, client, nil); err != nil {
+		log.Panic(err)
+	}
+
+	return store, func() { _ = errors.Join(store.Close(ctx), client.Close()) }
+}
+
 // One Processor claims a partition and writes a checkpoint. A second one steals the partition, and resumes there.
-func ExampleProcessorStore() {
+func ExampleCheckpointStore() {
 	ctx := context.Background()
-	group := tenure.NewGroup("orders", "processors")
+	group := tenure.Group{Namespace: "shop.servicebus.windows.net", Stream: "orders", Name: "$Default"}
 
-	// Each Processor has its own store. The function open calls etcdstore.New.
-	firstStore, closeFirst := open(ctx)
+	// Each Processor has its own store.
+	first, closeFirst := openCheckpointStore(ctx)
 	defer closeFirst()
-	first := etcdstore.NewProcessorStore(firstStore, nil)
-
-	secondStore, closeSecond := open(ctx)
+	second, closeSecond := openCheckpointStore(ctx)
 	defer closeSecond()
-	second := etcdstore.NewProcessorStore(secondStore, nil)
 
 	// The partition has no record yet, so the claim needs no ETag.
 	won, err := first.ClaimOwnership(ctx, []tenure.Ownership{{Group: group, PartitionID: "0", OwnerID: "first"}})

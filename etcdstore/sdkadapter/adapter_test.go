@@ -1,4 +1,4 @@
-package checkpointstore_test
+package sdkadapter_test
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
-	"github.com/tenure-go/tenure/etcdstore/checkpointstore"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -66,18 +66,34 @@ func listCheckpoints(t *testing.T, store azeventhubs.CheckpointStore) []azeventh
 	return listed
 }
 
-// start starts a process with a checkpoint store on a fresh etcd.
-func start(t *testing.T) (*processtest.Process, *checkpointstore.CheckpointStore) {
+// open opens a checkpoint store, as each process does, and closes it when the test ends.
+func open(t *testing.T, cluster *etcdtest.Cluster, log *zap.Logger) *etcdstore.CheckpointStore {
 	t.Helper()
-	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), nil)
-	return p, checkpointstore.On(p.Store, nil)
+	options := &etcdstore.CheckpointStoreOptions{LeaseTTL: 20 * time.Second, Logger: log}
+	store, err := etcdstore.NewCheckpointStore(t.Context(), cluster.Client(t), options)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close(context.Background())) })
+
+	return store
+}
+
+// startOn returns the adapter of a new process.
+func startOn(t *testing.T, cluster *etcdtest.Cluster) *sdkadapter.Adapter {
+	t.Helper()
+	return sdkadapter.New(open(t, cluster, nil))
+}
+
+// start returns the adapter of a process on a fresh etcd.
+func start(t *testing.T) *sdkadapter.Adapter {
+	t.Helper()
+	return startOn(t, etcdtest.Start(t))
 }
 
 // TestClaimOwnership_SeveralRounds checks what the SDK's own store tests expect over several rounds of claiming and
 // listing.
 func TestClaimOwnership_SeveralRounds(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	require.Empty(t, list(t, store))
 	for _, nothing := range [][]azeventhubs.Ownership{nil, {}} {
 		won, err := store.ClaimOwnership(t.Context(), nothing, nil)
@@ -117,7 +133,7 @@ func TestClaimOwnership_SeveralRounds(t *testing.T) {
 
 func TestClaimOwnership_LosesWithBadETag(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	won := claim(t, store, claimOf("ann", "owned"))
 	for _, etag := range []string{
 		"abc", "non-matching-etag", "007", "+7", "-1", "1e3", "0", "*", `"1"`, "1", " ", strconv.Itoa(math.MaxInt64),
@@ -133,7 +149,7 @@ func TestClaimOwnership_LosesWithBadETag(t *testing.T) {
 
 func TestClaimOwnership_DoesNotModifyInput(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	etag := azcore.ETag("")
 	claims := []azeventhubs.Ownership{claimOf("ann", "0"), claimOf("ann", "1")}
 	claims[1].ETag = &etag
@@ -149,7 +165,7 @@ func TestClaimOwnership_DoesNotModifyInput(t *testing.T) {
 // TestClaimOwnership_Relinquishes relinquishes the latest granted ownerships, as a Processor does when it closes.
 func TestClaimOwnership_Relinquishes(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
 	stolen := owned[1]
 	stolen.OwnerID = "bob"
@@ -173,7 +189,7 @@ func TestClaimOwnership_Relinquishes(t *testing.T) {
 
 func TestSetCheckpoint_DistinguishesNilFromZero(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	none := azeventhubs.Checkpoint{
 		FullyQualifiedNamespace: namespace, EventHubName: hub, ConsumerGroup: group, PartitionID: "0",
 	}
@@ -194,7 +210,7 @@ func TestSetCheckpoint_DistinguishesNilFromZero(t *testing.T) {
 
 func TestStore_RejectsEmptyNames(t *testing.T) {
 	t.Parallel()
-	_, store := start(t)
+	store := start(t)
 	for i := range 4 {
 		names := []string{namespace, hub, group, "0"}
 		names[i] = ""
@@ -225,7 +241,7 @@ func TestListOwnership_DelayDoesNotAgeRecords(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
 	p := processtest.Start(t, cluster.Endpoints(), nil)
-	store := checkpointstore.On(p.Store, nil)
+	store := startOn(t, cluster)
 	_, err := p.Store.Claim(t.Context(), record.FoldGroup(groupOf(namespace, hub, group)), "member", []string{"0"}, nil)
 	require.NoError(t, err)
 	cluster.Node(0).Stop()
@@ -260,8 +276,7 @@ func requireUnanswered(t *testing.T, store azeventhubs.CheckpointStore) {
 func TestStore_WaitsDuringOutage(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
-	p := processtest.Start(t, cluster.Endpoints(), nil)
-	store := checkpointstore.On(p.Store, nil)
+	store := startOn(t, cluster)
 	owned := claim(t, store, claimOf("ann", "0"), claimOf("ann", "1"))
 	cluster.Node(0).Stop()
 
@@ -285,9 +300,10 @@ func TestStore_WaitsDuringOutage(t *testing.T) {
 
 func TestStore_ReturnsErrClosed(t *testing.T) {
 	t.Parallel()
-	p, store := start(t)
+	underlying := open(t, etcdtest.Start(t), nil)
+	store := sdkadapter.New(underlying)
 	owned := claim(t, store, claimOf("ann", "0"))
-	require.NoError(t, p.Store.Close(t.Context()))
+	require.NoError(t, underlying.Close(t.Context()))
 	_, err := store.ClaimOwnership(t.Context(), owned, nil)
 	require.ErrorIs(t, err, tenure.ErrClosed)
 	_, err = store.ListOwnership(t.Context(), namespace, hub, group, nil)
@@ -297,17 +313,29 @@ func TestStore_ReturnsErrClosed(t *testing.T) {
 	require.ErrorIs(t, store.SetCheckpoint(t.Context(), checkpointOf("0", 7), nil), tenure.ErrClosed)
 }
 
-func TestSetCheckpoint_Unfenced(t *testing.T) {
+// Two processes pass the same three names, one through the adapter and one directly. The group is the one that every
+// event hub has.
+func TestAdapter_SharesDefaultGroupWithFourCalls(t *testing.T) {
 	t.Parallel()
-	endpoints := etcdtest.Start(t).Endpoints()
-	owner := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
-	unfenced := checkpointstore.On(processtest.Start(t, endpoints, nil).Store,
-		&checkpointstore.Options{UnfencedCheckpoints: true})
-	claim(t, owner, claimOf("ann", "0"))
-	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 1), nil))
-	require.NoError(t, unfenced.SetCheckpoint(t.Context(), checkpointOf("0", 9), nil), "the last write wins")
-	require.ErrorIs(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 2), nil), tenure.ErrCheckpointConflict)
-	require.NoError(t, owner.SetCheckpoint(t.Context(), checkpointOf("0", 3), nil), "which is said once")
+	cluster := etcdtest.Start(t)
+	sdk, plain := startOn(t, cluster), open(t, cluster, nil)
+	names := groupOf(namespace, hub, group)
+
+	// The SDK's Processor owns partition 0, and has written a checkpoint.
+	require.Len(t, claim(t, sdk, claimOf("ann", "0")), 1)
+	require.NoError(t, sdk.SetCheckpoint(t.Context(), checkpointOf("0", 41), nil))
+
+	// The other process cannot claim the partition as if it were unowned.
+	won, err := plain.ClaimOwnership(t.Context(), []tenure.Ownership{{Group: names, PartitionID: "0", OwnerID: "bob"}})
+	require.NoError(t, err)
+	require.Empty(t, won)
+
+	// It finds the checkpoint, under its own spelling.
+	listed, err := plain.ListCheckpoints(t.Context(), names)
+	require.NoError(t, err)
+	require.Len(t, listed, 1)
+	require.Equal(t, names, listed[0].Group)
+	require.EqualValues(t, 41, listed[0].Position.SequenceNumber())
 }
 
 // The store does not know the Processor's expiration interval. It lists an ownership that is not renewed with its age,
@@ -315,8 +343,8 @@ func TestSetCheckpoint_Unfenced(t *testing.T) {
 func TestListOwnership_AgesWithoutRenewals(t *testing.T) {
 	t.Parallel()
 	cluster := etcdtest.Start(t)
-	hangs := checkpointstore.On(processtest.Start(t, cluster.Endpoints(), nil).Store, nil)
-	other := checkpointstore.On(processtest.Start(t, cluster.Endpoints(), nil).Store, nil)
+	hangs := startOn(t, cluster)
+	other := startOn(t, cluster)
 	won := claim(t, hangs, claimOf("ann", "0"))
 
 	// The hung consumer's health check is no sign of life.
@@ -336,11 +364,11 @@ func TestListOwnership_AgesWithoutRenewals(t *testing.T) {
 func TestStore_ToleratesCorruptRecords(t *testing.T) {
 	t.Parallel()
 	core, logged := observer.New(zapcore.ErrorLevel)
-	p := processtest.Start(t, etcdtest.Start(t).Endpoints(), &etcdstore.Options{Logger: zap.New(core)})
-	store := checkpointstore.On(p.Store, nil)
+	cluster := etcdtest.Start(t)
+	store, client := sdkadapter.New(open(t, cluster, zap.New(core))), cluster.Client(t)
 	prefix := "/tenure/v1/" + record.FoldGroup(groupOf(namespace, hub, group)).String()
 	put := func(key, value string) {
-		_, err := p.Client.Put(t.Context(), prefix+key, value)
+		_, err := client.Put(t.Context(), prefix+key, value)
 		require.NoError(t, err)
 	}
 	put("/ownership/0", "not a record")
@@ -375,9 +403,9 @@ func TestStore_ToleratesCorruptRecords(t *testing.T) {
 
 func TestStore_GroupNamesAreCaseInsensitive(t *testing.T) {
 	t.Parallel()
-	endpoints := etcdtest.Start(t).Endpoints()
-	ann := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
-	bob := checkpointstore.On(processtest.Start(t, endpoints, nil).Store, nil)
+	cluster := etcdtest.Start(t)
+	ann := startOn(t, cluster)
+	bob := startOn(t, cluster)
 	won := claim(t, ann, claimOf("Ann", "0"))
 	require.Equal(t, namespace, won[0].FullyQualifiedNamespace)
 	require.NoError(t, ann.SetCheckpoint(t.Context(), checkpointOf("0", 7), nil))

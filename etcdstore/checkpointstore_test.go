@@ -12,9 +12,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/record"
+	"github.com/tenure-go/tenure/internal/sdkstore"
 	"github.com/tenure-go/tenure/internal/testkit"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
@@ -25,19 +28,17 @@ import (
 
 // processor is a process with a Processor, in a group that the test's processes share.
 type processor struct {
-	*etcdstore.ProcessorStore
+	etcdstore.Inspected
 
 	process *processtest.Process
 	group   tenure.Group
 	name    string
 }
 
-func startProcessor(
-	t *testing.T, endpoints []string, name string, options *etcdstore.ProcessorOptions,
-) *processor {
+func startProcessor(t *testing.T, endpoints []string, name string) *processor {
 	t.Helper()
 	p := processtest.Start(t, endpoints, nil)
-	return &processor{etcdstore.NewProcessorStore(p.Store, options), p, harness.Group(t), name}
+	return &processor{etcdstore.On(p.Store, sdkstore.Options{}), p, harness.Group(t), name}
 }
 
 // claim claims partition 0 with a record's ETag, and requires that the claim succeeds.
@@ -79,7 +80,7 @@ func (p *processor) requirePosition(t *testing.T, sequence int64) {
 // reader for it. The second listing does not show where that reader started.
 func TestFence_ListingDoesNotAdmitOldReader(t *testing.T) {
 	t.Parallel()
-	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
+	a, b := startProcessor(t, etcdtest.Shared(), "a"), startProcessor(t, etcdtest.Shared(), "b")
 	first := a.claim(t, "")
 	_, err := a.ListCheckpoints(harness.Context(t), a.group)
 	require.NoError(t, err)
@@ -101,8 +102,8 @@ func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 	client := etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient)
 	store, err := etcdstore.NewWithKeeper(client, harness.StartKeeper(t, client, 20*time.Second), nil)
 	require.NoError(t, err)
-	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
-	b := startProcessor(t, etcdtest.Shared(), "b", nil)
+	a := &processor{etcdstore.On(store, sdkstore.Options{}), nil, harness.Group(t), "a"}
+	b := startProcessor(t, etcdtest.Shared(), "b")
 	first := a.claim(t, "")
 	require.NoError(t, a.write(t, 1))
 
@@ -131,7 +132,7 @@ func TestFence_SlowCheckpointDoesNotOverwriteNewer(t *testing.T) {
 // Processor's reader predates all that.
 func TestFence_RejectsStaleReaderAfterLeaseLoss(t *testing.T) {
 	t.Parallel()
-	a, b := startProcessor(t, etcdtest.Shared(), "a", nil), startProcessor(t, etcdtest.Shared(), "b", nil)
+	a, b := startProcessor(t, etcdtest.Shared(), "a"), startProcessor(t, etcdtest.Shared(), "b")
 	won := a.claim(t, "")
 	require.NoError(t, a.write(t, 10))
 	a.process.ReplaceLease(t)
@@ -165,7 +166,7 @@ func (p *processor) list(t *testing.T) []tenure.Ownership {
 // the SDK knows until its next round.
 func TestClaimOwnership_RelinquishesAfterReclaim(t *testing.T) {
 	t.Parallel()
-	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+	a := startProcessor(t, etcdtest.Shared(), "a")
 	won := a.claim(t, "")
 	a.process.ReplaceLease(t)
 	won.OwnerID = ""
@@ -184,7 +185,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 	keeper := harness.StartKeeper(t, client, 3*time.Second)
 	store, err := etcdstore.NewWithKeeper(client, keeper, nil)
 	require.NoError(t, err)
-	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), "a"}
+	a := &processor{etcdstore.On(store, sdkstore.Options{}), nil, harness.Group(t), "a"}
 	a.claim(t, "")
 	old, err := keeper.Term(harness.Context(t))
 	require.NoError(t, err)
@@ -207,7 +208,7 @@ func TestClaimOwnership_RenewsListingFromBeforeLeaseLoss(t *testing.T) {
 // claim.
 func TestClaimOwnership_ClearsAheadList(t *testing.T) {
 	t.Parallel()
-	b := startProcessor(t, etcdtest.Shared(), "b", nil)
+	b := startProcessor(t, etcdtest.Shared(), "b")
 	owned, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), b.group, "a", []string{"0"}, nil)
 	require.NoError(t, err)
 	last := tenure.Checkpoint{Position: tenure.At(41), Ahead: "41,0,1,958"}
@@ -231,7 +232,7 @@ func TestClaimOwnership_ClearsAheadList(t *testing.T) {
 func TestClaimOwnership_FailedRelinquishIsReleasedLater(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, func(cfg *embed.Config) { cfg.QuotaBackendBytes = 256 << 10 })
-	a := startProcessor(t, etcd.Endpoints(), "a", nil)
+	a := startProcessor(t, etcd.Endpoints(), "a")
 	won := a.claim(t, "")
 	etcd.FillUp(t)
 	won.OwnerID = ""
@@ -250,8 +251,9 @@ func TestClaimOwnership_FailedRelinquishIsReleasedLater(t *testing.T) {
 func TestFence_AdmitsReaderOfRecreatedHub(t *testing.T) {
 	t.Parallel()
 	hub := "first"
-	a := startProcessor(t, etcdtest.Shared(), "a", &etcdstore.ProcessorOptions{
-		Stream: func(context.Context, tenure.Group) string { return hub },
+	a := startProcessor(t, etcdtest.Shared(), "a")
+	a.Inspected = etcdstore.On(a.process.Store, sdkstore.Options{
+		Generation: func(context.Context, tenure.Group) string { return hub },
 	})
 	a.release(t, a.claim(t, ""))
 	other, err := processtest.Start(t, etcdtest.Shared(), nil).Store.Claim(t.Context(), a.group, "b", []string{"0"}, nil)
@@ -281,8 +283,8 @@ func TestFence_LateStartPositionsAreRejected(t *testing.T) {
 	store, err := etcdstore.NewWithKeeper(etcdtest.NewClient(t, etcdtest.Shared(), sent.OnClient), nil, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close(context.Background())) })
-	a := &processor{etcdstore.NewProcessorStore(store, nil), nil, harness.Group(t), ""}
-	operator := startProcessor(t, etcdtest.Shared(), "operator", nil)
+	a := &processor{etcdstore.On(store, sdkstore.Options{}), nil, harness.Group(t), ""}
+	operator := startProcessor(t, etcdtest.Shared(), "operator")
 	for _, before := range []string{"no checkpoint", "a checkpoint"} {
 		var copies []*pb.TxnRequest
 		sent.SetHooks(func(request *pb.TxnRequest) {
@@ -311,14 +313,25 @@ func TestFence_LateStartPositionsAreRejected(t *testing.T) {
 func simulatedProcessors(t *testing.T) func(name string) *processor {
 	t.Helper()
 	etcd := etcdsim.New(t, 1)
-	ctx := t.Context()
+
 	return func(name string) *processor {
-		client, _ := etcd.Client()
-		store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: zap.NewNop(), Clock: testkit.Clock()})
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
-		return &processor{etcdstore.NewProcessorStore(store, nil), &processtest.Process{Store: store}, harness.Group(t), name}
+		p, _ := simulatedProcessor(t, etcd, name, zap.NewNop())
+		return p
 	}
+}
+
+// simulatedProcessor starts a processor, and returns it with its link to etcd.
+func simulatedProcessor(t *testing.T, etcd *etcdsim.Etcd, name string, log *zap.Logger) (*processor, *etcdsim.Link) {
+	t.Helper()
+	ctx := t.Context()
+	client, link := etcd.Client()
+	store, err := etcdstore.New(ctx, client, &etcdstore.Options{Logger: log, Clock: testkit.Clock()})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close(ctx)) })
+
+	process := &processtest.Process{Client: client, Keeper: store.Session().Keeper, Store: store}
+
+	return &processor{etcdstore.On(store, sdkstore.Options{}), process, harness.Group(t), name}, link
 }
 
 // Another owner has claimed, advanced and released the partition. The former owner's reader is still open.
@@ -349,7 +362,6 @@ func TestFence_FormerOwnerCannotRewind(t *testing.T) {
 			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
 		},
 		"only offsets, after a claim": func(t *testing.T, a *processor) {
-			require.NoError(t, a.process.Store.Audit(t.Context()))
 			a.claimListed(t)
 			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
 			require.ErrorIs(t, writeOffset(t, a), tenure.ErrOwnershipLost)
@@ -429,7 +441,7 @@ func TestClaimOwnership_RelinquishOutlivesContext(t *testing.T) {
 // A tool has reset the checkpoint, so the reader's next checkpoint gets a conflict. An invalid one must not use it up.
 func TestUpdateCheckpoint_ValidatesBeforeFence(t *testing.T) {
 	t.Parallel()
-	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+	a := startProcessor(t, etcdtest.Shared(), "a")
 	tool := processtest.Start(t, etcdtest.Shared(), nil).Store
 
 	owned := a.claim(t, "")
@@ -447,7 +459,7 @@ func TestUpdateCheckpoint_ValidatesBeforeFence(t *testing.T) {
 
 func TestReadCheckpoint_RejectsEmptyPartitionID(t *testing.T) {
 	t.Parallel()
-	a := startProcessor(t, etcdtest.Shared(), "a", nil)
+	a := startProcessor(t, etcdtest.Shared(), "a")
 
 	_, _, err := a.ReadCheckpoint(harness.Context(t), a.group, "")
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
@@ -456,11 +468,348 @@ func TestReadCheckpoint_RejectsEmptyPartitionID(t *testing.T) {
 	require.ErrorIs(t, err, tenure.ErrInvalidArgument)
 }
 
-func TestNewProcessorStore_UnknownReadersImpliesForwardOnly(t *testing.T) {
-	t.Parallel()
-	a := startProcessor(t, etcdtest.Shared(), "a", &etcdstore.ProcessorOptions{UnknownReaders: true})
+// pass lets virtual time pass.
+func pass(d time.Duration) {
+	time.Sleep(d) //nolint:forbidigo // It advances the clock of a synctest bubble.
+}
 
-	require.NoError(t, a.write(t, 10))
-	require.ErrorIs(t, a.write(t, 5), tenure.ErrOwnershipLost)
-	a.requirePosition(t, 10)
+// listCheckpoints lists the checkpoints, as a Processor does before it opens any partition.
+func (p *processor) listCheckpoints(t *testing.T) {
+	t.Helper()
+	_, err := p.ListCheckpoints(t.Context(), p.group)
+	require.NoError(t, err)
+}
+
+// relinquish relinquishes an ownership, and requires that this succeeds.
+func (p *processor) relinquish(t *testing.T, o tenure.Ownership) {
+	t.Helper()
+	o.OwnerID = ""
+	relinquished, err := p.ClaimOwnership(t.Context(), []tenure.Ownership{o})
+	require.NoError(t, err)
+	require.Len(t, relinquished, 1)
+}
+
+// regainedAt returns a processor that owns partition 0 for the second time. Another owner has left the checkpoint.
+func regainedAt(t *testing.T, sequence int64) *processor {
+	t.Helper()
+	start := simulatedProcessors(t)
+	a, b := start("a"), start("b")
+
+	stolen := b.claim(t, a.claim(t, "").ETag)
+	require.NoError(t, b.write(t, sequence))
+	a.claim(t, stolen.ETag)
+	a.listCheckpoints(t)
+
+	return a
+}
+
+// The hub refuses the stored offset, so each new reader starts at the earliest event.
+func TestFence_AdmitsReaderThatRestartsBelowFloor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := regainedAt(t, 5000)
+
+		// The first checkpoint might be from a reader of the first ownership.
+		require.ErrorIs(t, a.write(t, 100), tenure.ErrOwnershipLost)
+
+		// The program closes the reader and opens another one, which comes no further.
+		a.claimListed(t)
+		a.listCheckpoints(t)
+		require.NoError(t, a.write(t, 100))
+		require.NoError(t, a.write(t, 101))
+		a.requirePosition(t, 101)
+	})
+}
+
+// The earliest events expire all the time, so each new reader starts a little later than the rejected one.
+func TestFence_AdmitsReaderThatRestartsLaterEachTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := regainedAt(t, 5000)
+
+		// These look like the checkpoints of one leftover reader.
+		for n := range int64(5) {
+			require.ErrorIs(t, a.write(t, 100+n), tenure.ErrOwnershipLost)
+			a.listCheckpoints(t)
+		}
+
+		// But the partition makes no progress, so the floor ends.
+		require.NoError(t, a.write(t, 105))
+	})
+}
+
+// A leftover reader ignores its rejections, while its process reads the partition with a new one.
+func TestFence_RejectsLeftoverReaderThatIgnoresRejections(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := regainedAt(t, 5000)
+
+		// Repeating a rejected checkpoint does not help.
+		require.ErrorIs(t, a.write(t, 11), tenure.ErrOwnershipLost)
+		require.ErrorIs(t, a.write(t, 11), tenure.ErrOwnershipLost)
+
+		// Neither do any number of listings for a lag metric.
+		for n := range int64(20) {
+			a.listCheckpoints(t)
+			require.ErrorIs(t, a.write(t, 12+n), tenure.ErrOwnershipLost)
+			require.NoError(t, a.write(t, 5001+n))
+		}
+	})
+}
+
+// A former owner does everything that ends a floor, but does not claim the partition again.
+func TestFence_FloorStaysForFormerOwner(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, b := start("a"), start("b")
+
+		// Its successor comes and goes.
+		stolen := b.claim(t, a.claim(t, "").ETag)
+		require.NoError(t, b.write(t, 5000))
+		b.release(t, stolen)
+
+		for range 10 {
+			require.ErrorIs(t, a.write(t, 11), tenure.ErrOwnershipLost)
+			a.listCheckpoints(t)
+		}
+	})
+}
+
+// An owner relinquishes a partition, and its process keeps running.
+func TestUpdateCheckpoint_RelinquishedPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		former, successor, service := start("former"), start("successor"), start("service")
+		successor.relinquish(t, successor.claim(t, former.claim(t, "").ETag))
+
+		// The owner before it stays fenced.
+		require.ErrorIs(t, former.write(t, 7), tenure.ErrOwnershipLost)
+
+		// A process that has never owned the partition may set its position.
+		require.NoError(t, service.write(t, 8))
+		service.requirePosition(t, 8)
+	})
+}
+
+// etcdctl make-mirror copies an ownership without its lease, so it never expires.
+func TestUpdateCheckpoint_OwnershipWithoutLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, service := start("a"), start("service")
+		a.claim(t, "")
+
+		// A put without a lease detaches the record from its lease.
+		key := a.process.Store.Session().Keys.Key(a.group, record.KindOwnership, "0")
+		found, err := a.process.Client.Get(t.Context(), key)
+		require.NoError(t, err)
+		_, err = a.process.Client.Put(t.Context(), key, string(found.Kvs[0].Value))
+		require.NoError(t, err)
+
+		require.Empty(t, service.list(t)[0].OwnerID)
+		require.NoError(t, service.write(t, 7))
+	})
+}
+
+// A long-lived service never claims. It lists the checkpoints immediately before each write.
+func TestUpdateCheckpoint_ReplacesListedCheckpointWithoutClaim(t *testing.T) {
+	t.Parallel()
+	for name, second := range map[string]int64{"back": 50, "forward": 101} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				start := simulatedProcessors(t)
+				service, consumer := start("service"), start("consumer")
+				service.listCheckpoints(t)
+				require.NoError(t, service.write(t, 5))
+
+				// A consumer comes and goes.
+				won := consumer.claim(t, "")
+				require.NoError(t, consumer.write(t, 100))
+				consumer.release(t, won)
+
+				// The service has seen what it replaces.
+				service.listCheckpoints(t)
+				require.NoError(t, service.write(t, second))
+			})
+		})
+	}
+}
+
+// The only process of a group renews its partitions with a timeout of 1 s, and etcd stalls for 1.5 s, as in a leader
+// election. The lease is never in danger.
+func TestClaimOwnership_RenewalThatTimesOutKeepsPartitions(t *testing.T) {
+	t.Parallel()
+	for name, direction := range map[string]etcdsim.Direction{"request": etcdsim.ToServer, "response": etcdsim.ToClient} {
+		t.Run("late "+name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
+				owned, err := a.ClaimOwnership(t.Context(), harness.Claims(a.group, "a", harness.Partitions(32)))
+				require.NoError(t, err)
+				require.NoError(t, a.write(t, 1))
+
+				// The call returns at its deadline, and etcd applies the renewal nevertheless.
+				link.Cut(direction)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				_, err = a.ClaimOwnership(ctx, owned)
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+				require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+				pass(500 * time.Millisecond)
+				link.Heal()
+
+				// The readers go on, and no audit deletes the records.
+				require.NoError(t, a.write(t, 2))
+				pass(10 * time.Second)
+				listed := a.list(t)
+				require.Len(t, listed, 32)
+
+				// The next round renews them.
+				renewed, err := a.ClaimOwnership(t.Context(), listed)
+				require.NoError(t, err)
+				require.Len(t, renewed, 32)
+			})
+		})
+	}
+}
+
+// A Processor is stopped during a renewal that waits for a new lease. The renewal must not claim the partition back.
+func TestClaimOwnership_AbandonedRenewalDoesNotUndoRelinquishment(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
+		won := a.claim(t, "")
+		link.Refuse()
+		pass(15 * time.Second)
+
+		// Neither the renewal nor the relinquishment reaches etcd in time.
+		for _, owner := range []string{"a", ""} {
+			won.OwnerID = owner
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			_, err := a.ClaimOwnership(ctx, []tenure.Ownership{won})
+			cancel()
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+
+		link.Heal()
+		pass(20 * time.Second)
+		require.Empty(t, a.list(t))
+	})
+}
+
+// A consumer loses its lease, writes a last checkpoint, and stops.
+func TestClaimOwnership_RelinquishesAfterReclaimAndCheckpoint(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		a, _ := simulatedProcessor(t, etcd, "a", zap.NewNop())
+		won := a.claim(t, "")
+		etcd.Revoke(etcd.LeaseOf(a.process.Store.Session().Keys.Key(a.group, record.KindOwnership, "0")))
+		pass(5 * time.Second)
+
+		// The checkpoint makes the store claim the partition again, with an ETag that the consumer never sees.
+		require.NoError(t, a.write(t, 10))
+
+		a.relinquish(t, won)
+		require.Empty(t, a.list(t)[0].OwnerID)
+	})
+}
+
+// An operator deletes an ownership, and its owner lists the partition as unowned before any audit.
+func TestClaimOwnership_ClaimsOwnDeletedRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := simulatedProcessors(t)("a")
+		a.claim(t, "")
+		_, err := a.process.Client.Delete(t.Context(), a.process.Store.Session().Keys.Key(a.group, record.KindOwnership, "0"))
+		require.NoError(t, err)
+
+		a.claim(t, "")
+		require.NoError(t, a.write(t, 1))
+	})
+}
+
+// etcd is restored so quickly that the lease survives. The record is then an older one of the same owner.
+func TestClaimOwnership_RenewsRestoredRecord(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		a, _ := simulatedProcessor(t, etcd, "a", zap.NewNop())
+		first := a.claim(t, "")
+		snapshot := etcd.Snapshot()
+		a.claim(t, first.ETag)
+
+		etcd.Restore(snapshot)
+		require.Equal(t, first.ETag, a.list(t)[0].ETag)
+
+		a.claimListed(t)
+		require.NoError(t, a.write(t, 1))
+	})
+}
+
+// Two consumers of one process share a store, which cannot tell their checkpoints apart.
+func TestClaimOwnership_ReportsSecondOwnerID(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.WarnLevel)
+		a, _ := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.New(core))
+		b := &processor{a.Inspected, a.process, a.group, "b"}
+
+		// Renewing and relinquishing are no sign of that, and neither is another ID in another group.
+		a.relinquish(t, a.claim(t, a.claim(t, "").ETag))
+		a.claimListed(t)
+		(&processor{a.Inspected, a.process, tenure.NewGroup("orders", "other"), "c"}).claim(t, "")
+		synctest.Wait()
+		require.Zero(t, logs.Len())
+
+		b.claimListed(t)
+		synctest.Wait()
+		reports := logs.FilterMessageSnippet("several owners share a checkpoint store").All()
+		require.Len(t, reports, 1)
+		require.Equal(t, []any{"a", "b"}, reports[0].ContextMap()["owners"])
+	})
+}
+
+func TestCheckpointStore_Metrics(t *testing.T) {
+	t.Parallel()
+	store, closeStore := openCheckpointStore(t.Context())
+	defer closeStore()
+
+	_, err := store.ClaimOwnership(t.Context(), harness.Claims(harness.Group(t), "a", harness.Partitions(3)))
+	require.NoError(t, err)
+
+	require.Equal(t, 3, testkit.ReadMetrics(t, store.Metrics())["tenure_partitions_owned"])
+}
+
+// A program stops while etcd is unreachable. A checkpoint and a renewal have timed out, and the store still repeats both.
+func TestCheckpointStore_CloseReturnsWithinTTL(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client, link := etcdsim.New(t, 1).Client()
+		store, err := etcdstore.NewCheckpointStore(t.Context(), client, &etcdstore.CheckpointStoreOptions{
+			LeaseTTL: 4 * time.Second, Logger: zap.NewNop(),
+		})
+		require.NoError(t, err)
+		owned, err := store.ClaimOwnership(t.Context(), harness.Claims(harness.Group(t), "a", harness.Partitions(1)))
+		require.NoError(t, err)
+
+		link.Refuse()
+		defer time.AfterFunc(time.Hour, link.Heal).Stop() // so that a Close that hangs fails the test
+		briefly := func() context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			t.Cleanup(cancel)
+			return ctx
+		}
+		at := tenure.Checkpoint{Group: owned[0].Group, PartitionID: "0", Position: tenure.At(1)}
+		require.ErrorIs(t, store.UpdateCheckpoint(briefly(), at), tenure.ErrOutcomeUnknown)
+		_, err = store.ClaimOwnership(briefly(), owned)
+		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+		began := time.Now()
+		require.Error(t, store.Close(context.Background()))
+		require.LessOrEqual(t, time.Since(began), 4*time.Second)
+	})
 }

@@ -43,9 +43,9 @@ type processorRecord struct {
 }
 
 // report keeps the process's processor records up to date, until the store is closed.
-func (p *ProcessorStore) report() {
-	ctx := p.session.Context()
-	name := p.session.NewID()
+func (cs *CheckpointStore) report() {
+	ctx := cs.session.Context()
+	name := cs.session.NewID()
 	written := make(map[tenure.Group]processorRecord)
 
 	ticker := time.NewTicker(reportInterval)
@@ -61,7 +61,7 @@ func (p *ProcessorStore) report() {
 		}
 
 		// The store is closing, or has no lease to attach a record to.
-		term, err := p.session.Term(ctx)
+		term, err := cs.session.Term(ctx)
 		if err != nil {
 			continue
 		}
@@ -72,10 +72,10 @@ func (p *ProcessorStore) report() {
 		}
 
 		if time.Since(currentSince) >= resumeAfter {
-			p.claimEnded(ctx, term, currentSince)
+			cs.claimEnded(ctx, term, currentSince)
 		}
 
-		for group, statement := range p.statements() {
+		for group, statement := range cs.statements() {
 			// A process with nothing to state has no record.
 			var want processorRecord
 			if len(statement.Overdue)+len(statement.Unclaimed) > 0 {
@@ -86,26 +86,26 @@ func (p *ProcessorStore) report() {
 				continue
 			}
 
-			if err := p.writeReport(ctx, p.session.Keys.Key(group, record.KindProcessor, name), want); err != nil {
+			if err := cs.writeReport(ctx, cs.session.Keys.Key(group, record.KindProcessor, name), want); err != nil {
 				// It may have been written anyway. No statement equals this one, so the next report writes or deletes it.
 				written[group] = processorRecord{value: "unknown"}
-				p.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
+				cs.session.Log.Debug("processor record not written (will retry)", zap.Error(err))
 				continue
 			}
 
 			written[group] = want
 
-			p.releaseForMembers(ctx, group, statement)
+			cs.releaseForMembers(ctx, group, statement)
 		}
 	}
 }
 
 // claimEnded claims the partitions whose claims have ended before a term, as if they had been renewed when it began.
-func (p *ProcessorStore) claimEnded(ctx context.Context, term *lease.Term, began time.Time) {
+func (cs *CheckpointStore) claimEnded(ctx context.Context, term *lease.Term, began time.Time) {
 	ended := make(map[*reader]*Claim)
 
-	p.mu.Lock()
-	for _, g := range p.groups {
+	cs.mu.Lock()
+	for _, g := range cs.groups {
 		for _, r := range g.readers {
 			if own := &r.ownership; own.isKept() && own.claim.Err() != nil {
 				ended[r] = own.claim
@@ -113,24 +113,24 @@ func (p *ProcessorStore) claimEnded(ctx context.Context, term *lease.Term, began
 		}
 	}
 
-	p.mu.Unlock()
+	cs.mu.Unlock()
 
 	for r, claim := range ended {
 		if term.Err() == nil {
 			// After an error, the next report tries again.
-			_, _ = p.claimAgain(ctx, r, claim, began)
+			_, _ = cs.claimAgain(ctx, r, claim, began)
 		}
 	}
 }
 
 // statements returns what the process has to state in each group.
-func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (cs *CheckpointStore) statements() map[tenure.Group]record.Processor {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 
-	statements := make(map[tenure.Group]record.Processor, len(p.groups))
-	for name, g := range p.groups {
-		statement := record.Processor{Host: p.options.Host, Overdue: make(map[string]record.Overdue)}
+	statements := make(map[tenure.Group]record.Processor, len(cs.groups))
+	for name, g := range cs.groups {
+		statement := record.Processor{Host: cs.host, Overdue: make(map[string]record.Overdue)}
 		for id, r := range g.readers {
 			if r.state == readerUnclaimed {
 				statement.Unclaimed = append(statement.Unclaimed, id)
@@ -155,20 +155,20 @@ func (p *ProcessorStore) statements() map[tenure.Group]record.Processor {
 
 // writeReport writes a processor record, or deletes it if r is zero. It needs no compare: if a late copy restores an
 // older value, that names ownerships which have since been rewritten, or ages which the next step replaces.
-func (p *ProcessorStore) writeReport(ctx context.Context, key string, r processorRecord) error {
+func (cs *CheckpointStore) writeReport(ctx context.Context, key string, r processorRecord) error {
 	op := clientv3.OpDelete(key)
 	if r.term != nil {
 		op = clientv3.OpPut(key, r.value, clientv3.WithLease(r.term.ID()))
 	}
 
-	_, err := p.session.Txn.Commit(ctx, nil, []clientv3.Op{op}, nil)
+	_, err := cs.session.Txn.Commit(ctx, nil, []clientv3.Op{op}, nil)
 
 	return err
 }
 
 // releaseForMembers releases the partitions that are older than [record.HungAfter], if the group has members. They have
 // no expiration interval, and take only their share from a Processor, so they would never read the rest.
-func (p *ProcessorStore) releaseForMembers(ctx context.Context, group tenure.Group, statement record.Processor) {
+func (cs *CheckpointStore) releaseForMembers(ctx context.Context, group tenure.Group, statement record.Processor) {
 	var hung []tenure.Ownership
 	for id, overdue := range statement.Overdue {
 		if overdue.Age() > record.HungAfter {
@@ -180,15 +180,15 @@ func (p *ProcessorStore) releaseForMembers(ctx context.Context, group tenure.Gro
 		return
 	}
 
-	prefix := p.session.Keys.Key(group, record.KindMember, "")
-	members, err := p.session.Txn.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	prefix := cs.session.Keys.Key(group, record.KindMember, "")
+	members, err := cs.session.Txn.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil || members.Count == 0 {
 		// After an error, the next report tries again.
 		return
 	}
 
-	if released, err := p.Release(ctx, hung...); released > 0 {
-		p.session.Log.Warn("client stopped renewing partitions, released them for the group's members",
+	if released, err := cs.release(ctx, hung...); released > 0 {
+		cs.session.Log.Warn("client stopped renewing partitions, released them for the group's members",
 			zap.Stringer("group", group), zap.Int("partitions", released), zap.Error(err))
 	}
 }

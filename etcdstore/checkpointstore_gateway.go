@@ -1,0 +1,93 @@
+package etcdstore
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/sdkstore"
+	"github.com/tenure-go/tenure/lease"
+)
+
+// ForGateway returns the checkpoint store of one client of "tenure serve", which claims partitions on the keeper's
+// lease. It shares this store's batches and metrics. Closing the keeper closes it, and must precede [Store.Close].
+//
+// It is not part of the stable API. Programs use [NewCheckpointStore].
+//
+//nolint:ireturn // The interface is internal, which keeps its methods out of the public API.
+func (s *Store) ForGateway(keeper *lease.Keeper, options sdkstore.Options) (sdkstore.Store, error) {
+	store, err := s.withKeeper(keeper)
+	if err != nil {
+		return nil, err
+	}
+
+	cs := newCheckpointStore(store, options)
+	cs.isGateway = true
+
+	return gatewayStore{cs}, nil
+}
+
+// gatewayStore implements [sdkstore.Store], which documents its methods.
+type gatewayStore struct{ *CheckpointStore }
+
+func (g gatewayStore) ListOwnershipAt(ctx context.Context, group tenure.Group) ([]tenure.Ownership, time.Time, error) {
+	return g.listOwnership(ctx, group)
+}
+
+func (g gatewayStore) ReadCheckpoint(
+	ctx context.Context, group tenure.Group, id string,
+) (c tenure.Checkpoint, found bool, err error) {
+	before := g.versions(group)
+	hub := g.askHub(ctx, group)
+	c, kv, err := g.getCheckpoint(ctx, group, id)
+	if err != nil {
+		return c, false, err
+	}
+
+	g.mu.Lock()
+	g.list(g.group(group), id, g.sightingOf(kv), hub, before)
+	g.mu.Unlock()
+
+	return g.startIn(hub, c), kv != nil, nil
+}
+
+func (g gatewayStore) PeekCheckpoint(
+	ctx context.Context, group tenure.Group, id string,
+) (c tenure.Checkpoint, found bool, err error) {
+	c, kv, err := g.getCheckpoint(ctx, group, id)
+	return c, kv != nil, err
+}
+
+func (g gatewayStore) IsUnclaimable(ctx context.Context, group tenure.Group, id string) bool {
+	c, _, err := g.getCheckpoint(ctx, group, id)
+	if g.lacksOffset(c) {
+		g.logMissingOffset(c)
+		return true
+	}
+
+	return errors.Is(err, tenure.ErrCorruptRecord)
+}
+
+func (g gatewayStore) Owned() []tenure.Ownership {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	var owned []tenure.Ownership
+	for _, group := range g.groups {
+		for _, r := range group.readers {
+			if r.ownership.isKept() {
+				owned = append(owned, r.ownership.claim.Record())
+			}
+		}
+	}
+
+	return owned
+}
+
+func (g gatewayStore) Release(ctx context.Context, ownerships ...tenure.Ownership) (int, error) {
+	ctx, cancel := g.store.releaseContext(ctx)
+	defer cancel()
+
+	return g.release(ctx, ownerships...)
+}

@@ -1,0 +1,91 @@
+package etcdstore
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// prepareStart reports whether a Processor can start at the checkpoint of a partition that the store has claimed.
+func (cs *CheckpointStore) prepareStart(ctx context.Context, claim *Claim) (usable bool, err error) {
+	start, found, unreadable := claim.StartCheckpoint()
+
+	switch {
+	case unreadable != nil:
+		cs.logCorrupt(unreadable)
+		return false, nil
+
+	case !found:
+		err = cs.writeFirstCheckpoint(ctx, claim)
+
+	case cs.lacksOffset(start):
+		cs.logMissingOffset(start)
+		return false, nil
+
+	case start.Ahead != "":
+		// Processors ignore the list of events that were handled ahead of the position. One could repeat a key's older
+		// event and then stop, and the next owner would skip the newer one.
+		start.Ahead = ""
+		err = claim.WriteCheckpoint(ctx, start)
+	}
+
+	return err == nil, err
+}
+
+func (cs *CheckpointStore) logCorrupt(err error) {
+	cs.session.Log.Error("corrupt checkpoint: the partition cannot be claimed until it is repaired or deleted",
+		zap.Error(err))
+}
+
+// lacksOffset reports whether the processor needs an offset to start at a checkpoint that has none.
+func (cs *CheckpointStore) lacksOffset(c tenure.Checkpoint) bool {
+	return cs.options.NeedsOffset && c.Position.HasSequenceNumber() && record.NullableOffset(c) == nil
+}
+
+func (cs *CheckpointStore) logMissingOffset(start tenure.Checkpoint) {
+	to := "earliest"
+	if start.Position.SequenceNumber() >= 0 {
+		to = fmt.Sprintf("sequence:%d --source eventhubs", start.Position.SequenceNumber())
+	}
+
+	cs.session.Log.Error("checkpoint has no offset, which this client needs: the partition cannot be claimed",
+		zap.String("partition", start.PartitionID),
+		zap.Int64("sequence_number", start.Position.SequenceNumber()), zap.String("remedy",
+			fmt.Sprintf("tenure checkpoint reset '%s' '%s' --to %s", start.Group, start.PartitionID, to)))
+}
+
+// startIn returns where a reader of the given event hub must start, given a stored checkpoint.
+func (cs *CheckpointStore) startIn(hub string, c tenure.Checkpoint) tenure.Checkpoint {
+	if !isSameHub(c.Position.Generation(), hub) {
+		cs.session.Log.Warn("event hub was recreated, starting at its first event",
+			zap.Stringer("group", c.Group), zap.String("partition", c.PartitionID),
+			zap.String("checkpoint_of", c.Position.Generation()), zap.String("created", hub))
+
+		c.Position = record.BeforeFirst().WithGeneration(c.Position.Generation())
+	}
+
+	return c
+}
+
+// writeFirstCheckpoint applies [sdkstore.Options].FirstCheckpoint to a claimed partition that has no checkpoint.
+func (cs *CheckpointStore) writeFirstCheckpoint(ctx context.Context, claim *Claim) error {
+	owned := claim.Record()
+	if cs.options.FirstCheckpoint == nil || owned.OwnerID == "" {
+		return nil
+	}
+
+	at, err := cs.options.FirstCheckpoint(ctx, owned.Group, owned.PartitionID)
+	if err == nil && !at.IsZero() {
+		err = claim.Checkpoint(ctx, at)
+	}
+
+	if err != nil {
+		return fmt.Errorf("write the first checkpoint of partition %.128q: %w", owned.PartitionID, err)
+	}
+
+	return nil
+}

@@ -1,0 +1,108 @@
+package sdkadapter
+
+import (
+	"context"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/internal/record"
+)
+
+// Adapter is an [azeventhubs.CheckpointStore] that passes each call to an [etcdstore.CheckpointStore]. It has no state
+// of its own, and is safe for concurrent use.
+type Adapter struct {
+	store *etcdstore.CheckpointStore
+}
+
+var _ azeventhubs.CheckpointStore = (*Adapter)(nil)
+
+// New returns an adapter for a store, which must not be nil. Close the store when the Processor has stopped.
+func New(store *etcdstore.CheckpointStore) *Adapter { return &Adapter{store: store} }
+
+// ClaimOwnership calls [etcdstore.CheckpointStore.ClaimOwnership].
+func (a *Adapter) ClaimOwnership(
+	ctx context.Context, partitionOwnership []azeventhubs.Ownership, _ *azeventhubs.ClaimOwnershipOptions,
+) ([]azeventhubs.Ownership, error) {
+	claims := make([]tenure.Ownership, len(partitionOwnership))
+	for i, o := range partitionOwnership {
+		claims[i] = tenure.Ownership{
+			Group:       tenure.Group{Namespace: o.FullyQualifiedNamespace, Stream: o.EventHubName, Name: o.ConsumerGroup},
+			PartitionID: o.PartitionID,
+			OwnerID:     o.OwnerID,
+		}
+
+		if o.ETag != nil {
+			claims[i].ETag = string(*o.ETag)
+		}
+	}
+
+	return toOwnerships(a.store.ClaimOwnership(ctx, claims))
+}
+
+// ListOwnership calls [etcdstore.CheckpointStore.ListOwnership].
+func (a *Adapter) ListOwnership(
+	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
+	_ *azeventhubs.ListOwnershipOptions,
+) ([]azeventhubs.Ownership, error) {
+	group := tenure.Group{Namespace: fullyQualifiedNamespace, Stream: eventHubName, Name: consumerGroup}
+
+	return toOwnerships(a.store.ListOwnership(ctx, group))
+}
+
+// toOwnerships converts the result of a call, which may have both ownerships and an error.
+func toOwnerships(all []tenure.Ownership, err error) ([]azeventhubs.Ownership, error) {
+	ownerships := make([]azeventhubs.Ownership, len(all))
+	for i, o := range all {
+		ownerships[i] = azeventhubs.Ownership{
+			FullyQualifiedNamespace: o.Namespace,
+			EventHubName:            o.Stream,
+			ConsumerGroup:           o.Name,
+			PartitionID:             o.PartitionID,
+			OwnerID:                 o.OwnerID,
+			LastModifiedTime:        o.LastModifiedTime,
+			ETag:                    new(azcore.ETag(o.ETag)),
+		}
+	}
+
+	return ownerships, err
+}
+
+// ListCheckpoints calls [etcdstore.CheckpointStore.ListCheckpoints]. Offset and SequenceNumber are nil if a checkpoint
+// lacks them.
+func (a *Adapter) ListCheckpoints(
+	ctx context.Context, fullyQualifiedNamespace, eventHubName, consumerGroup string,
+	_ *azeventhubs.ListCheckpointsOptions,
+) ([]azeventhubs.Checkpoint, error) {
+	group := tenure.Group{Namespace: fullyQualifiedNamespace, Stream: eventHubName, Name: consumerGroup}
+	listed, err := a.store.ListCheckpoints(ctx, group)
+
+	checkpoints := make([]azeventhubs.Checkpoint, len(listed))
+	for i, c := range listed {
+		checkpoints[i] = azeventhubs.Checkpoint{
+			FullyQualifiedNamespace: c.Namespace,
+			EventHubName:            c.Stream,
+			ConsumerGroup:           c.Name,
+			PartitionID:             c.PartitionID,
+			Offset:                  record.NullableOffset(c),
+			SequenceNumber:          record.NullableNumber(c.Position),
+		}
+	}
+
+	return checkpoints, err
+}
+
+// SetCheckpoint calls [etcdstore.CheckpointStore.UpdateCheckpoint]. The checkpoint needs an offset or a sequence
+// number. Nil and zero are distinct.
+func (a *Adapter) SetCheckpoint(
+	ctx context.Context, c azeventhubs.Checkpoint, _ *azeventhubs.SetCheckpointOptions,
+) error {
+	at := tenure.Checkpoint{
+		Group:       tenure.Group{Namespace: c.FullyQualifiedNamespace, Stream: c.EventHubName, Name: c.ConsumerGroup},
+		PartitionID: c.PartitionID,
+	}
+
+	return a.store.UpdateCheckpoint(ctx, record.WithNullable(at, c.SequenceNumber, c.Offset))
+}

@@ -1,0 +1,83 @@
+package sdkadapter_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
+
+	"github.com/tenure-go/tenure/etcdstore"
+	"github.com/tenure-go/tenure/etcdstore/etcdenv"
+	"github.com/tenure-go/tenure/etcdstore/sdkadapter"
+)
+
+// The SDK's Processor runs on etcd without changes.
+func ExampleNew() { //nolint:testableexamples // it needs an event hub
+	ctx := context.Background()
+	client, err := etcdenv.Connect(ctx, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = client.Close() }()
+
+	store, err := etcdstore.NewCheckpointStore(ctx, client, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = store.Close(ctx) }()
+
+	consumerClient, err := azeventhubs.NewConsumerClientFromConnectionString(
+		os.Getenv("EVENTHUB_CONNECTION_STRING"), "orders", azeventhubs.DefaultConsumerGroup, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = consumerClient.Close(context.Background()) }()
+
+	processor, err := azeventhubs.NewProcessor(consumerClient, sdkadapter.New(store), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	go func() {
+		for {
+			partition := processor.NextPartitionClient(ctx)
+			if partition == nil {
+				return
+			}
+			go handle(ctx, partition)
+		}
+	}()
+	if err := processor.Run(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+}
+
+func handle(ctx context.Context, partition *azeventhubs.ProcessorPartitionClient) {
+	defer func() { _ = partition.Close(context.Background()) }()
+	for {
+		waiting, cancel := context.WithTimeout(ctx, time.Second)
+		events, err := partition.ReceiveEvents(waiting, 100, nil)
+		cancel()
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			return
+		}
+		if len(events) == 0 {
+			continue
+		}
+		for _, event := range events {
+			fmt.Printf("%s\n", event.Body)
+		}
+		if err := partition.UpdateCheckpoint(ctx, events[len(events)-1], nil); err != nil {
+			log.Print(err) // If the Processor still owns the partition, it opens it again.
+			return
+		}
+	}
+}
