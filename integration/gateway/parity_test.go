@@ -7,11 +7,14 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/integration/internal/hubsim"
 )
 
@@ -79,6 +82,13 @@ var usages = []usage{
 		programs: []client{java},
 		play:     playRestart,
 		handled:  []string{"0-19", "0-19"},
+	},
+	{
+		// The hub refuses the stored offsets, as after a geo failover, and the SDK starts at the earliest event by itself.
+		name:     "refused-offset",
+		programs: []client{golang},
+		play:     playRefusedOffset,
+		handled:  []string{"0-9 0-19", "0-9 0-19"},
 	},
 	{
 		// Partition 1 is configured to start after event 6. After the restart, its checkpoint takes precedence.
@@ -241,7 +251,56 @@ func playRestart(f *fleet, program client) {
 	b.stop()
 }
 
-// The same, but there are no checkpoints until a process stops.
+// The same, but the checkpoints have offsets of a namespace with geo-replication, which the simulated hub refuses.
+func playRefusedOffset(f *fleet, program client) {
+	a := f.serve("a", program)
+	a.awaitEvent("checkpointed", 9)
+	a.stop()
+
+	f.replaceOffsets("0:9:900")
+	f.appendToEach(10)
+	b := f.serve("b", program)
+	b.awaitEvent("checkpointed", 19)
+	b.stop()
+}
+
+// replaceOffsets replaces the offset of each checkpoint, and keeps its sequence number.
+func (f *fleet) replaceOffsets(offset string) {
+	f.t.Helper()
+	if f.store == onGateway {
+		f.replaceOffsetsInEtcd(offset)
+		return
+	}
+
+	options := &container.ListBlobsFlatOptions{Include: container.ListBlobsInclude{Metadata: true}}
+	page, err := f.blobs.NewListBlobsFlatPager(options).NextPage(f.t.Context())
+	require.NoError(f.t, err)
+
+	for _, blob := range page.Segment.BlobItems {
+		if strings.Contains(*blob.Name, "/checkpoint/") {
+			blob.Metadata["offset"] = &offset
+			_, err := f.blobs.NewBlobClient(*blob.Name).SetMetadata(f.t.Context(), blob.Metadata, nil)
+			require.NoError(f.t, err)
+		}
+	}
+}
+
+func (f *fleet) replaceOffsetsInEtcd(offset string) {
+	f.t.Helper()
+	tool, err := etcdstore.NewWithKeeper(f.client, nil, nil)
+	require.NoError(f.t, err)
+	defer func() { require.NoError(f.t, tool.Close(f.t.Context())) }()
+
+	listed, err := tool.ListCheckpoints(f.t.Context(), f.group())
+	require.NoError(f.t, err)
+
+	for _, c := range listed {
+		c.Position = c.Position.WithOffset(offset)
+		require.NoError(f.t, tool.SetCheckpoint(f.t.Context(), c))
+	}
+}
+
+// The same as playRestart, but there are no checkpoints until a process stops.
 func playRestartWithoutCheckpoints(f *fleet, program client) {
 	a := f.serve("a", program)
 	a.awaitEvent("handled", 9)
