@@ -32,10 +32,10 @@ func TestReadmeCommands(t *testing.T) {
 	page, err := os.ReadFile("../README.md")
 	require.NoError(t, err)
 	want := map[string][]string{ // output, by a word of the example
-		"demo":                {"alice"},
-		"./examples/counting": {"partition 0 event 1", "partition 3 event 1"},
-		"demo/count":          {"0 | I am at 2", "3 | I am at 2"},
-		"invoices/2026-05":    {"invoices of eu", "invoices of us", "invoices of asia"},
+		"demo":               {"alice"},
+		"./examples/fencing": {"events 0 to 9", "bob takes over from alice", "events 10 to 19", "alice is fenced: true"},
+		"demo/count":         {"0 | I am at 2", "3 | I am at 2"},
+		"invoices/2026-05":   {"invoices of eu", "invoices of us", "invoices of asia"},
 	}
 	for _, block := range shellExample.FindAllStringSubmatch(string(page), -1) {
 		script := block[1]
