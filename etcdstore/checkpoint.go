@@ -174,7 +174,7 @@ func (s *Store) validateCheckpoint(c tenure.Checkpoint) error {
 	s.session.Keys.CheckCheckpoint(problems, c)
 
 	if !record.HasPosition(c) {
-		problems.Add("Offset", "", "an offset or a sequence number; the checkpoint has neither")
+		problems.Add("Position", "", "a sequence number, as in tenure.At(n), or an offset; the checkpoint has neither")
 	}
 
 	return problems.Err()

@@ -141,8 +141,9 @@ func (w *write) outcomeOf(result txn.Result) error {
 
 	default:
 		// The fence has failed. If this store wrote the new record, it has claimed the partition again, and the response
-		// to that claim updates the entry. Otherwise this is how the store learns of the loss.
-		if !claim.store.isOwn(ownership) {
+		// to that claim updates the entry, unless a Processor has stopped waiting for it. Otherwise this is how the store
+		// learns of the loss.
+		if !claim.store.isOwn(ownership) || claim.store.isRenewalOf(claim, ownership) {
 			claim.store.observe(claim.key, ownership, checkpoint, result.Revision)
 		}
 

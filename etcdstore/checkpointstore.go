@@ -127,7 +127,7 @@ func newCheckpointStore(store *Store, options sdkstore.Options) *CheckpointStore
 
 // Close waits for checkpoints in flight, and revokes the lease, which releases all partitions. If it returns an error,
 // they are released when the lease expires. While etcd is unreachable, it returns within the lease TTL. If ctx is
-// canceled or has expired, it still tries for up to 2 s.
+// canceled or has expired, it tries for up to 2 s instead.
 func (cs *CheckpointStore) Close(ctx context.Context) error { return cs.store.Close(ctx) }
 
 // Metrics returns the Prometheus metrics of the store and its lease, as [Store.Metrics] does.

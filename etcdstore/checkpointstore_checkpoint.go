@@ -158,15 +158,16 @@ func (cs *CheckpointStore) list(g *processorGroup, id string, s sighting, hub st
 
 	// An earlier listing had no checkpoint, so a reader without a claim may have started at the latest event. Nothing
 	// shows that this checkpoint moves it back.
-	isFirstCheckpoint := r.fence.known.IsZero() && s.revision != 0 && !s.isOwn
+	isFirstCheckpoint := r.fence.known.IsZero() && !s.position.IsZero() && !s.isOwn
 	mayReadUnclaimed := r.ownership.claim == nil && g.absent != nil
 	if mayReadUnclaimed && isFirstCheckpoint {
 		r.fence.lowerCeiling(tenure.Position{})
 	}
 
 	// In Go, a process that never claims is usually a service that sets positions, so each listing shows what it is about
-	// to replace. Behind the gateway it is usually a reader, which a listing for a lag metric must not let undo a reset.
-	if cs.mayRewind(r) && !cs.isGateway {
+	// to replace. If it is a reader after all, the ceiling keeps it from undoing a reset backwards, which needs sequence
+	// numbers. Behind the gateway it is usually a reader, and must learn of any reset.
+	if cs.mayRewind(r) && !cs.isGateway && areComparable(s.position, r.fence.known) {
 		r.fence.see(s, foundOwners)
 	}
 
@@ -186,12 +187,13 @@ func (cs *CheckpointStore) mayRewind(r *reader) bool {
 // and a Position or EmptyOffset. It replaces the stored one as a whole.
 //
 // The process must own the partition, or the partition must be unowned. A former owner may still write its last
-// checkpoints until the partition is claimed again. Errors:
+// checkpoints until another consumer claims the partition. Errors:
 //   - [tenure.ErrInvalidArgument], before any request is sent.
 //   - [tenure.ErrOwnershipLost]: another consumer owns the partition or has moved its checkpoint past this one, or the
 //     reader's event hub has been recreated.
 //   - [tenure.ErrCheckpointConflict], once: another client wrote the checkpoint, or this one may be an old reader's.
-//   - any other error of [Claim.Checkpoint].
+//   - ctx's error, with [tenure.ErrOutcomeUnknown] if the checkpoint may have been written. The reader can go on.
+//   - [tenure.ErrClosed]; [tenure.ErrPermissionDenied].
 //
 // After ErrOwnershipLost or ErrCheckpointConflict, close the reader. If the process owns the partition, or claims it
 // again, list the checkpoints and open a new reader. It will make progress, even if it starts before the listed
@@ -318,12 +320,12 @@ func (cs *CheckpointStore) admit(r *reader, at tenure.Checkpoint) error {
 
 func errMovesBack(at tenure.Checkpoint, reached tenure.Position) error {
 	return fmt.Errorf("%w: sequence number %d is below %d, which partition %.128q has reached: close the reader, and "+
-		"list the checkpoints before opening another", tenure.ErrOwnershipLost, at.Position.SequenceNumber(),
+		"claim the partition and list the checkpoints before opening another", tenure.ErrOwnershipLost, at.Position.SequenceNumber(),
 		reached.SequenceNumber(), at.PartitionID)
 }
 
 func errOwned(at tenure.Checkpoint) error {
-	return fmt.Errorf("%w: partition %.128q has another owner", tenure.ErrOwnershipLost, at.PartitionID)
+	return fmt.Errorf("%w: partition %.128q has been claimed by another consumer", tenure.ErrOwnershipLost, at.PartitionID)
 }
 
 func errConflict(at tenure.Checkpoint) error {
@@ -333,6 +335,12 @@ func errConflict(at tenure.Checkpoint) error {
 
 // writeUnowned writes a checkpoint if the partition is unowned.
 func (cs *CheckpointStore) writeUnowned(ctx context.Context, at tenure.Checkpoint) error {
+	ctx, leave, err := cs.session.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
 	cs.knownHub(ctx, at.Group)
 	r := cs.unownedReader(at)
 	if r.unowned.Acquire(ctx, 1) != nil {
@@ -387,6 +395,10 @@ func (cs *CheckpointStore) replaceUnowned(ctx context.Context, r *reader, at ten
 	}
 
 	r.fence.see(found, foundOwners)
+
+	// Only an owner's new reader passes a floor. This process may be a former owner, whatever it has listed.
+	r.fence.floor.hasListed = false
+
 	at.Position = cs.withHub(at, &r.fence)
 	if r.state != readerTool {
 		err = cs.admit(r, at)

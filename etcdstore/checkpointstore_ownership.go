@@ -13,8 +13,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/internal/record"
-	"github.com/tenure-go/tenure/internal/timelimit"
-	"github.com/tenure-go/tenure/internal/txn"
 	"github.com/tenure-go/tenure/internal/validate"
 )
 
@@ -36,7 +34,7 @@ type processorOwnership struct {
 }
 
 // isKept reports whether the process owns the partition, as far as it knows. That includes a claim that has ended with
-// its lease, because the store then reclaims the partition.
+// its lease or through a late renewal, because the store keeps the partition then.
 func (o *processorOwnership) isKept() bool {
 	if o.claim == nil || o.isGone {
 		return false
@@ -87,8 +85,10 @@ func (cs *CheckpointStore) ownershipOf(at partitionKey) *processorOwnership {
 // if it is not listed, or is listed without an OwnerID. Corrupt records are logged, and listed without an OwnerID. The
 // call first waits until the store has a valid lease and has reclaimed the partitions from the previous one.
 //
-// LastModifiedTime is the time of the latest renewal on this machine's clock. For another process's ownership that is
-// not overdue, and for a member's, it is the time of the listing.
+// LastModifiedTime is the time of the latest renewal on this machine's clock. Treat an ownership that is older than
+// your expiration interval as unowned: its process is alive, but hangs. Another process's ownership has the time of the
+// listing until it has missed two of its renewals, for at least 4 s and at most a minute. That of a member of package
+// balancer always has.
 //
 // Errors: [tenure.ErrInvalidArgument]; [tenure.ErrClosed]; ctx's error; [tenure.ErrPermissionDenied].
 func (cs *CheckpointStore) ListOwnership(ctx context.Context, group tenure.Group) ([]tenure.Ownership, error) {
@@ -153,25 +153,20 @@ func (cs *CheckpointStore) listOwnership(
 	return listed, at, nil
 }
 
-// processorBatch identifies claims that are sent together. A call nearly always has one, or two if it both renews and
-// gains partitions.
+// processorBatch identifies claims that are sent together. A call nearly always has only one.
 type processorBatch struct {
 	group tenure.Group
 	owner string
 	kind  batchKind
 }
 
-// batches holds the claims of a call.
-type batches map[processorBatch][]tenure.Ownership
-
 // batchKind is what the claims of a batch do.
 type batchKind int
 
 const (
-	batchChange  batchKind = iota // they gain or relinquish partitions
+	batchWrite   batchKind = iota // they gain, renew or relinquish partitions
 	batchExact                    // they win only with the given ETags, even against the owner's own records
-	batchRenew                    // they rewrite the records of partitions that the owner has
-	batchConfirm                  // they only read those records, see [sdkstore.Store]
+	batchConfirm                  // they renew partitions with a read, see [sdkstore.Store]
 )
 
 // ClaimOwnership claims each partition for its OwnerID, or renews the claim. It returns the successful claims in input
@@ -187,8 +182,9 @@ const (
 // Claim each partition again at least once a minute. The lease keeps an ownership that is not renewed, but other
 // Processors see it age and take it, and after two minutes, so do members of package balancer.
 //
-// Errors are as for [Store.Claim]. Successful claims are returned even if there is an error. If ctx is canceled during
-// a renewal, the process keeps the partition, but its ETag may change: list the ownerships before the next claim.
+// Errors: [tenure.ErrInvalidArgument], before any request is sent; [tenure.ErrClosed]; [tenure.ErrPermissionDenied];
+// ctx's error, with [tenure.ErrOutcomeUnknown] if a claim may have succeeded. The store then releases a new partition,
+// and keeps a renewed one. Successful claims are returned even if there is an error.
 func (cs *CheckpointStore) ClaimOwnership(
 	ctx context.Context, ownerships []tenure.Ownership,
 ) ([]tenure.Ownership, error) {
@@ -231,57 +227,30 @@ func (cs *CheckpointStore) claimAll(ctx context.Context, ownerships []tenure.Own
 		return nil, context.Cause(ctx)
 	}
 
-	changes, renewals := cs.batches(ownerships)
-	changed, changeErr := cs.claimBatches(ctx, changes)
-	if changeErr != nil {
-		cs.releaseRelinquished(releasing, ownerships)
+	defer cs.claiming.Release(1)
+
+	var granted []tenure.Ownership
+	var failures []error
+
+	for b, wanted := range cs.batches(ownerships) {
+		claims, err := cs.claim(ctx, b, wanted)
+		failures = append(failures, err)
+		if err != nil {
+			cs.releaseRelinquished(releasing, wanted)
+		}
+
+		for _, claim := range claims {
+			// If the Processor does not get a partition that we have won, the record would block other owners.
+			if isGranted, err := cs.grant(ctx, claim); !isGranted {
+				failures = append(failures, err, cs.store.release(releasing, claim))
+				continue
+			}
+
+			granted = append(granted, claim.Record())
+		}
 	}
 
-	if len(renewals) == 0 {
-		cs.claiming.Release(1)
-		return changed, changeErr
-	}
-
-	renewed, renewErr := cs.completeRenewal(ctx, func(ctx context.Context) ([]tenure.Ownership, error) {
-		return cs.claimBatches(ctx, renewals)
-	})
-
-	return append(changed, renewed...), errors.Join(changeErr, renewErr)
-}
-
-// completeRenewal runs renew, which rewrites ownerships that the process has, and waits until it returns or ctx is
-// canceled. The caller must hold cs.claiming, and completeRenewal releases it when renew returns.
-//
-// Suppose that etcd stalls for a moment, the caller's context expires, and etcd then applies the renewal. If nothing
-// waited for the response, the store would not know the new records, and would delete them as orphaned claims. So renew
-// continues for one TTL. If etcd is silent for that long, the lease is lost, and a reclaim decides.
-func (cs *CheckpointStore) completeRenewal(
-	ctx context.Context, renew func(context.Context) ([]tenure.Ownership, error),
-) ([]tenure.Ownership, error) {
-	var renewed []tenure.Ownership
-	var err error
-
-	done := make(chan struct{})
-	isStarted := cs.session.Go(func() {
-		renewing, cancel := timelimit.Outlive(ctx, cs.session.Keeper.TTL())
-		renewed, err = renew(renewing)
-
-		cancel()
-		cs.claiming.Release(1)
-		close(done)
-	})
-
-	if !isStarted {
-		cs.claiming.Release(1)
-		return nil, tenure.ErrClosed
-	}
-
-	select {
-	case <-done:
-		return renewed, err
-	case <-ctx.Done():
-		return nil, txn.UnknownIf(true, context.Cause(ctx))
-	}
+	return granted, errors.Join(failures...)
 }
 
 // validate returns all problems with the ownerships to claim. A malformed ETag is not an error: its claim is lost.
@@ -307,17 +276,15 @@ func (cs *CheckpointStore) validate(ownerships []tenure.Ownership) error {
 	return problems.Err()
 }
 
-// batches groups the claims to send. It returns those of batchRenew separately.
-func (cs *CheckpointStore) batches(ownerships []tenure.Ownership) (changes, renewals batches) {
-	changes = make(batches)
-	renewals = make(batches)
+// batches groups the claims to send.
+func (cs *CheckpointStore) batches(ownerships []tenure.Ownership) map[processorBatch][]tenure.Ownership {
+	batches := make(map[processorBatch][]tenure.Ownership)
 
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 
 	for _, o := range ownerships {
 		own := cs.ownershipOf(partitionOf(o))
-		into := changes
 		b := processorBatch{group: o.Group, owner: o.OwnerID}
 		isValid := own.isValidFor(o.OwnerID)
 
@@ -333,38 +300,12 @@ func (cs *CheckpointStore) batches(ownerships []tenure.Ownership) (changes, rene
 		case cs.isGateway && isValid && !own.isOverdue():
 			// Others may have seen an overdue ownership expire. Its renewal changes the ETag, so that their claims lose.
 			b.kind = batchConfirm
-		case own.isKept() && own.claim.Record().OwnerID == o.OwnerID:
-			b.kind = batchRenew
-			into = renewals
 		}
 
-		into[b] = append(into[b], o)
+		batches[b] = append(batches[b], o)
 	}
 
-	return changes, renewals
-}
-
-// claimBatches sends claims, and returns those that the Processor gets. The caller must hold cs.claiming.
-func (cs *CheckpointStore) claimBatches(ctx context.Context, all batches) ([]tenure.Ownership, error) {
-	var granted []tenure.Ownership
-	var failures []error
-
-	for b, wanted := range all {
-		claims, err := cs.claim(ctx, b, wanted)
-		failures = append(failures, err)
-
-		for _, claim := range claims {
-			// If the Processor does not get a partition that we have won, the record would block other owners.
-			if isGranted, err := cs.grant(ctx, claim, b.kind); !isGranted {
-				failures = append(failures, err, cs.store.release(ctx, claim))
-				continue
-			}
-
-			granted = append(granted, claim.Record())
-		}
-	}
-
-	return granted, errors.Join(failures...)
+	return batches
 }
 
 // claim claims partitions, each with the ETag that the Processor knows. The transaction is [attempt.transaction].
@@ -389,7 +330,7 @@ func (cs *CheckpointStore) claim(ctx context.Context, b processorBatch, wanted [
 
 // grant moves a partition's reader to a claim that the Processor has won, unless the Processor cannot start at its
 // checkpoint. The caller must hold cs.claiming.
-func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim, kind batchKind) (bool, error) {
+func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim) (bool, error) {
 	at := partitionOf(claim.Record())
 
 	cs.mu.Lock()
@@ -425,9 +366,7 @@ func (cs *CheckpointStore) grant(ctx context.Context, claim *Claim, kind batchKi
 		r.see(claim)
 	}
 
-	// A renewal may outlive its call, and the Processor may have stopped and released the partition since.
-	wasReleased := kind == batchRenew && r.ownership.isGone
-	if !isUsable || wasReleased {
+	if !isUsable {
 		return false, err
 	}
 
@@ -484,7 +423,7 @@ func startOf(claim *Claim) sighting {
 }
 
 // claimAgain reports whether a reader has a claim that replaces the ended one. Either the Processor has renewed its
-// claim in the meantime, or the store kept the partition after a conflict or a lost lease, and claimAgain claims it.
+// claim in the meantime, or the store kept the partition although the claim has ended, and claimAgain claims it.
 //
 // The Processor could not renew while etcd was unavailable, and must not see its ownerships expire because of that. So
 // the new claim counts as renewed at the given time.
@@ -494,33 +433,22 @@ func (cs *CheckpointStore) claimAgain(ctx context.Context, r *reader, ended *Cla
 		return false, context.Cause(ctx)
 	}
 
-	current, err := cs.completeRenewal(ctx, func(ctx context.Context) ([]tenure.Ownership, error) {
-		return cs.replaceEnded(ctx, r, ended, renewed)
-	})
+	defer cs.claiming.Release(1)
 
-	return len(current) > 0, err
-}
-
-// replaceEnded implements claimAgain, and returns the reader's new ownership if it has one. The caller must hold
-// cs.claiming.
-func (cs *CheckpointStore) replaceEnded(
-	ctx context.Context, r *reader, ended *Claim, renewed time.Time,
-) ([]tenure.Ownership, error) {
 	cs.mu.Lock()
 	own := r.ownership
 	cs.mu.Unlock()
 
 	if own.claim != ended {
-		return []tenure.Ownership{own.claim.Record()}, nil
+		return true, nil
 	}
 
 	if !own.isKept() {
-		return nil, nil
+		return false, nil
 	}
 
 	was := ended.Record()
-	b := processorBatch{group: was.Group, owner: was.OwnerID, kind: batchRenew}
-	claims, err := cs.claim(ctx, b, []tenure.Ownership{was})
+	claims, err := cs.claim(ctx, processorBatch{group: was.Group, owner: was.OwnerID}, []tenure.Ownership{was})
 
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -531,14 +459,16 @@ func (cs *CheckpointStore) replaceEnded(
 			r.ownership.isGone = true
 		}
 
-		return nil, err
+		return false, err
 	}
 
 	r.see(claims[0])
 	r.ownership.claim = claims[0]
-	r.ownership.renewedAt = renewed
+	if renewed.After(r.ownership.renewedAt) {
+		r.ownership.renewedAt = renewed
+	}
 
-	return []tenure.Ownership{claims[0].Record()}, nil
+	return true, nil
 }
 
 // release is [sdkstore.Store].Release, but returns when ctx is canceled.

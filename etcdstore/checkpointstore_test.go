@@ -473,6 +473,15 @@ func pass(d time.Duration) {
 	time.Sleep(d) //nolint:forbidigo // It advances the clock of a synctest bubble.
 }
 
+// within returns a context that expires after a while.
+func within(t *testing.T, d time.Duration) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+
+	return ctx
+}
+
 // listCheckpoints lists the checkpoints, as a Processor does before it opens any partition.
 func (p *processor) listCheckpoints(t *testing.T) {
 	t.Helper()
@@ -576,6 +585,80 @@ func TestFence_FloorStaysForFormerOwner(t *testing.T) {
 	})
 }
 
+// A successor comes and goes so quickly that the former owner still takes the partition for its own.
+func TestFence_FloorStaysForOwnerThatHasNotNoticedLoss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, b := start("a"), start("b")
+		first := a.claim(t, "")
+		pass(100 * time.Millisecond) // The first audit is over.
+
+		stolen := b.claim(t, first.ETag)
+		require.NoError(t, b.write(t, 5000))
+		b.release(t, stolen)
+
+		for range 3 {
+			a.listCheckpoints(t)
+			require.ErrorIs(t, a.write(t, 11), tenure.ErrOwnershipLost)
+		}
+	})
+}
+
+// A former owner's sidecar restarts after the successor has left. Its leftover reader goes on, and a lag metric lists.
+func TestFence_FloorStaysBehindSidecarWithoutClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, b := start("a"), start("b")
+		a.Inspected = etcdstore.OnAsGateway(a.process.Store, sdkstore.Options{UnknownReaders: true})
+
+		won := b.claim(t, "")
+		require.NoError(t, b.write(t, 5000))
+		b.relinquish(t, won)
+
+		for n := range int64(10) {
+			require.ErrorIs(t, a.write(t, 11+n), tenure.ErrOwnershipLost)
+			a.listCheckpoints(t)
+		}
+	})
+}
+
+// A reader without a claim stores only offsets. An operator resets it backwards, and a lag metric lists.
+func TestFence_ReportsResetToReaderWithOnlyOffsets(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, operator := start("a"), start("operator")
+		at := tenure.Checkpoint{Group: a.group, PartitionID: "0", Position: tenure.AtOffset("100")}
+		a.listCheckpoints(t)
+		require.NoError(t, a.UpdateCheckpoint(t.Context(), at))
+
+		require.NoError(t, operator.write(t, 2))
+		a.listCheckpoints(t)
+
+		at.Position = tenure.AtOffset("101")
+		require.Error(t, a.UpdateCheckpoint(t.Context(), at))
+		a.requirePosition(t, 2)
+	})
+}
+
+// The stored checkpoint has no position, so a reader without a claim starts at its default one.
+func TestFence_AdmitsReaderAfterCheckpointWithoutPosition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		start := simulatedProcessors(t)
+		a, tool := start("a"), start("tool")
+		empty := tenure.Checkpoint{Group: a.group, PartitionID: "0", EmptyOffset: true}
+		require.NoError(t, tool.UpdateCheckpoint(t.Context(), empty))
+
+		// The first listing is for another partition.
+		a.listCheckpoints(t)
+		a.listCheckpoints(t)
+		require.NoError(t, a.write(t, 7))
+	})
+}
+
 // An owner relinquishes a partition, and its process keeps running.
 func TestUpdateCheckpoint_RelinquishedPartition(t *testing.T) {
 	t.Parallel()
@@ -653,9 +736,7 @@ func TestClaimOwnership_RenewalThatTimesOutKeepsPartitions(t *testing.T) {
 
 				// The call returns at its deadline, and etcd applies the renewal nevertheless.
 				link.Cut(direction)
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-				defer cancel()
-				_, err = a.ClaimOwnership(ctx, owned)
+				_, err = a.ClaimOwnership(within(t, time.Second), owned)
 				require.ErrorIs(t, err, context.DeadlineExceeded)
 				require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
 				pass(500 * time.Millisecond)
@@ -676,27 +757,58 @@ func TestClaimOwnership_RenewalThatTimesOutKeepsPartitions(t *testing.T) {
 	}
 }
 
-// A Processor is stopped during a renewal that waits for a new lease. The renewal must not claim the partition back.
-func TestClaimOwnership_AbandonedRenewalDoesNotUndoRelinquishment(t *testing.T) {
+// renewalTimesOut renews an ownership with a timeout that is shorter than the way to etcd.
+func (p *processor) renewalTimesOut(t *testing.T, link *etcdsim.Link, o tenure.Ownership) {
+	t.Helper()
+	link.Cut(etcdsim.ToServer)
+	_, err := p.ClaimOwnership(within(t, time.Second), []tenure.Ownership{o})
+	require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+
+	link.Heal()
+	pass(100 * time.Millisecond)
+	require.NotEqual(t, o.ETag, p.list(t)[0].ETag, "etcd has applied it")
+}
+
+// The Processor has listed its ownership before etcd applies a late renewal, and claims it afterwards.
+func TestClaimOwnership_RenewsWithETagFromBeforeLateRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
 		won := a.claim(t, "")
-		link.Refuse()
-		pass(15 * time.Second)
+		a.renewalTimesOut(t, link, won)
 
-		// Neither the renewal nor the relinquishment reaches etcd in time.
-		for _, owner := range []string{"a", ""} {
-			won.OwnerID = owner
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			_, err := a.ClaimOwnership(ctx, []tenure.Ownership{won})
-			cancel()
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-		}
+		a.claim(t, won.ETag)
+	})
+}
 
-		link.Heal()
-		pass(20 * time.Second)
-		require.Empty(t, a.list(t))
+// The Go SDK's Run is canceled during a renewal. It then relinquishes with the ETags of the previous round.
+func TestClaimOwnership_RelinquishesAfterLateRenewal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
+		won := a.claim(t, "")
+		a.renewalTimesOut(t, link, won)
+
+		a.relinquish(t, won)
+		require.Empty(t, a.list(t)[0].OwnerID)
+	})
+}
+
+// A renewal is applied late, and the Processor then hangs. The store keeps the partition, but must not hide the hang.
+func TestListOwnership_AgesAfterLateRenewal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		a, link := simulatedProcessor(t, etcd, "a", zap.NewNop())
+		b, _ := simulatedProcessor(t, etcd, "b", zap.NewNop())
+		a.claim(t, "")
+		pass(time.Hour)
+		a.claimListed(t)
+		a.renewalTimesOut(t, link, a.list(t)[0])
+
+		// The age counts from the last renewal that has returned.
+		pass(2 * time.Minute)
+		require.InDelta(t, 120, time.Since(b.list(t)[0].LastModifiedTime).Seconds(), 10)
 	})
 }
 
@@ -784,7 +896,7 @@ func TestCheckpointStore_Metrics(t *testing.T) {
 	require.Equal(t, 3, testkit.ReadMetrics(t, store.Metrics())["tenure_partitions_owned"])
 }
 
-// A program stops while etcd is unreachable. A checkpoint and a renewal have timed out, and the store still repeats both.
+// A program stops while etcd is unreachable. A checkpoint has timed out, and the store still repeats it.
 func TestCheckpointStore_CloseReturnsWithinTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -798,18 +910,28 @@ func TestCheckpointStore_CloseReturnsWithinTTL(t *testing.T) {
 
 		link.Refuse()
 		defer time.AfterFunc(time.Hour, link.Heal).Stop() // so that a Close that hangs fails the test
-		briefly := func() context.Context {
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			t.Cleanup(cancel)
-			return ctx
-		}
 		at := tenure.Checkpoint{Group: owned[0].Group, PartitionID: "0", Position: tenure.At(1)}
-		require.ErrorIs(t, store.UpdateCheckpoint(briefly(), at), tenure.ErrOutcomeUnknown)
-		_, err = store.ClaimOwnership(briefly(), owned)
-		require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+		require.ErrorIs(t, store.UpdateCheckpoint(within(t, time.Second), at), tenure.ErrOutcomeUnknown)
 
 		began := time.Now()
 		require.Error(t, store.Close(context.Background()))
 		require.LessOrEqual(t, time.Since(began), 4*time.Second)
+	})
+}
+
+// A reader without a claim waits for etcd, and its program closes the store.
+func TestCheckpointStore_CloseEndsCheckpointWithoutClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
+		link.Refuse()
+		defer link.Heal()
+
+		written := make(chan error, 1)
+		go func() { written <- a.write(t, 1) }()
+		synctest.Wait()
+
+		require.Error(t, a.Close(t.Context()))
+		require.ErrorIs(t, <-written, tenure.ErrClosed)
 	})
 }

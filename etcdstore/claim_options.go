@@ -27,7 +27,8 @@ type ClaimOptions struct {
 	Explain func(partition string) (reason, previousOwner string)
 
 	// Processor sets [tenure.Ownership].Processor in the records, which allows members of package balancer to steal
-	// their share of the partitions from this owner. Defaults to false, so they leave its partitions alone.
+	// their share of the partitions from this owner. If a claim with Restart times out and succeeds later, the store then
+	// keeps the partition until the owner claims or releases it. Defaults to false, so members leave its partitions alone.
 	Processor bool
 
 	// Address is stored in the records, so that a balancer.Directory can find the owner. It has the same form as

@@ -159,6 +159,14 @@ func (s *Store) completeLost(a *attempt, known *entry, response claimResponse) {
 	// If the store still has a Claim of the partition, this ends it.
 	s.observe(a.key, found, response.checkpoint, response.revision)
 
+	// The record was a late renewal of that Claim, which the store now tracks.
+	if known.claim != nil && known.revision == found.GetModRevision() {
+		a.outcome = attemptPending
+		a.plan = planClaim(a.request, known)
+
+		return
+	}
+
 	// The plan was out of date, but the partition may be unowned nevertheless. Then the attempt is sent again, to replace
 	// exactly what it has found.
 	isUnowned := found == nil

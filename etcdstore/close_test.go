@@ -119,29 +119,18 @@ func TestClose_ReturnsWithinTTLWithSharedPipeline(t *testing.T) {
 	})
 }
 
-func TestRelease_ReturnsWithinTTLAfterCheckpointTimedOut(t *testing.T) {
+// etcd is out of space for longer than the TTL. The lease stays healthy, so a release has no reason to give up.
+func TestRelease_WaitsForSpaceBeyondTTL(t *testing.T) {
 	t.Parallel()
-	for name, last := range map[string]tenure.Position{"without a checkpoint": {}, "with a checkpoint": tenure.At(2)} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			forEachOutage(t, func(t *simulation, disconnect func(*etcdsim.Link)) {
-				s := t.start()
-				o := t.own(s, "ann")
-				ttl := s.session.Keeper.TTL()
+	simulate(t, 1, func(t *simulation) {
+		o := t.own(t.start(), "ann")
 
-				disconnect(s.link)
-				require.ErrorIs(t, o.Checkpoint(t.within(time.Second), tenure.At(1)), tenure.ErrOutcomeUnknown)
+		// The last checkpoint is queued behind one that has timed out.
+		t.etcd.SetNoSpace(true)
+		defer time.AfterFunc(15*time.Second, func() { t.etcd.SetNoSpace(false) }).Stop()
+		require.Error(t, o.Checkpoint(t.within(time.Second), tenure.At(2)))
 
-				began := time.Now()
-				err := o.Release(context.Background(), last)
-				require.LessOrEqual(t, time.Since(began), ttl)
-				require.ErrorIs(t, err, context.DeadlineExceeded)
-
-				// The partition is released nevertheless: the store does not reclaim it when etcd is back.
-				s.link.Heal()
-				pass(3 * ttl)
-				require.Nil(t, t.etcd.Value(o.key))
-			})
-		})
-	}
+		require.NoError(t, o.Release(t.within(time.Minute), tenure.At(100)))
+		t.requirePosition(100)
+	})
 }

@@ -1,6 +1,7 @@
 package etcdstore
 
 import (
+	"errors"
 	"fmt"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -19,7 +20,7 @@ import (
 //	claim               the record
 //	nil                 does not belong to the store
 //	a Claim             belongs to the store until the owner releases it. The Claim may have ended after a lost
-//	                    lease or a conflict, in which case its owner can claim the partition again
+//	                    lease, a conflict or a late renewal. Its owner can then claim the partition again
 //	a released Claim    may still exist. A release or an audit deletes it
 //	an ownerless Claim  has no owner ID, and remains until the partition is claimed or the lease is gone
 //
@@ -115,6 +116,18 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	}
 
 	claim := known.claim
+
+	// A Processor renews all its partitions in each round. Suppose that etcd stalls, the call times out, and etcd applies
+	// it later. If we took the new records for orphans, the Processor would lose everything on a healthy lease. So the
+	// store keeps the partition for its owner, as after a lost lease.
+	if known.mustStay() && s.isRenewalOf(claim, found) {
+		known.revision = found.ModRevision
+		claim.end(errRenewed)
+		claim.reject(fmt.Errorf("%w: %w", tenure.ErrOwnershipLost, errRenewed))
+
+		return
+	}
+
 	why := claim.whyLost(found, checkpoint)
 
 	// A member of package balancer logs the loss itself.
@@ -126,6 +139,22 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 	known.claim = nil
 	known.revision = at
 	s.forget(key)
+}
+
+// errRenewed ends a Processor's claim whose renewal the store has found in etcd, without a response to it.
+var errRenewed = errors.New("the partition has been claimed again by its owner")
+
+// isRenewalOf reports whether this store has written an ownership record for the same Processor as a claim's. kv may be
+// nil.
+func (s *Store) isRenewalOf(claim *Claim, kv *mvccpb.KeyValue) bool {
+	if !claim.record.Processor || !s.isOwn(kv) {
+		return false
+	}
+
+	// A record that the store has written is not corrupt.
+	renewed, _ := record.ReadOwnership(claim.record.Group, claim.record.PartitionID, kv)
+
+	return renewed.OwnerID == claim.record.OwnerID
 }
 
 // whyLost returns the reason a claim was lost, given the partition's current records. The caller must hold Store.mu.

@@ -343,6 +343,11 @@ func (f *fence) store(at tenure.Position, changes int) {
 	// The partition makes progress, so earlier rejections are no sign of a stall.
 	f.floor = floor{at: f.floor.at}
 
+	// The floor ends only now. When it admitted this checkpoint, the process might have lost the partition already.
+	if isBefore(at, f.floor.at) {
+		f.floor = floor{}
+	}
+
 	f.hub = cmp.Or(f.hub, at.Generation())
 	f.known = at
 	f.written = at
@@ -356,7 +361,7 @@ func (f *fence) version() int { return f.changes + f.writes }
 //
 // But a new reader may start below it too. If the hub refuses the stored offset, as after a geo failover, the Go SDK
 // starts at the earliest event. A floor that stayed would stall the partition, whereas a rewind only repeats events.
-// So the floor ends once the process seems to have replaced a rejected reader:
+// So the floor ends once the owner seems to have replaced a rejected reader:
 //
 //	rejected 11, rejected 12                  a leftover reader ignores the rejection: the floor stays
 //	rejected 11, a listing, then 12           the same, and the listing was for another partition: the floor stays
@@ -379,7 +384,7 @@ const maxRestartsBelowFloor = 5
 // list accounts for a listing, with which the process may open a new reader.
 func (f *floor) list() { f.hasListed = !f.rejected.IsZero() }
 
-// rejects reports whether the floor rejects a checkpoint. It ends the floor if the checkpoint is a new reader's.
+// rejects reports whether the floor rejects a checkpoint. It admits one that seems to be a new reader's.
 func (f *floor) rejects(at tenure.Position) bool {
 	if !isBefore(at, f.at) {
 		return false
@@ -387,8 +392,7 @@ func (f *floor) rejects(at tenure.Position) bool {
 
 	if f.hasListed {
 		f.restarts++
-		if !isBefore(f.rejected, at) || f.restarts == maxRestartsBelowFloor {
-			*f = floor{}
+		if !isBefore(f.rejected, at) || f.restarts >= maxRestartsBelowFloor {
 			return false
 		}
 	}

@@ -27,7 +27,7 @@ import (
 //
 //  1. A process never writes while another one owns the partition.
 //  2. A leftover reader never writes below what another process has left, within one hub and since the latest reset or
-//     restore. Two things excuse it: a new reader of its process has started below that too, or the process has listed
+//     restore. Two things excuse it: a new reader of its process has started below that too, or the owner has listed
 //     the checkpoints after a rejection, and then writes as if it had replaced the reader (see looksRestarted).
 //     The rule is for former owners (see excuseNewcomer).
 //  3. After a reset or a new hub, the reader that wrote a process's latest checkpoint does not make the next reader
@@ -424,7 +424,7 @@ func (w *world) checkpoint(p *process, r *openReader, events int64) bool {
 	stored := w.stored()
 	left := w.handover[p]
 	if !left.IsZero() && left.Generation() == stored.Generation() && r.at < left.SequenceNumber() {
-		require.True(w, r.startedBelow || p.looksRestarted(r.at), "rule 2")
+		require.True(w, r.startedBelow || (owner == p.name && p.looksRestarted(r.at)), "rule 2")
 		delete(w.handover, p)
 	}
 

@@ -129,8 +129,7 @@ func (c *Claim) Context() context.Context { return c.ctx }
 //
 // If ctx is canceled before or during the call, Release still tries for up to 2 s, so it is safe to pass
 // [Claim.Context], which Release itself cancels. The extra 2 s also apply if ctx has already expired, but never extend
-// a deadline that was still in the future when Release was called. Release waits for at most the lease's TTL, even if
-// ctx has no deadline. Its error then matches [context.DeadlineExceeded].
+// a deadline that was still in the future when Release was called.
 func (c *Claim) Release(ctx context.Context, last tenure.Position, ops ...clientv3.Op) error {
 	if !last.IsZero() {
 		return c.ReleaseWithCheckpoint(ctx, tenure.Checkpoint{Position: last}, ops...)

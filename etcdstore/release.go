@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/timelimit"
 	"github.com/tenure-go/tenure/internal/txn"
 )
 
@@ -31,7 +32,7 @@ func (s *Store) Release(ctx context.Context, owned ...*Claim) error {
 	return s.release(ctx, owned...)
 }
 
-// releaseContext returns the context for a public call that releases partitions; see [Store.cleanupContext]. In a
+// releaseContext returns the context for a public call that releases partitions. It outlives ctx by up to 2 s. In a
 // member's store it is ctx itself, because the member has its own limits. Each public call derives it once, and
 // unexported functions take their context as it is.
 func (s *Store) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -39,7 +40,7 @@ func (s *Store) releaseContext(ctx context.Context) (context.Context, context.Ca
 		return ctx, func() {}
 	}
 
-	return s.cleanupContext(ctx)
+	return timelimit.ForCleanup(ctx)
 }
 
 // release deletes the ownership records of claims.

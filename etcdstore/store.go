@@ -183,35 +183,22 @@ func (s *Store) open() error {
 //
 // Close takes at most the lease's TTL, even if etcd does not respond and ctx has no deadline, and waits for checkpoints
 // for at most half of its time. A store without a keeper waits for at most 5 s. If ctx is canceled or has expired,
-// Close still tries for up to 2 s, as [lease.Keeper.Close] does.
+// Close tries for up to 2 s instead, as [lease.Keeper.Close] does.
 func (s *Store) Close(ctx context.Context) error {
 	if s.session.Keeper != nil {
 		// The keeper calls stop before it revokes the lease.
 		return s.session.Keeper.Close(ctx)
 	}
 
-	ctx, cancel := s.cleanupContext(ctx)
+	// There is no lease whose TTL would limit the wait, so the default one does.
+	ctx, cancelTimeout := context.WithTimeout(ctx, defaults.MinLeaseTTL)
+	defer cancelTimeout()
+
+	ctx, cancel := timelimit.ForCleanup(ctx)
 	defer cancel()
 
 	s.stop(ctx)
 	return nil
-}
-
-// cleanupContext returns the context for a call that releases or closes. It outlives ctx by up to 2 s, but lasts for at
-// most one TTL: if etcd does not respond for that long, the lease expires, which releases everything.
-func (s *Store) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	ttl := defaults.MinLeaseTTL
-	if s.session.Keeper != nil {
-		ttl = s.session.Keeper.TTL()
-	}
-
-	ctx, cancelTimeout := context.WithTimeout(ctx, ttl)
-	ctx, cancel := timelimit.ForCleanup(ctx)
-
-	return ctx, func() {
-		cancel()
-		cancelTimeout()
-	}
 }
 
 // stop waits for checkpoints in flight and stops the store's goroutines. It uses at most half of the time until ctx's

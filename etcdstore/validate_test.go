@@ -87,10 +87,10 @@ func TestValidate_Checkpoint(t *testing.T) {
 		"only a sequence number": {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.At(0)}, nil},
 		"only an offset":         {tenure.Checkpoint{Group: orders, PartitionID: "0", Position: tenure.AtOffset("7")}, nil},
 		"only an empty offset":   {tenure.Checkpoint{Group: orders, PartitionID: "0", EmptyOffset: true}, nil},
-		"neither":                {tenure.Checkpoint{Group: orders, PartitionID: "0"}, []string{"checkpoint.Offset"}},
+		"neither":                {tenure.Checkpoint{Group: orders, PartitionID: "0"}, []string{"checkpoint.Position"}},
 		"everything empty": {tenure.Checkpoint{}, []string{
 			"checkpoint.Namespace", "checkpoint.Stream", "checkpoint.Name",
-			"checkpoint.PartitionID", "checkpoint.Offset",
+			"checkpoint.PartitionID", "checkpoint.Position",
 		}},
 		"not UTF-8": {
 			tenure.Checkpoint{Group: orders, PartitionID: "0", OwnerID: invalid, Position: tenure.AtOffset(invalid)},

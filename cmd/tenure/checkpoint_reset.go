@@ -381,7 +381,8 @@ func explainRewrite(err error, force bool) error {
 			"processors, which would continue from their own positions. Stop them first."}
 	case errors.Is(err, groups.ErrOwned):
 		return &problem.Error{What: "nothing was changed", Err: err, Do: "Pause them first: tenure partition pause GROUP " +
-			"PARTITION... Or take them from their owners with --force."}
+			"PARTITION... Or take them from their owners with --force. Neither works for Event Hubs SDK clients, which " +
+			"must be stopped."}
 	case errors.Is(err, tenure.ErrCheckpointConflict):
 		return &problem.Error{What: "the group changed while the command was running", Err: err,
 			Do: "Review the checkpoints and run the command again. It only changes those that still differ."}

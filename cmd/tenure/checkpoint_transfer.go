@@ -133,7 +133,7 @@ func checkNames(names, text string) error {
 	if !isExact {
 		return problem.Misuse(fmt.Sprintf("--names exact needs the program's spelling, but GROUP is %q", text),
 			"Write GROUP as namespace/hub/group with the program's capitals, as in $Default; Tenure lists names "+
-				"without them. If the program's names have no capitals, use --names lowercase.")
+				"without them. If the program's names have no capitals and no port, use --names lowercase.")
 	}
 
 	return nil

@@ -1,3 +1,4 @@
+//nolint:testableexamples // It needs an event hub.
 package sdkadapter_test
 
 import (
@@ -16,7 +17,7 @@ import (
 )
 
 // The SDK's Processor runs on etcd without changes.
-func ExampleNew() { //nolint:testableexamples // it needs an event hub
+func ExampleNew() {
 	ctx := context.Background()
 	client, err := etcdenv.Connect(ctx, nil)
 	if err != nil {

@@ -10,15 +10,17 @@ func gateway() []Defect {
 			edit(store, "fence.go", `f.floor.list()`, ``),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A reader that starts a little later each time is rejected until it passes the floor", []build.Edit{
-			edit(store, "fence.go", ` || f.restarts == maxRestartsBelowFloor`, ``),
+			edit(store, "fence.go", ` || f.restarts >= maxRestartsBelowFloor`, ``),
 		}, Finder{store, "TestFence_RandomHistories"}},
 		{"A listing lets a leftover reader that ignores its rejection through the floor", []build.Edit{
 			edit(store, "fence.go", `if !isBefore(f.rejected, at) ||`, `if true ||`),
 		}, Finder{store, "TestFence_RandomHistories"}},
-		{"A renewal ends with its caller's context, and loses the partitions", []build.Edit{
-			edit(store, "checkpointstore_ownership.go", `timelimit.Outlive(ctx, cs.session.Keeper.TTL())`,
-				`timelimit.Outlive(ctx, 0)`),
+		{"A renewal that is applied after its timeout loses the partitions", []build.Edit{
+			edit(store, "entry.go", `if !claim.record.Processor || !s.isOwn(kv) {`, `if true {`),
 		}, Finder{store, "TestClaimOwnership_RenewalThatTimesOutKeepsPartitions"}},
+		{"A former owner that lists after a rejection moves its successor's checkpoint back", []build.Edit{
+			edit(store, "checkpointstore_checkpoint.go", `r.fence.floor.hasListed = false`, ``),
+		}, Finder{store, "TestFence_FloorStaysForOwnerThatHasNotNoticedLoss"}},
 		{"A restarted gateway lets a reader without a claim undo a reset", []build.Edit{
 			edit(store, "checkpointstore_checkpoint.go", ` || cs.options.UnknownReaders`, ``),
 		}, Finder{serve, "TestCheckpoint_WithoutClaim"}},

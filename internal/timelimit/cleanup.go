@@ -34,7 +34,7 @@ func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 
 	// If ctx is already canceled, the grace starts now. It is a deadline, so the call can divide its time among its steps.
 	if err != nil {
-		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err, CleanupGrace))
+		extended, cancel := context.WithTimeoutCause(extended, CleanupGrace, expired(err))
 
 		return extended, func() {
 			cancel()
@@ -43,26 +43,11 @@ func ForCleanup(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 
 	// Otherwise it starts when ctx is canceled.
-	extended, cancel := extend(extended, ctx, CleanupGrace)
-
-	return extended, func() {
-		cancel()
-		cancelDeadline()
-	}
-}
-
-// Outlive returns a context that is canceled a while after ctx, whatever ctx's deadline is.
-func Outlive(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	return extend(context.WithoutCancel(ctx), ctx, grace)
-}
-
-// extend returns a child of parent that is canceled a while after ctx.
-func extend(parent, ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	extended, cancel := context.WithCancelCause(parent)
+	extended, cancel := context.WithCancelCause(extended)
 	stop := context.AfterFunc(ctx, func() {
 		select {
-		case <-time.After(grace):
-			cancel(expired(ctx.Err(), grace))
+		case <-time.After(CleanupGrace):
+			cancel(expired(ctx.Err()))
 		case <-extended.Done():
 		}
 	})
@@ -70,11 +55,12 @@ func extend(parent, ctx context.Context, grace time.Duration) (context.Context, 
 	return extended, func() {
 		stop()
 		cancel(nil)
+		cancelDeadline()
 	}
 }
 
 // expired returns the cause for a context whose extension has expired. It omits the original cause, because the cause
 // of an ownership's context would read as the outcome of its release.
-func expired(err error, grace time.Duration) error {
-	return fmt.Errorf("%w, and no response within another %v", err, grace)
+func expired(err error) error {
+	return fmt.Errorf("%w, and no response within another %v", err, CleanupGrace)
 }

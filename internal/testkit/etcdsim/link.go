@@ -74,6 +74,7 @@ func (l *Link) Refuse() {
 func Outages() map[string]func(testing.TB, *Link) {
 	forAnHour := func(begin func(*Link)) func(testing.TB, *Link) {
 		return func(tb testing.TB, l *Link) {
+			tb.Helper()
 			begin(l)
 			end := time.AfterFunc(time.Hour, l.Heal)
 			tb.Cleanup(func() {

@@ -58,7 +58,7 @@ func (b backend) open(t *testing.T) *process {
 	return p
 }
 
-// kill closes a process's client, as a crash would, and revokes its lease so that the test need not wait for its expiry.
+// kill closes a process's client, as a crash would, and revokes its lease instead of waiting for its expiry.
 func (t *scope) kill(p *process) {
 	t.Helper()
 	lease := t.watchLease(p)()

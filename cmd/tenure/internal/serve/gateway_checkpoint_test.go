@@ -51,22 +51,22 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 		},
 		"cannot write while there is an owner": func(f *fleet, p *program) {
 			f.start("bob", "go").take("0")
-			p.requireRejected("0", 11)
-			p.requireRejected("0", 12)
+			p.requireRejected(11)
+			p.requireRejected(12)
 		},
 		"is told of another writer, and stays above it": func(f *fleet, p *program) {
 			bob := f.start("bob", "python")
 			bob.starts()
 			bob.read(11, 20)
 
-			p.requireRejected("0", 21)
-			p.requireRejected("0", 12)
+			p.requireRejected(21)
+			p.requireRejected(12)
 			p.read(21, 22)
 		},
 		"is told of a reset, even after a listing for a lag metric": func(f *fleet, p *program) {
 			f.reset("0", event(2))
 			p.starts()
-			p.requireRejected("0", 11)
+			p.requireRejected(11)
 
 			p.starts()
 			p.read(3, 12)
@@ -74,19 +74,19 @@ func TestCheckpoint_WithoutClaim(t *testing.T) {
 		"is told of a reset by a restarted sidecar": func(f *fleet, p *program) {
 			p.stopGateway()
 			f.reset("0", event(2))
-			f.startSidecar("restarted", "python").requireRejected("0", 11)
+			f.startSidecar("restarted", "python").requireRejected(11)
 		},
 		"stays above another writer after a sidecar restart": func(f *fleet, p *program) {
 			p.stopGateway()
 			f.reset("0", event(50))
 			p = f.startSidecar("restarted", "python")
-			p.requireRejected("0", 11)
-			p.requireRejected("0", 12)
+			p.requireRejected(11)
+			p.requireRejected(12)
 		},
 		"is told of a reset forward, even after a listing for a lag metric": func(f *fleet, p *program) {
 			f.reset("0", event(50))
 			p.starts()
-			p.requireRejected("0", 11)
+			p.requireRejected(11)
 		},
 		"may be any start position": func(f *fleet, _ *program) {
 			seeks := f.start("seeks", "python")
@@ -119,8 +119,8 @@ func TestCheckpoint_WithoutClaimAfterRestartInNewHub(t *testing.T) {
 		// Its next checkpoint would skip the new hub's first events.
 		recreate()
 		p = f.startSidecar("ann", "python")
-		p.requireRejected("0", 11)
-		p.requireRejected("0", 12)
+		p.requireRejected(11)
+		p.requireRejected(12)
 		require.Equal(f, map[string]string{"0": "-1"}, p.starts())
 	})
 }
@@ -183,14 +183,14 @@ func TestCheckpoint_AfterHubIsRecreated(t *testing.T) {
 			require.NoError(f, p.checkpoint("0", 9))
 		},
 		"the old reader is rejected, even if it ignores that": func(f *fleet, p *program) {
-			p.requireRejected("0", 41)
-			p.requireRejected("0", 42)
+			p.requireRejected(41)
+			p.requireRejected(42)
 			require.Equal(f, map[string]string{"0": "-1"}, p.starts())
 			require.NoError(f, p.checkpoint("0", 99), "a new reader's first batch")
 		},
 		"the old reader is rejected after the new one has started": func(_ *fleet, p *program) {
 			p.read(0, 2)
-			p.requireRejected("0", 41)
+			p.requireRejected(41)
 			p.read(3, 4)
 		},
 	} {
@@ -252,7 +252,7 @@ func TestCheckpoint_RejectedOnceHubIsKnownToBeGone(t *testing.T) {
 
 		recreate()
 		pass(time.Minute + time.Second)
-		p.requireRejected("0", 32)
+		p.requireRejected(32)
 
 		require.Equal(f, map[string]string{"0": "-1"}, p.starts())
 		p.read(0, 40)
@@ -272,7 +272,7 @@ func TestCheckpoint_FormerOwnerContinuesInNewHub(t *testing.T) {
 
 		recreate()
 		p.starts()
-		p.requireRejected("0", 99)
+		p.requireRejected(99)
 		p.starts()
 		require.NoError(f, p.checkpoint("0", 99))
 	})
@@ -286,7 +286,7 @@ func TestCheckpoint_ResetBeforeFirstOneIsReported(t *testing.T) {
 		p.starts()
 		f.reset("0", event(2))
 		p.starts() // for a lag metric
-		p.requireRejected("0", 1001)
+		p.requireRejected(1001)
 	})
 }
 
@@ -314,7 +314,7 @@ func TestCheckpoint_ReaderFallsBackToEarliestBehindSidecar(t *testing.T) {
 		p := f.startSidecar("ann", "go")
 		p.take("0")
 		p.starts()
-		p.requireRejected("0", 0)
+		p.requireRejected(0)
 
 		// The program closes the reader, and the SDK opens another one in its next round.
 		pass(roundTime)
@@ -342,7 +342,7 @@ func TestCheckpoint_LeftoverReaderAfterRestart(t *testing.T) {
 		ann = f.startSidecar("ann", "go")
 		ann.take("0")
 		ann.starts()
-		ann.requireRejected("0", 11)
+		ann.requireRejected(11)
 		ann.read(61, 62)
 	})
 }

@@ -377,9 +377,11 @@ func (p *program) checkpoint(id string, n int64) error {
 	}, nil)
 }
 
-// requireRejected requires that a checkpoint is rejected in the way that no SDK retries, and changes nothing.
-func (p *program) requireRejected(id string, n int64) {
+// requireRejected requires that a checkpoint of partition 0 is rejected in the way that no SDK retries, and changes
+// nothing.
+func (p *program) requireRejected(n int64) {
 	p.Helper()
+	const id = "0"
 	before := p.position(id)
 	failure, ok := errors.AsType[*azcore.ResponseError](p.checkpoint(id, n))
 	require.True(p, ok, "checkpoint %d was accepted", n)

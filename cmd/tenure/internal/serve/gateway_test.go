@@ -54,19 +54,19 @@ func TestCheckpoint_IsFenced(t *testing.T) {
 	ann, bob := f.start("ann", "go"), f.start("bob", "go")
 	ann.take("0")
 	require.NoError(t, ann.checkpoint("0", 10))
-	bob.requireRejected("0", 11)
+	bob.requireRejected(11)
 
 	bob.take("0") // while ann is paused
 	require.Equal(t, map[string]string{"0": "1000"}, bob.starts())
 	require.NoError(t, bob.checkpoint("0", 50))
-	ann.requireRejected("0", 11)
+	ann.requireRejected(11)
 	bob.stopGateway()
-	ann.requireRejected("0", 12)
-	ann.requireRejected("0", 13)
+	ann.requireRejected(12)
+	ann.requireRejected(13)
 
 	ann.take("0")
 	require.Equal(t, map[string]string{"0": "5000"}, ann.starts())
-	ann.requireRejected("0", 14) // from the reader of the first ownership
+	ann.requireRejected(14) // from the reader of the first ownership
 	require.NoError(t, ann.checkpoint("0", 51))
 	require.Equal(t, event(51), f.position("0"))
 }
@@ -81,11 +81,11 @@ func TestCheckpoint_FencesOldReadersAfterRestart(t *testing.T) {
 		bob.stopGateway()
 
 		ann := f.startSidecar("ann", "go")
-		ann.requireRejected("0", 11)
+		ann.requireRejected(11)
 		require.Nil(f, ann.tryClaim("0", "ann", new(azcore.ETag("malformed"))))
-		ann.requireRejected("0", 11)
+		ann.requireRejected(11)
 		ann.take("0")
-		ann.requireRejected("0", 11)
+		ann.requireRejected(11)
 		require.NoError(f, ann.checkpoint("0", 51))
 
 		require.NoError(f, ann.checkpoint("1", 5), "a program may set a start position")
@@ -105,7 +105,7 @@ func TestCheckpoint_ResetDuringSidecarRestartIsReported(t *testing.T) {
 		// The program claims the partition again, but its old reader must not undo the reset.
 		ann = f.startSidecar("ann", "go")
 		ann.take("0")
-		ann.requireRejected("0", 11)
+		ann.requireRejected(11)
 
 		require.Equal(f, map[string]string{"0": "200"}, ann.starts())
 		ann.read(3, 4)
@@ -124,7 +124,7 @@ func TestCheckpoint_ResetIsReportedOnce(t *testing.T) {
 			require.Equal(f, "3", read.header.Get("X-Ms-Meta-Sequencenumber"))
 			require.Equal(f, "300", read.header.Get("X-Ms-Meta-Offset"))
 			if isRejected {
-				p.requireRejected("0", 40)
+				p.requireRejected(40)
 			}
 			require.NoError(f, p.checkpoint("0", 4))
 		})
