@@ -530,6 +530,31 @@ func TestFence_AdmitsReaderThatRestartsBelowFloor(t *testing.T) {
 	})
 }
 
+// The new reader's first checkpoint is stored, but its response is lost.
+func TestFence_AdmitsReaderBelowFloorAfterTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		a, link := simulatedProcessor(t, etcd, "a", zap.NewNop())
+		b, _ := simulatedProcessor(t, etcd, "b", zap.NewNop())
+
+		// The owner has regained the partition, and has replaced a reader that the floor rejected.
+		stolen := b.claim(t, a.claim(t, "").ETag)
+		require.NoError(t, b.write(t, 5000))
+		a.claim(t, stolen.ETag)
+		a.listCheckpoints(t)
+		require.ErrorIs(t, a.write(t, 11), tenure.ErrOwnershipLost)
+		a.listCheckpoints(t)
+
+		link.Cut(etcdsim.ToClient)
+		at := tenure.Checkpoint{Group: a.group, PartitionID: "0", Position: tenure.At(11)}
+		require.ErrorIs(t, a.UpdateCheckpoint(within(t, 500*time.Millisecond), at), tenure.ErrOutcomeUnknown)
+		link.Heal()
+
+		require.NoError(t, a.write(t, 12))
+	})
+}
+
 // The earliest events expire all the time, so each new reader starts a little later than the rejected one.
 func TestFence_AdmitsReaderThatRestartsLaterEachTime(t *testing.T) {
 	t.Parallel()
@@ -791,6 +816,57 @@ func TestClaimOwnership_RelinquishesAfterLateRenewal(t *testing.T) {
 
 		a.relinquish(t, won)
 		require.Empty(t, a.list(t)[0].OwnerID)
+	})
+}
+
+// The next round is in flight when a checkpoint finds the late renewal.
+func TestClaimOwnership_WinsAlthoughCheckpointFindsLateRenewal(t *testing.T) {
+	t.Parallel()
+	for name, owner := range map[string]string{"renewal": "a", "relinquishment": ""} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, link := simulatedProcessor(t, etcdsim.New(t, 1), "a", zap.NewNop())
+				owned := a.claim(t, "")
+				pass(100 * time.Millisecond) // The first audit is over.
+
+				// The renewal reaches etcd, but its response takes too long.
+				link.Delay(50 * time.Millisecond)
+				_, err := a.ClaimOwnership(within(t, 75*time.Millisecond), []tenure.Ownership{owned})
+				require.ErrorIs(t, err, tenure.ErrOutcomeUnknown)
+				pass(50 * time.Millisecond)
+
+				// The claim is sent during the second round trip of the rejected checkpoint.
+				var writing sync.WaitGroup
+				defer writing.Wait()
+				writing.Go(func() { assert.NoError(t, a.write(t, 1)) })
+				pass(160 * time.Millisecond)
+
+				owned.OwnerID = owner
+				won, err := a.ClaimOwnership(t.Context(), []tenure.Ownership{owned})
+				require.NoError(t, err)
+				require.Len(t, won, 1)
+			})
+		})
+	}
+}
+
+// A restore brings back an earlier record of the same owner. If the store kept it like a late renewal, nothing would
+// renew or delete it.
+func TestUpdateCheckpoint_RestoredRecordIsNoRenewal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		etcd := etcdsim.New(t, 1)
+		a, _ := simulatedProcessor(t, etcd, "a", zap.NewNop())
+		first := a.claim(t, "")
+		snapshot := etcd.Snapshot()
+		a.claim(t, first.ETag)
+
+		etcd.Restore(snapshot)
+		require.ErrorIs(t, a.write(t, 1), tenure.ErrOwnershipLost)
+
+		pass(time.Minute)
+		require.Empty(t, a.list(t))
 	})
 }
 

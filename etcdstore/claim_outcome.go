@@ -139,7 +139,7 @@ func (s *Store) completeLost(a *attempt, known *entry, response claimResponse) {
 	// The record belongs to a Claim of this store, such as one that a concurrent call has just won. If that is the same
 	// owner's, the owner has what it asked for.
 	isTracked := known.claim != nil && found != nil && found.ModRevision == known.revision
-	if isTracked {
+	if isTracked && known.revision == known.claim.revision {
 		isOwners := known.claim.record.OwnerID == a.wanted.OwnerID && !known.claim.released
 		if isOwners && !a.request.restart {
 			a.outcome = attemptKept
@@ -159,10 +159,13 @@ func (s *Store) completeLost(a *attempt, known *entry, response claimResponse) {
 	// If the store still has a Claim of the partition, this ends it.
 	s.observe(a.key, found, response.checkpoint, response.revision)
 
-	// The record was a late renewal of that Claim, which the store now tracks.
+	// The record is a late renewal of that Claim, which this call or a checkpoint has found, so the plan was out of date.
+	// A claim that insists on another ETag has lost nevertheless.
 	if known.claim != nil && known.revision == found.GetModRevision() {
-		a.outcome = attemptPending
-		a.plan = planClaim(a.request, known)
+		if plan := planClaim(a.request, known); plan.revision == known.revision {
+			a.outcome = attemptPending
+			a.plan = plan
+		}
 
 		return
 	}

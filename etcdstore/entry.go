@@ -119,8 +119,10 @@ func (s *Store) observe(key string, found, checkpoint *mvccpb.KeyValue, at int64
 
 	// A Processor renews all its partitions in each round. Suppose that etcd stalls, the call times out, and etcd applies
 	// it later. If we took the new records for orphans, the Processor would lose everything on a healthy lease. So the
-	// store keeps the partition for its owner, as after a lost lease.
-	if known.mustStay() && s.isRenewalOf(claim, found) {
+	// store keeps the partition for its owner, as after a lost lease. An older record is no renewal, but the result of a
+	// restore.
+	isLater := found.GetModRevision() > known.revision
+	if isLater && known.mustStay() && s.isRenewalOf(claim, found) {
 		known.revision = found.ModRevision
 		claim.end(errRenewed)
 		claim.reject(fmt.Errorf("%w: %w", tenure.ErrOwnershipLost, errRenewed))

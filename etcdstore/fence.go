@@ -393,6 +393,9 @@ func (f *floor) rejects(at tenure.Position) bool {
 	if f.hasListed {
 		f.restarts++
 		if !isBefore(f.rejected, at) || f.restarts >= maxRestartsBelowFloor {
+			// If this write times out, the floor stays, and must admit the same reader's next checkpoint too.
+			f.rejected = f.at
+
 			return false
 		}
 	}

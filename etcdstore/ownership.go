@@ -95,7 +95,8 @@ func (c *Claim) Fence() clientv3.Cmp { return txn.Unchanged(c.key, c.revision) }
 
 // Err returns nil while the claim can be trusted. Afterwards it returns the reason: the error of [lease.Term.Err] for a
 // lost lease, and otherwise [tenure.ErrOwnershipLost] or [tenure.ErrCheckpointConflict]. Unlike [Claim.Context], it
-// reads the clock, so call it before each event.
+// reads the clock, so call it before each event. With [ClaimOptions].Processor, a restart that has timed out and
+// succeeded later ends the claim with an error that matches none of these.
 func (c *Claim) Err() error {
 	if err := c.term.Err(); err != nil {
 		c.end(err)
