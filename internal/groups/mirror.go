@@ -136,7 +136,7 @@ func (m *Mirror) reset(kvs []*mvccpb.KeyValue, revision int64) {
 	// A group that was deleted stays, without records.
 	for _, r := range m.all {
 		clear(r.all)
-		clear(r.gone)
+		clear(r.gone.records)
 		r.advance(revision)
 	}
 

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -18,8 +19,8 @@ type records struct {
 	revision int64
 	past     pastTracker
 	all      map[string]*mvccpb.KeyValue
-	gone     map[string]MemberRecord // see Snapshot.Gone
-	view     *Snapshot               // the cached snapshot; nil if the records have changed since
+	gone     departures
+	view     *Snapshot // the cached snapshot; nil if the records have changed since
 }
 
 func newRecords(keys record.Keys, group tenure.Group) *records {
@@ -27,7 +28,7 @@ func newRecords(keys record.Keys, group tenure.Group) *records {
 		keys:  keys,
 		group: group,
 		all:   make(map[string]*mvccpb.KeyValue),
-		gone:  make(map[string]MemberRecord),
+		gone:  departures{records: make(map[string]MemberRecord)},
 	}
 }
 
@@ -47,7 +48,7 @@ func (r *records) apply(key string, kv *mvccpb.KeyValue) {
 
 	_, kind, name, _ := r.keys.Parse(key)
 	if m, err := decodeMember(r.all[key].GetValue()); kind == record.KindMember && err == nil {
-		r.gone[name] = m
+		r.gone.add(name, m)
 	}
 
 	delete(r.all, key)
@@ -58,7 +59,7 @@ func (r *records) snapshot() *Snapshot {
 	if r.view == nil {
 		r.view = newSnapshot(r.group, r.revision)
 		r.view.Past = r.past.Past
-		r.view.Gone = maps.Clone(r.gone)
+		r.view.Gone = maps.Clone(r.gone.records)
 		r.view.Foreign = r.areForeign()
 		for _, kv := range r.all {
 			r.view.set(r.keys, kv)
@@ -75,4 +76,25 @@ func (r *records) snapshot() *Snapshot {
 	}
 
 	return r.view
+}
+
+// maxDepartures limits [Snapshot].Gone. Default owner IDs are new with each process, so a long-lived reader would
+// otherwise keep a record for every restart in the fleet.
+const maxDepartures = 1024
+
+// departures maintains [Snapshot].Gone.
+type departures struct {
+	records map[string]MemberRecord
+	order   []string // owner IDs, the latest departure last
+}
+
+// add notes that a member has left, and forgets the earliest departure if there are too many.
+func (d *departures) add(ownerID string, m MemberRecord) {
+	d.records[ownerID] = m
+	d.order = append(slices.DeleteFunc(d.order, func(id string) bool { return id == ownerID }), ownerID)
+
+	if len(d.order) > maxDepartures {
+		delete(d.records, d.order[0])
+		d.order = d.order[1:]
+	}
 }

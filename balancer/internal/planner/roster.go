@@ -12,6 +12,27 @@ type roster struct {
 	absent  map[string]bool // members without a record that keep their assignments
 }
 
+// standing is the part that an owner id has in a plan, from least to most.
+type standing int
+
+const (
+	standingGone standing = iota
+	standingAbsent
+	standingPresent
+)
+
+func (r roster) standing(ownerID string) standing {
+	if _, isPresent := r.present[ownerID]; isPresent {
+		return standingPresent
+	}
+
+	if r.absent[ownerID] {
+		return standingAbsent
+	}
+
+	return standingGone
+}
+
 // countMembers returns the members to plan with, and when that may change without another event.
 func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 	steadyAt := p.steadyAt()
@@ -32,14 +53,15 @@ func (p *planner) countMembers(now time.Time) (members roster, due time.Time) {
 		}
 	}
 
-	// The partitions of members that have left are reassigned immediately, unless a grace reserves them.
+	// The partitions of members that have left are reassigned immediately, unless a grace reserves them. An operator who
+	// knows that a member will not return can drain it.
 	var left []string
 	for id := range p.assignments {
 		if _, hasRecord := p.view.Members[id]; hasRecord {
 			continue
 		}
 
-		if p.view.Graces[id] {
+		if _, isDrained := p.view.Controls.Drained[id]; p.view.Graces[id] && !isDrained {
 			members.absent[id] = true
 		} else {
 			left = append(left, id)

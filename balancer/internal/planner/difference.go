@@ -10,37 +10,37 @@ import (
 	"github.com/tenure-go/tenure/internal/plan"
 )
 
-// changedAssignments returns the assignments that a plan changes, by owner id. owners is the plan: the index of each
-// partition's next owner. An assignment to delete is nil.
-func (p *planner) changedAssignments(in *input, members roster, owners []int32) map[string]*groups.Assignment {
-	assigned := make([][]int32, len(in.Members)) // the partitions of each member
-	for partition, owner := range owners {
+// difference returns the assignments that must change for the group to get the wanted one, by owner id. An assignment
+// to delete is nil. Like want, it is a pure function.
+func difference(s *state, w wanted) map[string]*groups.Assignment {
+	assigned := make([][]int32, len(w.input.Members)) // the partitions of each member
+	for partition, owner := range w.owners {
 		if owner != plan.None {
 			assigned[owner] = append(assigned[owner], int32(partition))
 		}
 	}
 
 	changed := make(map[string]*groups.Assignment)
-	for i, m := range in.Members {
+	for i, m := range w.input.Members {
 		// The assignments of absent members stay as they are, and other consumers have none.
-		if _, present := members.present[m.ID]; !present {
+		if s.members.standing(m.ID) != standingPresent {
 			continue
 		}
 
-		next := p.assignmentOf(in, assigned[i])
-		previous, wasPlanned := p.assignments[m.ID]
+		next := s.assignmentOf(assigned[i])
+		previous, wasPlanned := s.assignments[m.ID]
 		if wasPlanned && isSameAssignment(previous, next) {
 			continue
 		}
 
-		next.Gains = p.gains(in, m.ID, assigned[i])
-		next.Losses = p.losses(in, m.ID, previous.Partitions, owners)
+		next.Gains = s.gains(m.ID, assigned[i])
+		next.Losses = s.losses(m.ID, w)
 		changed[m.ID] = &next
 	}
 
 	// Delete the assignments of members that have left for good.
-	for id := range p.assignments {
-		if _, present := members.present[id]; !present && !members.absent[id] {
+	for id := range s.assignments {
+		if s.members.standing(id) == standingGone {
 			changed[id] = nil
 		}
 	}
@@ -49,29 +49,33 @@ func (p *planner) changedAssignments(in *input, members roster, owners []int32) 
 }
 
 // assignmentOf returns a member's assignment, without its gains and losses.
-func (p *planner) assignmentOf(in *input, partitions []int32) groups.Assignment {
+func (s *state) assignmentOf(partitions []int32) groups.Assignment {
 	a := groups.Assignment{
 		Partitions:    make([]string, len(partitions)),
-		Digest:        p.digest,
-		HasNonMembers: len(in.consumers) > 0,
-		Finished:      in.job && len(in.Partitions) == 0,
+		Digest:        s.digest,
+		HasNonMembers: len(s.consumers) > 0,
+		Finished:      s.isJob && len(s.partitions) == 0,
 	}
 
 	for i, partition := range partitions {
-		a.Partitions[i] = in.Partitions[partition]
-		if in.Load != nil {
-			a.Loads = append(a.Loads, in.Load[partition])
+		a.Partitions[i] = s.partitions[partition]
+		if s.loads != nil {
+			a.Loads = append(a.Loads, s.loads[partition])
 		}
 
-		if in.isTaken(partition) {
+		if s.isTaken(partition) {
 			a.Taken = append(a.Taken, a.Partitions[i])
 		}
 	}
 
-	a.Failed = failedAmong(a.Partitions, p.view.Controls.FailedOn)
-
 	return a
 }
+
+// isTaken reports whether a member that gets a partition steals it from an Event Hubs SDK Processor.
+//
+// A Processor never releases a partition for balance. If it has too few, it steals from an owner that has too many.
+// Members follow the same rule. For example, if two owners of 7 partitions have 3 and 4, neither steals from the other.
+func (s *state) isTaken(partition int32) bool { return s.consumers[s.previousOwners[partition]].steals }
 
 // isSameAssignment reports whether a stored assignment equals a result of assignmentOf. Its gains and losses only
 // describe how it came about. If they counted, each plan would be followed by another that erases them.
@@ -116,23 +120,23 @@ func (h *handovers) add(id string, key handoverKey) {
 }
 
 // gains returns the previous owners of the partitions that a member gains, with the reasons.
-func (p *planner) gains(in *input, ownerID string, partitions []int32) []groups.Handover {
+func (s *state) gains(ownerID string, partitions []int32) []groups.Handover {
 	var gains handovers
 	for _, partition := range partitions {
-		id := in.Partitions[partition]
-		from := in.previousOwners[partition]
+		id := s.partitions[partition]
+		from := s.previousOwners[partition]
 		if from == ownerID {
 			continue
 		}
 
 		var reason string
-		switch _, isPresent := p.view.Members[from]; {
+		switch _, isPresent := s.group.Members[from]; {
 		case isPresent:
-			reason = "reassigned from " + from + ": " + p.reasonFor(id, from)
-		case in.isTaken(partition):
+			reason = "reassigned from " + from + ": " + s.reasonFor(id, from)
+		case s.isTaken(partition):
 			reason = "taken from " + from + ", which had more than its share"
 		case from != "":
-			reason = p.view.WhyGone(from)
+			reason = s.group.WhyGone(from)
 		default:
 			reason = "it was unowned"
 		}
@@ -145,20 +149,19 @@ func (p *planner) gains(in *input, ownerID string, partitions []int32) []groups.
 		// A handover without partitions stands for all of them, so a first assignment need not list them twice.
 		gains.all[0].Partitions = nil
 	case gains.bytes > maxHandoverBytes:
-		return []groups.Handover{{Reason: p.cause.text}}
+		return []groups.Handover{{Reason: s.cause.text}}
 	}
 
 	return gains.all
 }
 
-// losses returns the next owners of the partitions that a member loses, with the reasons. had is the member's previous
-// assignment, and owners is the new plan.
-func (p *planner) losses(in *input, ownerID string, had []string, owners []int32) []groups.Handover {
-	controls := &p.view.Controls
+// losses returns the next owners of the partitions that a member loses, with the reasons.
+func (s *state) losses(ownerID string, w wanted) []groups.Handover {
+	controls := &s.group.Controls
 
 	var losses handovers
-	for _, id := range had {
-		partition, isActive := slices.BinarySearch(in.Partitions, id)
+	for _, id := range s.assignments[ownerID].Partitions {
+		partition, isActive := slices.BinarySearch(s.partitions, id)
 		_, isFinished := controls.Finished[id]
 		pause, isPaused := controls.Paused[id]
 
@@ -168,17 +171,15 @@ func (p *planner) losses(in *input, ownerID string, had []string, owners []int32
 			reason = "it is finished"
 		case !isActive:
 			reason = "no member lists it any more"
-		case owners[partition] != plan.None:
-			to = in.Members[owners[partition]].ID
+		case w.owners[partition] != plan.None:
+			to = w.input.Members[w.owners[partition]].ID
 			if to == ownerID {
 				continue
 			}
 
-			reason = p.reasonFor(id, ownerID)
+			reason = s.reasonFor(id, ownerID)
 		case isPaused:
 			reason = strings.TrimSuffix("paused by "+cmp.Or(pause.SetBy, "an operator")+": "+pause.Reason, ": ")
-		case in.job && len(controls.FailedOn[id]) > 0:
-			reason = "it has failed here, and waits for another member"
 		default:
 			reason = "no member accepts it"
 		}
@@ -196,14 +197,14 @@ func (p *planner) losses(in *input, ownerID string, had []string, owners []int32
 // reasonFor returns why a partition moves away from a member that is present. It prefers the reason of a control, which
 // is more helpful than the latest change of the group.
 //
-// It must not quote a control's Error. That is confidential, but claims copy the reason from the assignment into the
-// ownership, and anonymous clients can read both.
-func (p *planner) reasonFor(id, from string) string {
-	controls := &p.view.Controls
+// It must not quote the error of a control or a check. That is confidential, but claims copy the reason from the
+// assignment into the ownership, and anonymous clients can read both.
+func (s *state) reasonFor(id, from string) string {
+	controls := &s.group.Controls
 	pin := controls.Pinned[id]
 
 	// A control that does not exist is zero, and matches no case.
-	candidates := []groups.Control{controls.Excluded[id][from], controls.Drained[from], controls.FailedOn[id][from], pin}
+	candidates := []groups.Control{controls.Excluded[id][from], controls.Drained[from], pin}
 	for _, c := range candidates {
 		switch {
 		case c == pin && pin.OwnerID == from:
@@ -217,5 +218,9 @@ func (p *planner) reasonFor(id, from string) string {
 		}
 	}
 
-	return p.cause.text
+	if m := s.group.Members[from]; m.Health == groups.Failing && !m.Leaving {
+		return "the check of " + from + " fails"
+	}
+
+	return s.cause.text
 }
