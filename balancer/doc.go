@@ -40,9 +40,9 @@
 //     [ErrTrustEnded]. They restart when etcd is available again. Create the client with
 //     [github.com/tenure-go/tenure/lease.DialOptions], or it may wait up to two minutes between attempts to reconnect.
 //   - A handler panics, or returns before its context is canceled: the member restarts it after 1 s, then 2 s, up to
-//     1 min. After five consecutive failures without progress, the partition moves to another member, if there is one
-//     whose handlers work. Once it has failed on three members, it stops moving. The error is logged and passed to
-//     [Options].OnEvent.
+//     1 min. The partition does not move. The error is logged and passed to [Options].OnEvent.
+//   - The machine is broken, for example because it cannot reach the database: with [Options].Check, other members take
+//     its partitions. Without one, it keeps them until an operator drains it.
 //   - A handler does not drain in time ([Options].DrainTimeout), or makes no progress for too long
 //     ([Options].StallLimit): [Partition.Owned] is canceled with [ErrDrainTimeout] or [ErrStalled]. Raise the limit, or
 //     take smaller steps.
