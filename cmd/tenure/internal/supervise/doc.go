@@ -14,7 +14,7 @@ as lines to descriptor 3, and reads their outcomes from descriptor 4. docs/worke
 	                         └─────────── descriptor 4: responses ◄─────┘
 
 All workers run under a second process, the guard (see package guard), which kills them when the lease can no longer be
-trusted.
+trusted. The program of [Supervisor.Check] runs under a guard of its own, which kills it at its time limit.
 
 Many launchers do not pass descriptors 3 and 4 on to their programs, which open them through the supervisor's /proc
 directory instead. The supervisor therefore keeps reading even when no process has descriptor 3 open, until the worker's

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,7 +16,8 @@ import (
 	"github.com/tenure-go/tenure/internal/redact"
 )
 
-// Options configures a [Supervisor]. All fields except Secrets, Finishes, Interruptible and Lock are required.
+// Options configures a [Supervisor]. All fields except CheckPath, CheckArgs, Secrets, Finishes, Interruptible and Lock
+// are required.
 type Options struct {
 	// GuardPath is the guard's executable, and GuardArgs are its leading arguments, starting with its name. Given those,
 	// the executable must pass the remaining arguments to guard.Main.
@@ -26,11 +28,16 @@ type Options struct {
 	Path string
 	Args []string
 
+	// CheckPath and CheckArgs are the same for the program that [Supervisor.Check] runs.
+	CheckPath string
+	CheckArgs []string
+
 	// Group and OwnerID identify the member. Workers get them in their environment.
 	Group   tenure.Group
 	OwnerID string
 
-	// Environment is the environment of all workers. Each worker also gets the variables that describe its partition.
+	// Environment is the environment of all workers and of the check. Each worker also gets the variables that describe
+	// its partition.
 	Environment []string
 
 	// Secrets are additional variables that workers do not inherit. Secrets found here or in Environment are redacted
@@ -72,9 +79,13 @@ type Supervisor struct {
 	guard   *guard.Guard
 	secrets *redact.Environment
 	queued  chan struct{} // a semaphore for the workers queued in the guard
+
+	checkGuard *guard.Guard // a guard runs only one program
+	checking   sync.Mutex   // held during Check
 }
 
-// New returns a supervisor. Call [Supervisor.Close] after all [Supervisor.Handle] calls have returned or been canceled.
+// New returns a supervisor. Call [Supervisor.Close] after all calls of [Supervisor.Handle] and [Supervisor.Check] have
+// returned or been canceled.
 func New(options Options) *Supervisor {
 	// The supervisor may itself be a worker. Its own workers must not inherit the variables of its partition.
 	inherited := slices.DeleteFunc(slices.Clone(options.Environment), func(variable string) bool {
@@ -82,17 +93,27 @@ func New(options Options) *Supervisor {
 	})
 
 	guardArgs := slices.Concat(options.GuardArgs, []string{options.Path}, options.Args)
+	checkGuardArgs := slices.Concat(options.GuardArgs, []string{options.CheckPath}, options.CheckArgs)
 
 	return &Supervisor{
 		options: options,
 		guard:   guard.New(options.GuardPath, guardArgs, inherited, options.Lock),
 		secrets: redact.NewEnvironment(slices.Concat(inherited, options.Secrets)),
 		queued:  make(chan struct{}, maxQueued),
+
+		checkGuard: guard.New(options.GuardPath, checkGuardArgs, inherited, nil),
 	}
 }
 
-// Close stops all workers and the guard process.
-func (s *Supervisor) Close() { s.guard.Close() }
+// Close stops all workers and the guard processes.
+func (s *Supervisor) Close() {
+	s.guard.Close()
+
+	s.checking.Lock()
+	defer s.checking.Unlock()
+
+	s.checkGuard.Close()
+}
 
 // Handle runs a worker for a partition. ctx lasts as long as the ownership. When Handle returns, all processes of the
 // worker's process group have exited, or the guard has abandoned them.
