@@ -27,6 +27,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -78,6 +79,7 @@ func run(ctx context.Context) error {
 
 	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
 	c, err := consumer.New(etcd, topic, handler, &consumer.Options{
+		Options:     balancer.Options{Check: pool.Ping},
 		Concurrency: 16, // Records with the same key stay in order.
 	})
 	if err != nil {

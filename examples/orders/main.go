@@ -6,6 +6,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
@@ -66,7 +68,9 @@ func run(ctx context.Context) error {
 		return err
 	}
 	handler := exactlyonce.Events(db, "orders", 100, 5*time.Millisecond, insert)
+	check := func(ctx context.Context) error { return errors.Join(pool.Ping(ctx), hub.Ping(ctx)) }
 	c, err := consumer.New(etcd, hub, handler, &consumer.Options{
+		Options:     balancer.Options{Check: check},
 		Concurrency: 16, // Events with the same partition key stay in order.
 	})
 	if err != nil {

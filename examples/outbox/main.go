@@ -41,6 +41,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/exactlyonce"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -80,7 +81,9 @@ func run(ctx context.Context) error {
 	}
 	handler := exactlyonce.Events(db, "deliveries", 100, 5*time.Millisecond, deliver)
 
-	c, err := consumer.New(etcd, newOutbox(pool), handler, nil)
+	c, err := consumer.New(etcd, newOutbox(pool), handler, &consumer.Options{
+		Options: balancer.Options{Check: pool.Ping},
+	})
 	if err != nil {
 		return err
 	}

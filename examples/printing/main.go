@@ -15,6 +15,7 @@ import (
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azeventhubs/v2"
 
+	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/balancer/eventhubs"
 	"github.com/tenure-go/tenure/etcdstore/etcdenv"
@@ -42,7 +43,9 @@ func run(ctx context.Context, connectionString string) error {
 	}
 	defer func() { _ = etcd.Close() }()
 
-	c, err := consumer.New(etcd, stream, consumer.Each(show), nil)
+	c, err := consumer.New(etcd, stream, consumer.Each(show), &consumer.Options{
+		Options: balancer.Options{Check: stream.Ping},
+	})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // Command service is a production-ready consumer: it is configured by environment variables, serves probes and metrics,
-// and drains on SIGTERM. Copy this directory, and replace fetch and handle. docs/go.md shows how to deploy it to
-// Kubernetes. Its stream is simulated, so it needs only etcd:
+// and drains on SIGTERM. Copy this directory, and replace fetch, check and handle. docs/go.md shows how to deploy
+// it to Kubernetes. Its stream is simulated, so it needs only etcd:
 //
 //	tenure dev &
 //	TENURE_METRICS_ADDR=localhost:9090 go run ./examples/service
@@ -80,7 +80,7 @@ func consume(ctx context.Context, probes *health.Handler) error {
 	stream := consumer.Poll(tenure.NewGroup("shop", "orders"), balancer.Fixed("0", "1", "2", "3", "4", "5"),
 		time.Second, fetch)
 	c, err := consumer.New(etcd, stream, consumer.Each(handle), &consumer.Options{
-		Options: balancer.Options{Logger: logger},
+		Options: balancer.Options{Logger: logger, Check: check},
 	})
 	if err != nil {
 		return err
@@ -108,6 +108,10 @@ func fetch(ctx context.Context, partition string, after tenure.Position) (consum
 	event := consumer.Event[order]{Value: order{partition, n}, Position: tenure.At(n)}
 	return consumer.Page[order]{Events: []consumer.Event[order]{event}}, nil
 }
+
+// check reports whether this process can reach what fetch and handle need, as a database's Ping does. While it fails
+// here and passes elsewhere, the other processes take the partitions.
+func check(context.Context) error { return nil }
 
 // handle is retried if it returns an error. A rollout repeats no event, but a crash does, so it must be idempotent.
 func handle(_ context.Context, event consumer.Event[order]) error {

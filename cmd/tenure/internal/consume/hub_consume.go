@@ -51,6 +51,8 @@ func (c *Client) printEvents(ctx context.Context, config Config, g *guard) error
 	}
 	defer stream.Close() //nolint:errcheck // It has only received.
 
+	config.Check = stream.Ping
+
 	running, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 
