@@ -44,10 +44,8 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	}
 	const failingWorker = `[ $TENURE_WORKER_PARTITION = 1 ] && exec sleep 600; echo "no ` + marker + `" >&2; exit 3`
 
-	// The partition moves after five failures, which takes 15 s. The other groups are checked in the meantime.
-	for _, id := range []string{"a", "b"} {
-		s.runWorkers("move", "--owner-id", id, "--partitions", "1", "--", "sh", "-c", failingWorker)
-	}
+	s.runWorkers("worker", "--partitions", "1", "--", "sh", "-c", failingWorker)
+	s.join("check", nil, &balancer.Options{Check: func(context.Context) error { return planted }}, idle)
 	s.runWorkers("job", "--partitions", "2", "--capacity", "2", "--on-exit", "finish", "--max-attempts", "1", "--",
 		"sh", "-c", failingWorker)
 	s.join("error", nil, nil, func(context.Context, *balancer.Partition) error { return planted })
@@ -85,7 +83,9 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 		Lag: func(context.Context, string, tenure.Position) (int64, error) { return 0, planted },
 	}, idle)
 
-	for _, name := range []string{"error", "panic", "event", "corrupt-record", "corrupt-value", "corrupt-name"} {
+	for _, name := range []string{
+		"worker", "error", "panic", "event", "corrupt-record", "corrupt-value", "corrupt-name",
+	} {
 		s.requireConfidential(name, "state", `"state":"failing"`)
 	}
 	s.requireConfidential("offset", "state", `"checkpoint":{`)
@@ -98,10 +98,8 @@ func TestSecrets_FailuresHiddenFromAnonymousClients(t *testing.T) {
 	s.operate("event skip fails/event 0 7").require(t, exitOK)
 	require.Contains(t, s.operate("event list fails/event").stdout, marker)
 	s.crawl("event", "moves", "an operator has reset it")
-	const moved = ": its handler failed 5 times in a row"
-	s.requireConfidential("move", "state", "reassigned from ")
-	s.requireConfidential("move", "moves", moved)
-	require.Regexp(t, "reassigned from [ab]"+moved+": .*"+marker, s.operate("partition show fails/move 0").stdout)
+	s.requireConfidential("check", "state", `"state":"check `)
+	require.Contains(t, s.operate("member list fails/check").stdout, marker)
 
 	for _, pattern := range routes() {
 		require.True(t, s.reached[pattern], "no request has reached %s: add its parameters to crawl", pattern)
@@ -247,7 +245,7 @@ func (s *survey) crawl(name, path, text string) {
 }
 
 // requireOnlyInErrorFields checks every record in etcd's history: apart from the checkpoints in which the test planted
-// it, the marker appears only in fields named "error".
+// it, the marker appears only in fields that are confidential.
 func (s *survey) requireOnlyInErrorFields() {
 	s.t.Helper()
 	const last = defaultPrefix + "/end-of-the-test"
@@ -259,7 +257,7 @@ func (s *survey) requireOnlyInErrorFields() {
 		for _, event := range response.Events {
 			key, value := string(event.Kv.Key), event.Kv.Value
 			if key == last {
-				require.ElementsMatch(s.t, []string{"aside", "attempts", "condition", "failed", "finished"},
+				require.ElementsMatch(s.t, []string{"aside", "attempts", "condition", "finished", "member"},
 					slices.Collect(maps.Keys(kinds)))
 				return
 			}
@@ -269,7 +267,7 @@ func (s *survey) requireOnlyInErrorFields() {
 			var fields map[string]json.RawMessage
 			require.NoError(s.t, json.Unmarshal(value, &fields), key)
 			for name, field := range fields {
-				isConfidential := name == "error" || name == "key"
+				isConfidential := name == "error" || name == "check_error" || name == "key"
 				require.True(s.t, isConfidential || !strings.Contains(string(field), marker), "%s: %s", key, value)
 			}
 			kinds[strings.Split(strings.Replace(key, "/control/", "/", 1), "/")[6]] = true

@@ -60,7 +60,6 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 	t.Parallel()
 	s := see(t)
 	s.put("/tenure/v1/local/Orders/billing/checkpoint/0", `{"sequence_number":1}`)
-	s.put("/tenure/v1/local/orders/billing/control/failed/0/pod-2", `{"reason":"it failed"}`)
 	const other = "/tenure/v1/local/stock/billing/"
 	s.put(other+"member/a", `{"owner_id":"a","instance":"1"}`)
 	s.put(other+"control/partitions", `{"partitions":["0"]}`)
@@ -98,7 +97,6 @@ func TestDoctor_ReportsGroupProblems(t *testing.T) {
 		"warning: partition 0 is unowned: the group has no members\nStart the fleet.",
 		"problem: partition 0 is failing: no database\n",
 		"To retry immediately: tenure partition release local/orders/billing 0\n",
-		"warning: partition 2 has failed on pod-7: its handler failed 5 times in a row\nAnother member handles it.\n",
 		"note: member pod-2 is cordoned by ann@laptop 1d05h ago: node goes (for another 1d05h)",
 		"note: partition 4 is paused by ann@laptop 1d05h ago: poisoned event",
 		"note: partition 1 is pinned to pod-2: it has the cache",

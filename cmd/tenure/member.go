@@ -1,6 +1,8 @@
 package main
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
@@ -20,6 +22,10 @@ reserved (--grace).
 
 VERSION is the version of your program, from --program-version. "tenure member show" and -o json
 also include the host, the process ID and the Tenure version.
+
+STATE is "check failing" if the member's check (tenure run --check, or Options.Check in Go) has
+failed for 30 s. It is "check unsteady" before that, and until the check has passed for a minute.
+WHY has the error.
 
 With --watch, the command prints a line for each change instead of the list.`
 
@@ -65,6 +71,14 @@ func (v *view) member(args []string) error {
 		if process := found.Process(); process != "" {
 			page.Linef("")
 			page.Linef("It runs as: %s.", process)
+		}
+
+		if found.CheckError != "" {
+			page.Linef("")
+			page.Linef("The error of its check:")
+			for line := range strings.SplitSeq(found.CheckError, "\n") {
+				page.Linef("  %s", line)
+			}
 		}
 
 		for _, c := range found.Controls {

@@ -68,7 +68,7 @@ func (a *app) monitorCommand() *cobra.Command {
 	flags.BoolVar(&f.secrets.Identity, "azure-identity", false,
 		"use this machine's Azure identity for event hubs that have no connection string")
 	flags.BoolVar(&f.publicErrors, "public-errors", false,
-		"show the errors and the last output of failing handlers to anyone who can connect to --metrics-addr")
+		"show the errors and the last output of handlers and checks to anyone who can connect to --metrics-addr")
 
 	return command
 }

@@ -73,7 +73,6 @@ func see(t *testing.T) *seen {
 	s.put(group+"checkpoint/10", `{"offset":"opaque-1","last_modified_time":"`+ago(twoDays)+`"}`)
 	s.put(group+"control/pause/4", `{"reason":"poisoned event","set_by":"ann@laptop","set_at":"`+ago(oneDay)+`"}`)
 	s.put(group+"control/pin/1", `{"owner_id":"pod-2","reason":"it has the cache"}`)
-	s.put(group+"control/failed/2/pod-7", `{"reason":"its handler failed 5 times in a row"}`)
 	s.put(group+"control/cordon/pod-2", `{"reason":"node goes","set_by":"ann@laptop","set_at":"`+ago(oneDay)+
 		`","expires_at":"`+ago(-oneDay)+`"}`)
 	s.put("/tenure/v1/ns.servicebus.windows.net/orders/$default/ownership/0",
@@ -86,8 +85,7 @@ func (s *seen) put(key, value string) {
 	s.t.Helper()
 	lease := clientv3.LeaseID(0)
 	kind := path.Base(path.Dir(key))
-	if slices.Contains([]string{"ownership", "member", "grace", "planner", "condition"}, kind) ||
-		strings.Contains(key, "/control/failed/") {
+	if slices.Contains([]string{"ownership", "member", "grace", "planner", "condition"}, kind) {
 		lease = s.lease
 	}
 	_, err := s.client.Put(s.t.Context(), key, value, clientv3.WithLease(lease))

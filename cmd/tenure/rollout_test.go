@@ -238,7 +238,7 @@ func (f *fleet) endAll(pods []pod) {
 }
 
 // A rollout continues when the new pod is ready. A pod whose program always fails never becomes ready, not even after
-// its partitions have moved back to the old pods.
+// a drain has moved its partitions back to the old pods.
 func TestRollout_FailingPodNeverBecomesReady(t *testing.T) {
 	t.Parallel()
 	manifest := manifestArgs(t)
@@ -247,14 +247,15 @@ func TestRollout_FailingPodNeverBecomesReady(t *testing.T) {
 	old := f.startPod("old", manifest)
 	f.settled(1)
 	next := f.launchPod("new", manifest, "false")
-	next.logged("partitions keep failing here, and move if another member works", 1)
+	next.logged("handler failed", 4)
+	f.operate("member drain orders/billing new").require(t, exitOK)
 	f.settled(1)
 	require.Equal(t, http.StatusServiceUnavailable, next.probe("readyz"))
 	require.Equal(t, http.StatusOK, old.probe("readyz"))
 	f.endAll([]pod{old, next})
 }
 
-// If the workers of the only member always fail, its partitions cannot move. All commands show the problem.
+// If workers always fail, all commands show the problem.
 func TestCommands_ShowFailingWorkers(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)

@@ -309,7 +309,7 @@ func TestPage_EscapesNames(t *testing.T) {
 	b.Await(`document.querySelector("main b, main img") === null && window.bad === undefined`)
 }
 
-// The page shows handler errors only if the monitor has --public-errors.
+// The page shows the errors of handlers and checks only if the monitor has --public-errors.
 func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	f := newFakeGroup(t, etcd.Client(t), group)
@@ -320,20 +320,18 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	f.put("condition/2", map[string]any{
 		"owner_id": owner(0), "count": 7, "error": secret + "\n" + secret, "since": time.Now(),
 	})
-	f.put("control/failed/1/"+owner(0), map[string]any{"error": secret})
-	f.put("control/failed/2/"+owner(1), map[string]any{"error": secret})
+	f.put("member/"+owner(1), map[string]any{
+		"owner_id": owner(1), "instance": owner(1), "health": "unsteady", "check_error": secret,
+	})
 	f.put("control/finished/3", map[string]any{"failed": true, "error": secret})
 	f.put("condition/1", secret) // is corrupt
 	f.remove("ownership/3")
-	f.put("control/failed/2/"+owner(0), map[string]any{"error": "boom that moved it"})
-	f.remove("ownership/2")
-	f.put("ownership/2", map[string]any{"owner_id": owner(1), "reason": "its handler failed"})
 	url, _ := monitor(t, etcd.Endpoints())
 	public, _ := monitor(t, etcd.Endpoints(), "--public-errors")
 
 	// Without the flag, no response contains it.
 	for _, path := range []string{
-		"/state", "/state?group=" + group, "/moves?partition=2&group=" + group, "/metrics", "/readyz",
+		"/state", "/state?group=" + group, "/moves?partition=3&group=" + group, "/metrics", "/readyz",
 	} {
 		response, err := http.Get(url + path)
 		require.NoError(t, err)
@@ -347,14 +345,16 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	b := openPage(t, url+"/#/"+group+"/2")
 	b.Look(1280, 860, false)
 	b.Shows("#partition dl", "See: tenure partition show")
-	b.Shows("#partition .moves", "its handler failed")
+	b.Shows("#members", "check unsteady")
 	b.Shows("#findings", "is failing")
 	b.Shows("#findings", "it cannot be decoded")
 	b.Shows("#partitions", "FAILED")
 	b.Await(`!document.body.innerText.includes("boom")`)
-	f.put("control/failed/0/"+owner(1), map[string]any{"error": secret})
+	f.put("member/"+owner(1), map[string]any{
+		"owner_id": owner(1), "instance": owner(1), "health": "failing", "check_error": secret,
+	})
 	f.put("control/pause/1", map[string]any{"reason": "for maintenance", "set_by": "ann", "set_at": time.Now()})
-	b.Shows("#changes", "partition 0 has failed on billing-1")
+	b.Shows("#changes", "member billing-1 keeps failing its check")
 	b.Shows("#changes", "for maintenance") // An operator wrote it for others.
 	b.Await(`!document.body.innerText.includes("boom")`)
 
@@ -362,7 +362,9 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	b.Go(public + "/#/" + group + "/2")
 	b.Shows("#partition dl", secret)
 	b.Shows("#changes", secret)
-	b.Shows("#partition .moves", "its handler failed: boom that moved it")
+	b.Shows("#members", secret)
+	b.Run(`location.hash = "#/`+group+`/3"`, nil)
+	b.Shows("#partition .moves", "failed permanently: "+secret)
 }
 
 // The page works in six tabs, although a browser opens only six connections to a host for all of them together.

@@ -38,6 +38,7 @@ func New(s *groups.Snapshot) *View {
 	v.Summary = summaryOf(s, v.Partitions, v.Members)
 
 	v.addLoads()
+	v.markSuspects()
 	v.setStates()
 
 	return v
@@ -139,6 +140,8 @@ func whyUnassigned(s *groups.Snapshot, members []MemberView) Finding {
 			unavailable = append(unavailable, m.OwnerID+" is "+states(m.Controls))
 		case m.Capacity > 0 && len(m.Partitions) >= m.Capacity:
 			unavailable = append(unavailable, m.OwnerID+" is full")
+		case m.Health != groups.Healthy:
+			unavailable = append(unavailable, m.OwnerID+" has failed its check")
 		}
 	}
 

@@ -26,7 +26,6 @@ func TestCondition_FailingPersistsAfterMove(t *testing.T) {
 		Checkpoints: map[string]tenure.Checkpoint{"7": {OwnerID: "b", LastModifiedTime: claimed.Add(-time.Hour)}},
 	}
 	s.Controls.Partitions = []string{"7"}
-	s.Controls.FailedOn = map[string]map[string]groups.Control{"7": {"a": {OwnerID: "a", Error: "no database"}}}
 	v := New(s)
 	require.Equal(t, 1, v.Summary.Failing)
 	require.True(t, v.Partitions[0].NeedsAttention)
@@ -248,14 +247,14 @@ func TestCondition_ExplainsUnownedPartition(t *testing.T) {
 		"unowned: listed by b, but not by a": {
 			Members: map[string]groups.MemberRecord{"a": {Lacks: []string{"7"}}, "b": {}}, Assignments: assigned("a"),
 		},
+		"unowned: a has failed its check": {
+			Members: map[string]groups.MemberRecord{"a": {OwnerID: "a", Health: groups.Failing}}, Planner: planned,
+		},
 		"unowned: a is drained": {
 			Members: member("a"), Planner: planned, Controls: groups.Controls{Drained: control("a", "")},
 		},
 		"removed": {
 			Members: map[string]groups.MemberRecord{"a": {Lacks: []string{"7"}}, "b": {Lacks: []string{"6", "7"}}},
-			Controls: groups.Controls{FailedOn: map[string]map[string]groups.Control{
-				"7": {"a": {Error: "there is no such partition"}, "b": {Error: "there is no such partition"}},
-			}},
 		},
 		"removed from the list": {
 			Checkpoints: map[string]tenure.Checkpoint{"7": {PartitionID: "7"}},

@@ -87,9 +87,18 @@ func (m *Metrics) collectPartitions(to chan<- prometheus.Metric, v *inspect.View
 
 func collectMembers(to chan<- prometheus.Metric, v *inspect.View) {
 	for _, member := range v.Members {
+		of := prometheus.Labels{"group": v.Summary.Group, "member": member.OwnerID}
+
 		if member.Load != nil {
-			gauge(to, "member_load_ratio", "Events that arrive for the member, relative to its share.", member.Load.Share,
-				prometheus.Labels{"group": v.Summary.Group, "member": member.OwnerID})
+			gauge(to, "member_load_ratio", "Events that arrive for the member, relative to its share.", member.Load.Share, of)
+		}
+
+		// SDK clients and absent members report neither checks nor failures.
+		if _, isPresent := v.Snapshot.Members[member.OwnerID]; isPresent {
+			gauge(to, "member_health", "The results of the member's check: 0 if it is healthy or has none, 1 if "+
+				"unsteady, 2 if failing.", float64(member.Health.Level()), of)
+			gauge(to, "member_suspect", "1 if all partitions of the member fail, while those of another member work.",
+				flag(member.Suspect), of)
 		}
 	}
 }

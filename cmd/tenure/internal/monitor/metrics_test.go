@@ -208,3 +208,23 @@ func TestGroups_KeepsRecentMoves(t *testing.T) {
 	all.Update(&groups.Snapshot{Group: hubGroup}, now)
 	require.Nil(t, all.Of(hubGroup))
 }
+
+func TestMetrics_HealthAndSuspects(t *testing.T) {
+	// The only partition of a fails, although its check passes. That of b works, although its check fails.
+	all := NewGroups()
+	all.Update(&groups.Snapshot{
+		Group:      hubGroup,
+		Members:    map[string]groups.MemberRecord{"a": {OwnerID: "a"}, "b": {OwnerID: "b", Health: groups.Failing}},
+		Ownerships: map[string]tenure.Ownership{"0": {OwnerID: "a"}, "1": {OwnerID: "b"}},
+		Failures:   map[string]groups.Failure{"0": {OwnerID: "a", Count: 3}},
+		Controls:   groups.Controls{Partitions: []string{"0", "1"}},
+	}, time.Now())
+
+	const of = `{group="ns.servicebus.windows.net/orders/billing",member=`
+	require.Subset(t, testkit.ReadMetrics(t, &Metrics{all, NewPulse(nil), &Hubs{}, &Quota{}}), map[string]int{
+		"tenure_monitor_member_health" + of + `"a"}`:  0,
+		"tenure_monitor_member_health" + of + `"b"}`:  2,
+		"tenure_monitor_member_suspect" + of + `"a"}`: 1,
+		"tenure_monitor_member_suspect" + of + `"b"}`: 0,
+	})
+}

@@ -217,7 +217,8 @@ type partitionRow struct {
 type memberRow struct {
 	inspect.MemberView
 
-	State string `json:"state"` // with its controls
+	State string `json:"state"` // with its health and controls
+	Why   string `json:"why,omitempty"`
 }
 
 // ownersIn returns the previous owners named in changes.
@@ -285,7 +286,7 @@ func (c *content) addDetails(live inspect.Live, at time.Time) {
 	c.Names = live.Names.With(ownersIn(live.Changes)...).All()
 
 	c.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow {
-		return memberRow{MemberView: m, State: m.StateWords()}
+		return memberRow{MemberView: m, State: m.StateWords(), Why: m.Why()}
 	})
 
 	c.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {

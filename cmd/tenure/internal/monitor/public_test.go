@@ -17,7 +17,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 	t.Parallel()
 	private := []string{
 		// Texts of other programs.
-		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Key",
+		"Failure.Error", "Control.Error", "Move.Error", "Checkpoint.Offset", "Failure.Key", "MemberRecord.CheckError",
 		"RecordError.Field", "RecordError.Value", "RecordError.Err",
 		// It would let clients bypass the load balancer.
 		"Ownership.Address",
@@ -26,7 +26,7 @@ func TestPublic_ClassifiesEveryField(t *testing.T) {
 		"PlannerRecord.Lock", "Checkpoint.Ledger",
 		"Assignment.Loads", "Assignment.Gains", "Assignment.Losses", "Assignment.Taken", "Assignment.Digest",
 		"Assignment.HasNonMembers", "Assignment.Finished", "Checkpoint.EmptyOffset", "MemberRecord.Command",
-		"Snapshot.GraceCommands", "Assignment.Failed", "Control.Seconds", "Control.Transient", "Controls.Attempted",
+		"Snapshot.GraceCommands", "Controls.Attempted",
 	}
 	var compare func(field string, all, public reflect.Value)
 	compare = func(field string, all, public reflect.Value) {
