@@ -45,8 +45,9 @@ fleet:
   # Ignored if autoscaling is enabled.
   replicas: 3
   # The tenure command and its flags. To use `tenure run`, set an image that contains your worker, and for example:
-  #   args: [run, --group=orders/billing, --partitions=64]
+  #   args: [run, --group=orders/billing, --partitions=64, --check=pg_isready -h db]
   #   program: [/usr/local/bin/worker]
+  # --check names a program in that image. Without it, a pod that cannot reach its database keeps its partitions.
   # To run an unmodified Event Hubs consumer behind the Blob gateway (docs/blob-gateway.md), likewise:
   #   args: [serve]
   #   program: [java, -jar, /app/billing.jar]
@@ -143,8 +144,8 @@ monitor:
   # Ingress hosts, IP addresses and names such as billing-monitor.default.svc are always allowed. The monitor rejects
   # all other names, so that a website cannot read the page through a visitor's browser (DNS rebinding).
   allowedHosts: []
-  # Additional flags; see `tenure monitor --help`. With --public-errors, the page shows handler errors to everyone who
-  # can reach it.
+  # Additional flags; see `tenure monitor --help`. With --public-errors, the page shows the errors of handlers and
+  # checks to everyone who can reach it.
   extraArgs: []
   # Measured: 4m and 53 MiB for 200 groups of 32 partitions.
   resources:

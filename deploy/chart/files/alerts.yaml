@@ -13,8 +13,20 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#is-etcd-the-problem
           summary: "{{ $labels.instance }} is not ready in {{ $labels.group }}"
           description: >-
-            It has not joined the group, has no trusted lease, or its handlers have failed since it started. Its /readyz
-            returns the reason. Run tenure doctor to check etcd.
+            It has not joined the group, has no trusted lease, or its check or its handlers have failed since it
+            started. Its /readyz returns the reason. Run tenure doctor to check etcd.
+      - alert: TenureCheckFails
+        # A check that fails only now and then keeps the member unsteady.
+        expr: tenure_member_health > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-broken-machine
+          summary: "The check of {{ $labels.instance }} keeps failing in {{ $labels.group }}"
+          description: >-
+            If at least half of the members are healthy, it gets no further partitions, and may have lost its own.
+            tenure member list shows the error.
       - alert: TenureLeaseLost
         expr: sum by (group, instance, reason) (increase(tenure_lease_losses_total[10m])) > 0
         labels:
@@ -59,7 +71,7 @@ groups:
         annotations:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-bad-deploy
           summary: "Handlers are failing on {{ $labels.instance }}: {{ $labels.reason }}"
-          description: They restart with a backoff of 1 s to 1 min, and move to another member after five failures in a row.
+          description: They restart with a backoff of 1 s to 1 min, and their partitions stay with this member.
       - alert: TenureHandlersOverdue
         expr: tenure_handlers_overdue > 0
         for: 1m
@@ -191,6 +203,18 @@ groups:
           runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-stuck-partition
           summary: "The handlers of {{ $value }} partitions of {{ $labels.group }} keep failing"
           description: Their events are not being handled. tenure doctor lists the partitions and the errors.
+      - alert: TenureMemberSuspect
+        # In a job, the member looks healthy for a moment each time it starts another part.
+        expr: max without (instance, pod) (avg_over_time(tenure_monitor_member_suspect[5m])) > 0.5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/tenure-go/tenure/blob/main/docs/operations.md#a-broken-machine
+          summary: "All partitions of {{ $labels.member }} in {{ $labels.group }} fail, while others work"
+          description: >-
+            tenure doctor lists the errors. If they point to its machine or its version, move the partitions:
+            tenure member drain '{{ $labels.group }}' '{{ $labels.member }}'
       - alert: TenurePartitionTooBusy
         # If there are more members than partitions, some members are standbys.
         expr: >-

@@ -18,6 +18,8 @@ tests:
     input_series:
       - { series: 'tenure_member_ready{group="sick",instance="a"}', values: "0x60" }
       - { series: 'tenure_member_ready{group="well",instance="a"}', values: "0 1x60" } # it starts
+      - { series: 'tenure_member_health{group="sick",instance="a"}', values: "0x35 1 2 1 1 2 1 1 2 1x20" }
+      - { series: 'tenure_member_health{group="well",instance="a"}', values: "0x43 1 1 0x15" } # one check fails
       - { series: 'tenure_lease_losses_total{group="sick",instance="a",reason="lease_gone"}', values: "0+1x60" }
       - { series: 'tenure_lease_losses_total{group="well",instance="a",reason="lease_gone"}', values: "3x60" }
       - { series: 'tenure_lease_renewal_failures_total{group="sick",instance="a"}', values: "0+1x60" }
@@ -88,6 +90,9 @@ tests:
       - { series: 'tenure_monitor_group_partitions_failing{group="sick",instance="m-0",pod="m-0"}', values: "1x7 0 1x7 0 1x7 0 1x7 0 1x30" } # its members restart
       - { series: 'tenure_monitor_group_partitions_failing{group="sick",instance="m-1",pod="m-1"}', values: "1x7 0 1x7 0 1x7 0 1x7 0 1x30" }
       - { series: 'tenure_monitor_group_partitions_failing{group="well",instance="m-0",pod="m-0"}', values: "0x30 1x8 0x22" }
+      - { series: 'tenure_monitor_member_suspect{group="sick",member="a",instance="m-0",pod="m-0"}', values: "1x43 0 1x16" } # it starts another part
+      - { series: 'tenure_monitor_member_suspect{group="sick",member="a",instance="m-1",pod="m-1"}', values: "1x43 0 1x16" }
+      - { series: 'tenure_monitor_member_suspect{group="well",member="a",instance="m-0",pod="m-0"}', values: "0x41 1 1 0x17" } # it notices an outage first
       - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="7",instance="m-0",pod="m-0"}', values: "5x60" }
       - { series: 'tenure_monitor_partition_lag_events{group="sick",partition="7",instance="m-1",pod="m-1"}', values: "5x60" }
       - { series: 'tenure_monitor_partition_lag_events{group="asleep",partition="7",instance="m-0",pod="m-0"}', values: "0x60" }
@@ -109,6 +114,8 @@ tests:
           - { labels: '{alertname="TenureMemberNotReady",group="sick"}', value: 1 }
           - { labels: '{alertname="TenurePartitionsUnowned",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureGroupWithoutPlanner",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureCheckFails",group="sick"}', value: 1 }
+          - { labels: '{alertname="TenureMemberSuspect",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureLeaseLost",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureRenewalsFail",group="sick"}', value: 1 }
           - { labels: '{alertname="TenureCheckpointStandsStill",group="sick"}', value: 1 }
