@@ -362,7 +362,7 @@ func TestPage_ShowsErrorsOnlyIfPublic(t *testing.T) {
 	b.Go(public + "/#/" + group + "/2")
 	b.Shows("#partition dl", secret)
 	b.Shows("#changes", secret)
-	b.Shows("#members", secret)
+	b.Shows("#findings", "keeps failing its check: "+secret)
 	b.Run(`location.hash = "#/`+group+`/3"`, nil)
 	b.Shows("#partition .moves", "failed permanently: "+secret)
 }

@@ -101,5 +101,5 @@ func TestMemberView_ShowsCheckBesideControls(t *testing.T) {
 
 	a := Members(s)[0]
 	require.Equal(t, "check failing, cordoned", a.StateWords())
-	require.Equal(t, "no database", a.Why())
+	require.Equal(t, "no database", a.why())
 }

@@ -218,7 +218,6 @@ type memberRow struct {
 	inspect.MemberView
 
 	State string `json:"state"` // with its health and controls
-	Why   string `json:"why,omitempty"`
 }
 
 // ownersIn returns the previous owners named in changes.
@@ -286,7 +285,7 @@ func (c *content) addDetails(live inspect.Live, at time.Time) {
 	c.Names = live.Names.With(ownersIn(live.Changes)...).All()
 
 	c.Members = lists.Map(live.Members, func(m inspect.MemberView) memberRow {
-		return memberRow{MemberView: m, State: m.StateWords(), Why: m.Why()}
+		return memberRow{MemberView: m, State: m.StateWords()}
 	})
 
 	c.Partitions = lists.Map(live.Partitions, func(p inspect.Partition) partitionRow {

@@ -188,7 +188,7 @@ const members = new Table($("#members"), [
   load,
   { title: "Since", number: true, wide: true, by: (m) => time(m.since), text: (m) => ago(time(m.since)) },
   { title: "State", text: (m) => m.state },
-  { title: "Why", wide: true, class: "why", text: (m) => m.why ?? "" },
+  { title: "Why", wide: true, class: "why", text: (m) => m.controls?.[0].reason ?? "" },
   { title: "Host", wide: true, text: (m) => (m.owner_id.startsWith(m.host) || nameOf(m.owner_id).includes("/") ? "" : m.host ?? "") },
   { title: "Version", wide: true, text: (m) => m.program_version ?? "" },
   { title: "Tenure", wide: true, text: (m) => m.tenure_version ?? "" },
