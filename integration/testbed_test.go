@@ -387,7 +387,6 @@ func (w *testbed) checkIdle() (found checker.Violations) {
 func (w *testbed) changesWhileIdle() []checker.Change {
 	w.t.Helper()
 	// Members would delete the records of failures when the handlers have worked for a while.
-	w.deleteRecords("control/failed/")
 	w.deleteRecords("condition/")
 	revision := func() int64 {
 		now, err := w.client.Get(w.t.Context(), w.prefix)
