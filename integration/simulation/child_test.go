@@ -56,7 +56,12 @@ func TestChild_SimulatesSeed(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, seed)
 	var results []result
 	for random := rand.New(rand.NewPCG(seed, 0)); len(results) < groupsPerProcess; {
-		result := simulate(t, random.Uint64())
+		// One group of each process has incidents instead of faults.
+		run := simulate
+		if len(results) == 0 {
+			run = simulateIncidents
+		}
+		result := run(t, random.Uint64())
 		results = append(results, result)
 		if len(result.Violations) > 0 {
 			break

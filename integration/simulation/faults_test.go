@@ -66,6 +66,8 @@ func (r *simulation) injectRandom() bool {
 		return r.loseLeases()
 	case n < 55:
 		r.sendToMembers([]string{member.FailAll, member.FailHalf, member.Recover}[r.random.IntN(3)])
+	case n < 56:
+		r.send(members[r.random.IntN(len(members))], member.Break)
 	case needed && !a.faulty:
 		return false
 	case n < 60:
@@ -97,10 +99,15 @@ func (r *simulation) injectRandom() bool {
 // sendToMembers sends a command about failures of handlers to all members.
 func (r *simulation) sendToMembers(command string) {
 	for _, m := range r.running("m") {
-		m.orders <- command
+		r.send(m, command)
 	}
-	r.failed = r.failed || command == member.FailAll || command == member.FailHalf
-	r.logf("all members: %s", command)
+}
+
+// send sends a command about failures of handlers to a member.
+func (r *simulation) send(m *actor, command string) {
+	m.orders <- command
+	r.failed = r.failed || (command != member.Recover && command != member.NeverFail)
+	r.logf("%s: %s", m.name, command)
 }
 
 // moveLeader replaces etcd's leader. Some processes still reach the former one.

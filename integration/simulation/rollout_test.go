@@ -55,8 +55,15 @@ func TestRollout_BadReleaseStopsAtFirstPod(t *testing.T) {
 		require.Equal(t, 3, f.roll(release{}))
 		require.Zero(t, f.roll(release{fails: true}), "good pods that were stopped")
 
-		// The good pods handle all partitions again.
-		f.requireHandled("after the rollout has stopped")
+		// The bad pod keeps its share until a rollback removes it. Then the good pods handle all partitions again.
+		counts := f.counts()
+		for _, good := range f.pods[:3] {
+			require.Equal(t, 3, counts[good])
+		}
+
+		f.stop(f.pods[3])
+		f.wait(settled)
+		f.requireEven("after the rollback")
 	})
 }
 

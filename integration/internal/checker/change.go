@@ -12,6 +12,7 @@ import (
 
 // The kinds of records that the checks examine, as they appear in keys. Changes within a revision sort in this order.
 const (
+	Assignment = "assignment"
 	Checkpoint = "checkpoint"
 	Failure    = "condition"
 	Ownership  = "ownership"

@@ -33,6 +33,15 @@ const (
 	Unclaimed    = "no ownership appears without a claim"           // callers
 )
 
+// The names of the checks of members' health. The simulation applies them while etcd and the network have no faults.
+const (
+	ErrorsMoveNothing  = "errors of handlers change no assignment"
+	OutageMovesNothing = "an outage that reaches all members within 15 s changes no assignment"
+	HalfRemain         = "checks take all partitions from at most half of the members"
+	BrokenIsDrained    = "a broken member is draining within 45 s if half of the members are healthy"
+	FairAgain          = "the plan is fair 70 s after the last failed check"
+)
+
 // partition is the part of a run about one partition.
 type partition struct {
 	id          string

@@ -113,7 +113,7 @@ func (r *handlerRun) maybeFail() error {
 	switch r.failureMode.Load() {
 	case NeverFail:
 		return nil
-	case FailAll:
+	case FailAll, Break:
 		return errFailed
 	case FailHalf:
 		if even := r.p.ID()[len(r.p.ID())-1]%2 == 0; even && r.next >= r.first+r.config.CheckpointEvery {
