@@ -112,6 +112,10 @@ type machine struct {
 func play(t *testing.T, partitions int, test func(t *testing.T, f *fleet)) {
 	t.Helper()
 
+	if testing.Short() {
+		t.Skip("these tests take half a minute of CPU time together")
+	}
+
 	for trial := range testkit.SoakTrials(t, 1) {
 		synctest.Test(t, func(t *testing.T) {
 			seed := uint64(trial + 1)
