@@ -60,8 +60,8 @@ func TestOutage_HangingChecksMoveNothing(t *testing.T) {
 	})
 }
 
-// The first members that an outage reaches look like broken machines if it spreads over two minutes. Half of the members
-// always accept partitions, so none gets more than twice its share.
+// The first members that an outage reaches look like broken machines if it spreads over two minutes. Half of the
+// members always accept partitions, so none gets more than twice its share.
 func TestOutage_SlowOneAtMostDoublesShares(t *testing.T) {
 	play(t, 16, func(t *testing.T, f *fleet) {
 		f.startConsumers(8, withCheck)

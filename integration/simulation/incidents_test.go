@@ -22,8 +22,8 @@ const (
 	fairWithin    = 70*time.Second + 100*time.Millisecond // includes the requests of the member and the planner
 )
 
-// simulateIncidents simulates one group whose handlers and checks fail. The rules about health have time limits, so etcd
-// and the network work, and no member joins or leaves.
+// simulateIncidents simulates one group whose handlers and checks fail. The rules about health have time limits, so
+// etcd and the network work, and no member joins or leaves.
 func simulateIncidents(t *testing.T, seed uint64) (result result) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
