@@ -108,7 +108,8 @@ type machine struct {
 	random    *rand.Rand
 }
 
-// play runs a test with a fleet that has no machines yet. "make soak" repeats it with further seeds.
+// play runs a test with a fleet that has no machines yet. "make soak" repeats it with further seeds. A limit that
+// the rules do not imply is the worst result of the first three seeds, and later ones may exceed it.
 func play(t *testing.T, partitions int, test func(t *testing.T, f *fleet)) {
 	t.Helper()
 
