@@ -21,9 +21,6 @@ type Attempts struct {
 	Count   int `json:"count"`
 	Crashes int `json:"crashes,omitzero"`
 
-	// OwnerID is the member that made the latest attempt.
-	OwnerID string `json:"owner_id,omitzero"`
-
 	// Error is the latest error. It is confidential.
 	Error string `json:"error,omitzero"`
 
@@ -56,7 +53,6 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	begun := Attempts{
 		Count:   known.Count + 1,
 		Crashes: known.Crashes,
-		OwnerID: part.OwnerID,
 		Error:   known.Error,
 		Running: s.NewID(),
 	}
@@ -104,7 +100,7 @@ func (s *Store) BeginAttempt(ctx context.Context, part tenure.Ownership, known A
 	// it are over, and that only the call after that checkpoint counts.
 	lastStep := result.Record(1)
 	if lastStep.GetModRevision() > stored.ModRevision {
-		found = Attempts{Count: 1, OwnerID: found.OwnerID, revision: found.revision}
+		found = Attempts{Count: 1, revision: found.revision}
 	}
 
 	found.Crashes++
