@@ -43,7 +43,7 @@ func TestControl_SetAndRemove(t *testing.T) {
 				passed[id] = by["pod/1"]
 			}
 			return passed
-		case Pause, controlConsumer, Finished, FailedOn:
+		case Pause, controlConsumer, Finished:
 		}
 		return c.Paused
 	}

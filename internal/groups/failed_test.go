@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tenure-go/tenure"
-	"github.com/tenure-go/tenure/etcdstore"
 	"github.com/tenure-go/tenure/internal/record"
 	"github.com/tenure-go/tenure/internal/testkit/etcdtest"
 	"github.com/tenure-go/tenure/internal/testkit/harness"
@@ -23,57 +21,40 @@ func failed(owned []tenure.Ownership) (all []FailedOwnership) {
 	return all
 }
 
-func TestRecordFailedOn_LastsUntilClearedOrLeaseLost(t *testing.T) {
+func TestRecordFailed_SkipsChangedOwnerships(t *testing.T) {
 	t.Parallel()
 	client, group, ctx := etcdtest.Start(t).Client(t), harness.Group(t), harness.Context(t)
-	keeper := harness.StartKeeper(t, client, 10*time.Second)
-	s := startStore(t, client, keeper, nil)
-	looking := startStore(t, client, nil, nil)
-
-	mirror, err := looking.Watch(ctx, group, nil)
-	require.NoError(t, err)
-	await := func(want map[string]map[string]Control) {
-		t.Helper()
-		awaitMirror(t, mirror, func(s *Snapshot) bool { return reflect.DeepEqual(want, s.Controls.FailedOn) })
-	}
+	s := startMember(t, client, 10*time.Second)
 
 	// More than fit in one transaction, including names that need escaping. One of them has been claimed again.
 	many := append(harness.Partitions(300), "a/b", "ü")
 	owned := recordsOf(claimAll(t, s, harness.Claims(group, "pod/1", many)))
 	claimAll(t, s, owned[301:])
 
-	recorded, err := s.RecordFailedOn(ctx, failed(owned))
+	recorded, err := s.RecordFailed(ctx, failed(owned))
 	require.NoError(t, err)
 	require.Equal(t, failed(owned[:301]), recorded)
 
-	want := make(map[string]map[string]Control)
-	recovered := make(map[string][]string)
+	// Only the others count as failed.
+	want := make(map[string]Control)
 	for _, id := range many[:301] {
-		want[id] = map[string]Control{"pod/1": {OwnerID: "pod/1", Reason: "it fails"}}
-		recovered[id] = []string{"pod/1", "never failed"}
+		want[id] = Control{Reason: "it fails", Failed: true}
 	}
-	await(want)
-	require.Equal(t, int64(leaseOf(t, s)), recordAt(t, client, s.Keys.Control(group, "failed", "a/b", "pod/1")).Lease)
 
-	delete(recovered, "0")
-	require.NoError(t, looking.ClearFailedOn(ctx, group, recovered))
-	await(map[string]map[string]Control{"0": want["0"]})
-
-	require.NoError(t, keeper.Close(ctx))
-	await(map[string]map[string]Control{})
-
-	_, err = looking.RecordFailedOn(ctx, failed(owned))
-	require.ErrorIs(t, err, etcdstore.ErrNoKeeper)
+	reader := s.NewReader(group)
+	_, err = reader.Read(ctx)
+	require.NoError(t, err)
+	require.Equal(t, want, reader.Controls.Finished)
 }
 
-func TestRecordFailedOn_RejectsInvalidArguments(t *testing.T) {
+func TestRecordFailed_RejectsInvalidArguments(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 10*time.Second)
 	before := revisionNow(t, client)
 
 	long := strings.Repeat("x", record.MaxBytes)
-	_, err := s.RecordFailedOn(harness.Context(t), []FailedOwnership{
+	_, err := s.RecordFailed(harness.Context(t), []FailedOwnership{
 		{tenure.Ownership{Group: group, PartitionID: "0", OwnerID: "a\xff", ETag: "7"}, Control{Error: "\xff"}},
 		{tenure.Ownership{Group: group, ETag: "007"}, Control{Reason: long}},
 	})
@@ -87,7 +68,7 @@ func TestRecordFailedOn_RejectsInvalidArguments(t *testing.T) {
 }
 
 // The lease is gone, but the keeper has not noticed yet.
-func TestRecordFailedOn_UnderLostLease(t *testing.T) {
+func TestRecordFailed_UnderLostLease(t *testing.T) {
 	t.Parallel()
 	client, group := etcdtest.Start(t).Client(t), harness.Group(t)
 	s := startMember(t, client, 3*time.Second)
@@ -96,7 +77,7 @@ func TestRecordFailedOn_UnderLostLease(t *testing.T) {
 	_, err := client.Revoke(harness.Context(t), leaseOf(t, s))
 	require.NoError(t, err)
 
-	recorded, err := s.RecordFailedOn(harness.Context(t), failed(owned))
+	recorded, err := s.RecordFailed(harness.Context(t), failed(owned))
 	require.NoError(t, err)
 	require.Empty(t, recorded, "the partitions have gone with it")
 }

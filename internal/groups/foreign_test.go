@@ -50,7 +50,6 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 		"condition/0":        `{"owner_id":"a","count":2}`,
 		"control/changes":    `{"write_id":"x"}`,
 		"control/consumer/x": "{}",
-		"control/failed/0/a": `{"reason":"x"}`,
 		"control/finished/0": `{"failed":true}`,
 		"control/partitions": `{"partitions":["0"]}`,
 		"control/pin/0":      `{"owner_id":"a"}`,
@@ -106,9 +105,7 @@ func TestStore_PreservesForeignKeys(t *testing.T) {
 	_, err = reader.Read(ctx)
 	require.NoError(t, err)
 	reader.RepairLeases(ctx)
-	unleased := []string{
-		"condition/0", "control/consumer/x", "control/failed/0/a", "grace/a", "member/a", "ownership/0", "planner/current",
-	}
+	unleased := []string{"condition/0", "control/consumer/x", "grace/a", "member/a", "ownership/0", "planner/current"}
 	requireDeleted(unleased...)
 	requireLogged(unleased...)
 

@@ -132,7 +132,7 @@ func changeRecord(
 		{"control/partitions", `{"partitions":["` + name + `"]}`},
 		{"control/attempts/" + name, `{"count":1}`},
 		{"control/finished/" + name, control},
-		{"control/failed/0/" + name, control},
+		{"control/exclude/0/" + name, control},
 		{"control/unknown/" + name, control},
 	}
 	choice := choices[random.IntN(len(choices))]

@@ -40,14 +40,13 @@ func TestPlanner_TurnFailsAfterTallyChange(t *testing.T) {
 			require.NoError(t, err)
 			return s.Keys.Tally(sibling)
 		}
-		key := put("live", `{"pods":{"a":2},"failing":1}`, granted.ID)
+		key := put("live", `{"pods":{"a":2}}`, granted.ID)
 		put("copied", `{"pods":{"a":3}}`, clientv3.NoLease)
 		put("corrupt", `{"pods":{"a":-1}}`, granted.ID)
-		put("negative", `{"pods":{"a":1},"failing":-1}`, granted.ID)
 		own := Tally{Pods: map[string]int{"a": 1}}
 		plan := Plan{Assignments: byOwner{"a": assignTo("0")}, Tally: &own, Turn: p.Tallies().Revision}
 		require.ErrorIs(t, p.Assign(ctx, plan), ErrOutOfTurn)
-		require.Equal(t, map[string]Tally{key: {Pods: map[string]int{"a": 2}, Failing: 1}}, p.Tallies().Others)
+		require.Equal(t, map[string]Tally{key: {Pods: map[string]int{"a": 2}}}, p.Tallies().Others)
 		require.Zero(t, p.Tallies().Own)
 
 		plan.Turn = p.Tallies().Revision

@@ -9,13 +9,13 @@ import (
 )
 
 // takeTurns lets groups with the same members plan one after the other until none changes. It returns the number of
-// healthy partitions of each member.
-func takeTurns(t *rapid.T, groups []Input, tolerance int) []int {
+// partitions of each member.
+func takeTurns(t *rapid.T, groups []Input) []int {
 	count := func(except int) []int {
 		counts := make([]int, len(groups[0].Members))
 		for g, in := range groups {
-			for p, m := range in.Owner {
-				if g != except && m != None && !in.fails(p) {
+			for _, m := range in.Owner {
+				if g != except && m != None {
 					counts[m]++
 				}
 			}
@@ -30,7 +30,6 @@ func takeTurns(t *rapid.T, groups []Input, tolerance int) []int {
 			for m, n := range count(g) {
 				in.Members[m].Elsewhere = n
 			}
-			in.Tolerance = tolerance
 			to := Assign(*in)
 			changed, in.Owner = changed || !slices.Equal(to, in.Owner), to
 		}
@@ -38,7 +37,7 @@ func takeTurns(t *rapid.T, groups []Input, tolerance int) []int {
 	return count(-1)
 }
 
-// Groups that take turns end within one partition. Partitions that begin to fail then move no others.
+// Groups that take turns end within one partition.
 func TestAssign_BalancesAcrossGroups(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -47,31 +46,15 @@ func TestAssign_BalancesAcrossGroups(t *testing.T) {
 		for g := range groups {
 			groups[g] = d.uniform(d(1, 20), members)
 		}
-		counts := takeTurns(t, groups, 0)
+		counts := takeTurns(t, groups)
 		require.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1)
-
-		before, failing := slices.Clone(groups), d(1, 3)
-		for range failing {
-			in := &groups[d.index(len(groups))]
-			if in.Failing == nil {
-				in.Failing = make([]bool, len(in.Partitions))
-			}
-			p := d.index(len(in.Partitions))
-			in.Failing[p], in.Excluded = true, append(in.Excluded, [2]int32{p, in.Owner[p]})
-		}
-		takeTurns(t, groups, failing)
-		for g, in := range groups {
-			for p, m := range in.Owner {
-				require.True(t, in.fails(p) || m == before[g].Owner[p], "partition %d of group %d has moved", p, g)
-			}
-		}
 	})
 }
 
 func TestAssign_OtherGroupsBreakTiesWithoutMoves(t *testing.T) {
 	t.Parallel()
 	in := uniform(2, 3)
-	in.Owner, in.Tolerance = []int32{0, None}, AnyDifference
+	in.Owner, in.AvoidsMoves = []int32{0, None}, true
 	in.Members[0].Elsewhere, in.Members[1].Elsewhere = 9, 1
 	require.Equal(t, []int32{0, 2}, Assign(in))
 }

@@ -89,20 +89,21 @@ type Checkpoint struct {
 
 // MemberRecord is the content of a member record.
 type MemberRecord struct {
-	OwnerID   string    `json:"owner_id"`
-	Instance  string    `json:"instance"`
-	Weight    int       `json:"weight"`
-	Capacity  int       `json:"capacity"`
-	StartedAt time.Time `json:"started_at"`
-	Leaving   bool      `json:"leaving"`
-	Health    string    `json:"health"`
-	Job       bool      `json:"job"`
-	Command   string    `json:"command"`
-	Lacks     []string  `json:"lacks"`
-	Overdue   []string  `json:"overdue"`
-	Lock      string    `json:"lock"`
-	Replaced  string    `json:"replaced"`
-	Process   string    `json:"process"`
+	OwnerID    string    `json:"owner_id"`
+	Instance   string    `json:"instance"`
+	Weight     int       `json:"weight"`
+	Capacity   int       `json:"capacity"`
+	StartedAt  time.Time `json:"started_at"`
+	Leaving    bool      `json:"leaving"`
+	Health     string    `json:"health"`
+	CheckError string    `json:"check_error"`
+	Job        bool      `json:"job"`
+	Command    string    `json:"command"`
+	Lacks      []string  `json:"lacks"`
+	Overdue    []string  `json:"overdue"`
+	Lock       string    `json:"lock"`
+	Replaced   string    `json:"replaced"`
+	Process    string    `json:"process"`
 
 	Host           string `json:"host"`
 	ProcessID      int    `json:"process_id"`
@@ -117,8 +118,6 @@ type Control struct {
 	Reason    string    `json:"reason"`
 	Failed    bool      `json:"failed"`
 	Survived  string    `json:"survived"`
-	Seconds   int       `json:"seconds"`
-	Transient bool      `json:"transient"`
 	Error     string    `json:"error"`
 	SetBy     string    `json:"set_by"`
 	SetAt     time.Time `json:"set_at"`
