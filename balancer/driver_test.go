@@ -107,7 +107,7 @@ func TestDriver_PublishesBlockingEvent(t *testing.T) {
 	})
 }
 
-func TestDriver_RetryingClientIsNotReadyAndMoves(t *testing.T) {
+func TestDriver_RetryingClientIsNotReady(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		a, runs := f.startClient("a", func(o *Options) { o.StallLimit = time.Second })
 		r := <-runs
@@ -118,8 +118,6 @@ func TestDriver_RetryingClientIsNotReadyAndMoves(t *testing.T) {
 		require.ErrorIs(t, a.Ready(), errBroken)
 		require.NoError(t, r.Owned().Err(), "the client applies the stall limit")
 		require.Equal(t, 1, owners(f.mirror.Snapshot())["a"])
-		r.Report(driver.FailureReport{Failures: 5, Err: errBroken, Move: true})
-		f.awaitOwned("b", 1)
 	})
 }
 

@@ -147,7 +147,7 @@ func TestFailure_DoesNotOverloadEtcd(t *testing.T) {
 				lasts = 30 * time.Second
 			} else {
 				t.Parallel()
-				restartFirst /= 4 // so that members ask for moves within the test's time
+				restartFirst /= 4 // so that handlers restart several times within the test's time
 				test.partitions /= 5
 				test.members = min(test.members, 8)
 				few = int64(40 * test.members) // Handlers restart four times as often, for a third of the time.

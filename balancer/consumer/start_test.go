@@ -602,10 +602,15 @@ func TestOutage_ForAllMovesNothing(t *testing.T) {
 	})
 }
 
+// A member that is cut off from its stream says so with its check.
 func TestOutage_ForOneMovesItsPartitions(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		cutOff := newBroker(time.Now())
-		w.start(cutOff, w.each(nil), options{})
+		ping := func(ctx context.Context) error {
+			_, err := cutOff.Partitions(ctx)
+			return err
+		}
+		w.start(cutOff, w.each(nil), options{Options: balancer.Options{Check: ping}})
 		w.start(newBroker(time.Now()), w.each(nil), options{})
 		pass(time.Minute)
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -177,142 +176,23 @@ func TestReset_GivesPartFreshAttempts(t *testing.T) {
 	})
 }
 
-// One process works, slowly. The others are broken, and fail quickly. They must not use up the attempts of any part,
-// even if the working process has had trouble of its own.
 func TestBrokenMachine_FailsNoPart(t *testing.T) {
-	t.Parallel()
-	for name, test := range map[string]struct {
-		broken  int
-		outage  time.Duration // of the working process, at its start
-		damaged string
-	}{
-		"one":                 {broken: 1},
-		"two":                 {broken: 2},
-		"after an outage":     {broken: 1, outage: 40 * time.Second},
-		"with a damaged part": {broken: 1, damaged: "3"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, 30, func(t *testing.T, f *fleet) {
-				var count tally
-				var isTried atomic.Bool
-				over := time.Now().Add(test.outage)
-				working := f.start("a", Whole(func(ctx context.Context, part Part) error {
-					switch {
-					case time.Now().Before(over):
-						return tenure.Transient(errBroken)
-					case part.ID == test.damaged:
-						isTried.Store(true)
-						return errBroken
-					}
-					count.add(part.ID)
-					return work(ctx, 10*time.Second)
-				}), parallelism(1), maxAttempts(3))
-
-				<-time.After(3 * time.Minute)
-				for i := range test.broken {
-					fail := Whole(func(context.Context, Part) error { return errBroken })
-					f.start("b"+strconv.Itoa(i), fail, maxAttempts(3), func(o *Options) { o.RetryDelay = time.Millisecond })
-				}
-
-				if test.damaged == "" {
-					require.NoError(t, working.result())
-					require.Equal(t, once(f.ids...), count.all())
-				} else {
-					require.Equal(t, map[string]string{test.damaged: "broken"}, working.failed())
-					require.True(t, isTried.Load())
-				}
-			})
-		})
-	}
-}
-
-// A broken process has used half of the attempts of most parts, which wait for the one process that works.
-func TestWaitingParts_KeepTheirLastAttempts(t *testing.T) {
-	t.Parallel()
-	fail := Whole(func(context.Context, Part) error { return errBroken })
-	slowly := Whole(func(ctx context.Context, _ Part) error { return work(ctx, time.Minute) })
-	options := func(o *Options) {
-		o.MaxAttempts = 3
-		o.Capacity = 1
-		o.Grace = 2 * time.Minute
-	}
-
-	for name, disturb := range map[string]func(f *fleet, working, broken *process) *process{
-		"another broken process joins": func(f *fleet, working, _ *process) *process {
-			f.start("c", fail, options)
-			return working
-		},
-		"the broken process restarts": func(f *fleet, working, broken *process) *process {
-			broken.stop()
-			<-broken.done
-			f.start("b", fail, options)
-			return working
-		},
-		"the working process restarts within its grace": func(f *fleet, working, _ *process) *process {
-			working.stop()
-			<-working.done
-			<-time.After(30 * time.Second)
-			return f.start("a", slowly, options)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, 12, func(t *testing.T, f *fleet) {
-				working := f.start("a", slowly, options)
-				broken := f.start("b", fail, options)
-				<-time.After(3 * time.Minute)
-				require.NoError(t, disturb(f, working, broken).result())
-			})
-		})
-	}
-}
-
-// No process's calls succeed for a while. The parts must wait in the one whose errors use no attempts.
-func TestBrokenMachine_FailsNoPartDuringOutage(t *testing.T) {
 	run(t, 30, func(t *testing.T, f *fleet) {
-		over := time.Now().Add(2 * time.Minute)
-		working := f.start("a", Whole(func(ctx context.Context, _ Part) error {
-			if time.Now().Before(over) {
-				return tenure.Transient(errBroken)
-			}
-			return work(ctx, 10*time.Second)
-		}), maxAttempts(3))
-		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(3))
-
-		require.NoError(t, working.result())
-	})
-}
-
-// The records would also end with the broken process's lease, so a long part keeps the job running.
-func TestDonePart_LeavesNoRecordOfItsFailures(t *testing.T) {
-	run(t, 2, func(t *testing.T, f *fleet) {
-		f.start("a", Whole(func(ctx context.Context, part Part) error {
-			if part.ID == "0" {
-				return work(ctx, 24*time.Hour)
-			}
-			return work(ctx, 10*time.Second)
-		}))
-		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(4))
-
-		f.await("part 1 has failed on b", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn["1"]) == 1 })
-		after := f.await("its record is deleted", func(s *groups.Snapshot) bool { return len(s.Controls.FailedOn) == 0 })
-		require.Contains(t, after.Controls.Finished, "1")
-		require.Contains(t, after.Members, "b")
-	})
-}
-
-func TestPin_DoesNotPullPartBackToBrokenProcess(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		f.put("control/pin/0", `{"owner_id":"b"}`)
-
-		var calls tally
+		// One process works, slowly, so most parts wait.
+		var count tally
 		working := f.start("a", Whole(func(ctx context.Context, part Part) error {
-			calls.add(part.ID)
-			return work(ctx, 5*time.Minute)
-		}))
-		f.start("b", Whole(func(context.Context, Part) error { return tenure.Transient(errBroken) }))
+			count.add(part.ID)
+			return work(ctx, 10*time.Second)
+		}), parallelism(1), maxAttempts(3))
+		f.awaitOwned(1)
+
+		// Another one joins, which would use up a part's attempts within milliseconds. Its check keeps the parts away.
+		f.start("b", Whole(func(context.Context, Part) error { return errBroken }), maxAttempts(3),
+			checkWith(func(context.Context) error { return errBroken }),
+			func(o *Options) { o.RetryDelay = time.Millisecond })
 
 		require.NoError(t, working.result())
-		require.Equal(t, once("0"), calls.all())
+		require.Equal(t, once(f.ids...), count.all())
 	})
 }
 

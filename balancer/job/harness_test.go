@@ -99,6 +99,10 @@ type process struct {
 func parallelism(n int) func(*Options) { return func(o *Options) { o.Capacity = n } }
 func maxAttempts(n int) func(*Options) { return func(o *Options) { o.MaxAttempts = n } }
 
+func checkWith(check func(context.Context) error) func(*Options) {
+	return func(o *Options) { o.Check = check }
+}
+
 // start starts a process with the fleet's parts.
 func (f *fleet) start(id string, handler Handler, changes ...func(*Options)) *process {
 	f.t.Helper()

@@ -3,7 +3,9 @@ package job
 import (
 	"context"
 	"errors"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -41,37 +43,35 @@ func TestFailedPart_IsReportedAndRetriedByNextRun(t *testing.T) {
 			require.NoError(t, p.Alive(t.Context()))
 		}
 		require.Equal(t, once("0", "1", "2", "4"), count.all())
-		require.Equal(t, map[string]int{"a": 1, "b": 1}, tried.all(), "another process tries the part before it is given up")
+		require.Equal(t, []int{2}, slices.Collect(maps.Values(tried.all())), "the part uses its attempts in one process")
 		require.NoError(t, f.start("again", count.handler()).result())
 		require.Equal(t, once(f.ids...), count.all())
 	})
 }
 
-// All calls fail on one machine. Its parts are done on the other one.
 func TestBrokenMachine_LosesItsParts(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
+		// A machine has two parts when its calls and its check begin to fail.
+		var isBroken atomic.Bool
+		check := func(context.Context) error {
+			if isBroken.Load() {
+				return errBroken
+			}
+			return nil
+		}
+		broken := f.start("a", Whole(func(ctx context.Context, _ Part) error {
+			return errors.Join(work(ctx, time.Second), errBroken)
+		}), checkWith(check))
+
 		var count tally
-		broken := f.start("a", Whole(func(context.Context, Part) error { return errBroken }))
 		working := f.start("b", count.handler())
+		f.await("it has parts", func(s *groups.Snapshot) bool { return len(s.Assignments["a"].Partitions) == 2 })
+		isBroken.Store(true)
+
+		// They are done on the other machine before their attempts are used up.
 		require.NoError(t, broken.result())
 		require.NoError(t, working.result())
 		require.Equal(t, once(f.ids...), count.all())
-	})
-}
-
-// A process has joined, but gets no parts yet. A part that has used half of its attempts waits for it.
-func TestMaxAttempts_ReservesAttemptsForOtherProcess(t *testing.T) {
-	run(t, 1, func(t *testing.T, f *fleet) {
-		slowly := func(o *Options) { o.RebalanceDelay = time.Minute }
-		broken := f.start("a", Whole(func(ctx context.Context, _ Part) error {
-			return errors.Join(work(ctx, 10*time.Second), errBroken)
-		}), maxAttempts(2), slowly)
-		f.awaitOwned(1)
-		var count tally
-		working := f.start("b", count.handler(), slowly)
-		require.NoError(t, broken.result())
-		require.NoError(t, working.result())
-		require.Equal(t, once("0"), count.all())
 	})
 }
 
@@ -101,25 +101,48 @@ func TestMaxAttempts_AppliesToEachPart(t *testing.T) {
 	})
 }
 
-// While a part waits for its retry, its process works on others, but never exceeds Capacity.
-func TestFailure_BackoffDoesNotBlockOtherParts(t *testing.T) {
+// A part counts toward Capacity while it waits for its retry. Otherwise, in an outage, the process would take one part
+// after the other, and use up the attempts of all.
+func TestFailure_PartKeepsItsSlot(t *testing.T) {
 	run(t, 4, func(t *testing.T, f *fleet) {
 		var count tally
-		var running, failures atomic.Int32
-		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
-			assert.Equal(t, int32(1), running.Add(1))
-			defer running.Add(-1)
+		var failures atomic.Int32
+		p := f.start("a", Whole(func(_ context.Context, part Part) error {
 			if part.ID == "0" {
 				failures.Add(1)
 				return errBroken
 			}
-			assert.Less(t, failures.Load(), int32(12))
+			assert.EqualValues(t, 12, failures.Load())
 			count.add(part.ID)
-			return work(ctx, time.Minute) // Part 0 is due again.
+			return nil
 		}), parallelism(1), maxAttempts(12))
+
 		require.Len(t, p.failed(), 1)
 		require.Equal(t, once("1", "2", "3"), count.all())
 		require.EqualValues(t, 12, failures.Load())
+	})
+}
+
+// While a part waits for a long delay, its process works on others, but never exceeds Capacity.
+func TestRetryAfter_DuePartWaitsForCapacity(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		var calls tally
+		var running atomic.Int32
+		p := f.start("a", Whole(func(ctx context.Context, part Part) error {
+			assert.Equal(t, int32(1), running.Add(1))
+			defer running.Add(-1)
+
+			if calls.add(part.ID) == 1 && part.ID == "0" {
+				return tenure.RetryAfter(30*time.Second, errBroken)
+			}
+			assert.Contains(t, calls.all(), "1", "the process has waited for part 0")
+
+			// Part 0 becomes due during the first of these calls.
+			return work(ctx, time.Minute)
+		}), parallelism(1))
+
+		require.NoError(t, p.result())
+		require.Equal(t, map[string]int{"0": 2, "1": 1, "2": 1, "3": 1}, calls.all())
 	})
 }
 

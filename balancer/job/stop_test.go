@@ -157,3 +157,29 @@ func TestRun_ReturnsInTimeDuringOutage(t *testing.T) {
 		}
 	}
 }
+
+// The absent member's assignment must not survive the drain. If two assignments listed a part, the planner could take
+// the absent member for its owner, and give the running part to the next process that has capacity.
+func TestDrain_OfAbsentMemberMovesItsPartsOnce(t *testing.T) {
+	run(t, 4, func(t *testing.T, f *fleet) {
+		endless := Steps(func(ctx context.Context, _ Part, _ *int) (bool, error) { return false, work(ctx, 5*time.Second) })
+		withGrace := func(o *Options) { o.Grace = 10 * time.Minute }
+
+		// One of two processes stops. Its grace reserves its parts.
+		absent := f.start("a", endless, parallelism(4), withGrace)
+		f.start("b", endless, parallelism(4), withGrace)
+		f.awaitOwned(4)
+		absent.stop()
+		<-absent.done
+		f.awaitOwned(2)
+
+		// An operator knows that it will not return, and drains it.
+		require.NoError(t, f.observer.SetControl(t.Context(), f.group, groups.Drain, groups.Control{SetBy: "ann"}, "a"))
+		before := f.awaitOwned(4)
+
+		// A third process joins. No running part moves to it.
+		f.start("c", endless, parallelism(4), withGrace)
+		<-time.After(5 * time.Minute)
+		require.Equal(t, before.Ownerships, f.mirror.Snapshot().Ownerships)
+	})
+}

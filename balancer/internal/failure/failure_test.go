@@ -13,17 +13,15 @@ func TestPolicy_RestartBackoff(t *testing.T) {
 	t.Parallel()
 	policy := Policy{FirstDelay: time.Second, LastDelay: time.Minute, Origin: time.Now()}
 	var h History
-	progress, move := true, false
-	fail := func(lasted time.Duration) (delay time.Duration) {
+	progress := true
+	fail := func(lasted time.Duration) time.Duration {
 		now := time.Now()
-		delay, move = policy.Failed(&h, Outcome{Began: now.Add(-lasted), Progressed: progress}, Hold{}, now)
-		return delay
+		return policy.Failed(&h, Outcome{Began: now.Add(-lasted), Progressed: progress}, now)
 	}
 	for _, atLeast := range []float64{0, 1, 2, 4, 8, 16, 30, 30} {
 		wait := fail(time.Second)
 		require.Greater(t, wait.Seconds(), atLeast/2)
 		require.LessOrEqual(t, wait, policy.LastDelay)
-		require.False(t, move, "a member whose handler makes progress does not ask for a move")
 	}
 	require.Equal(t, 8, h.Count)
 	require.LessOrEqual(t, fail(policy.LastDelay/4), policy.FirstDelay)
@@ -34,11 +32,10 @@ func TestPolicy_RestartBackoff(t *testing.T) {
 		fail(policy.LastDelay / 4)
 	}
 	require.Equal(t, 5, h.Count)
-	require.True(t, move)
 	require.LessOrEqual(t, fail(policy.LastDelay), policy.FirstDelay)
 	require.Equal(t, 1, h.Count)
 	fail(24 * time.Hour)
-	require.False(t, move, "it fails once a day")
+	require.Equal(t, 1, h.Count, "it fails once a day")
 }
 
 // A thousand handlers fail within a second, and then again right after each restart.
@@ -63,22 +60,4 @@ func TestPolicy_AlignsRestarts(t *testing.T) {
 	}
 
 	require.LessOrEqual(t, len(restarts), 10*len(delays))
-}
-
-// A member that fails again as soon as it is assigned partitions gets none for longer each time.
-func TestHold_Doubles(t *testing.T) {
-	t.Parallel()
-	e := Hold{Initial: time.Minute}
-	now := time.Unix(0, 0)
-	for _, minutes := range []float64{1, 2, 4, 8, 16, 32, 60, 60} {
-		e.Extend(now)
-		until := e.Until
-		require.InDelta(t, minutes, until.Sub(now).Minutes(), 0)
-		e.Extend(now.Add(time.Second))
-		require.Equal(t, until, e.Until, "another failure does not extend the period")
-		now = until.Add(10 * time.Second)
-	}
-	now = now.Add(3 * time.Hour)
-	e.Extend(now)
-	require.Equal(t, time.Minute, e.Until.Sub(now), "the member has worked since the last period")
 }
