@@ -24,7 +24,9 @@ func edit(of, file, before, after string) build.Edit {
 
 // All returns all defects.
 func All() []Defect {
-	return slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), directories(), gateway(), []Defect{
+	byArea := slices.Concat(concurrency(), starts(), exactlyOnce(), jobs(), planning(), checks(), directories(), gateway())
+
+	return slices.Concat(byArea, []Defect{
 		{"Trust starts when the response to a lease renewal arrives, not when the request was sent", []build.Edit{
 			edit("lease", "renew.go", `r.term.confirm(result.renewed)`, `r.term.confirm(r.k.now())`),
 		}, Finder{"lease", "TestTrust_NeverOutlivesLease"}},
@@ -217,9 +219,6 @@ func All() []Defect {
 			all[owner] = a`, `		case true:
 			all[owner] = a`),
 		}, Finder{"balancer", "TestRecords_ForeignKeysArePreserved"}},
-		{"The reason for a move quotes the handler's error", []build.Edit{
-			edit("balancer", "statements.go", `Reason:    reason,`, `Reason: reason + ": " + firstLine,`),
-		}, Finder{"cmd/tenure", "TestSecrets_FailuresHiddenFromAnonymousClients"}},
 		{"Anonymous clients get the whole history of a partition", []build.Edit{
 			edit("cmd/tenure/internal/monitor", "histories.go", `all = publicMoves(all)`, `_ = publicMoves(all)`),
 		}, Finder{"cmd/tenure", "TestSecrets_FailuresHiddenFromAnonymousClients"}},

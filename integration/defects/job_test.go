@@ -12,13 +12,6 @@ func jobs() []Defect {
 		{"A part is done when a drain comes between two of its steps", []build.Edit{
 			edit(job, "part.go", `		case done:`, `		case done || ctx.Err() != nil:`),
 		}, Finder{job, "TestSteps_ResumesAfterEachShutdown"}},
-		{"A part is abandoned although only its machine is broken", []build.Edit{
-			edit("balancer/internal/planner", "failures.go", `in.Barred = append(in.Barred, pair)`,
-				`in.Excluded = append(in.Excluded, pair)`),
-		}, Finder{job, "TestBrokenMachine_FailsNoPart"}},
-		{"A part uses up its attempts before the planner can move it", []build.Edit{
-			edit(job, "retry.go", `		r.offerToOthers(ctx, attempts)`, ``),
-		}, Finder{job, "TestBrokenMachine_FailsNoPart"}},
 		{"A call that fails during a shutdown is not counted", []build.Edit{
 			edit(job, "part.go", `errors.Is(err, driver.ErrStopped) && ctx.Err() != nil`, `ctx.Err() != nil`),
 		}, Finder{job, "TestMaxAttempts_HoldsForGroup"}},

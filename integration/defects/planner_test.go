@@ -2,13 +2,13 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// planning returns the defects in the planner's rules for multiple streams, rollouts and failing partitions.
+// planning returns the defects in the planner's rules for multiple streams, rollouts and partitions that a member cannot
+// claim.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{
 		{"Unowned partitions wait for the planner's turn", []build.Edit{
-			edit(planner, "planner.go", `Tally: p.tally(in, owners)}`,
-				`Tally: p.tally(in, owners), Turn: p.siblings.Revision}`),
+			edit(planner, "planner.go", `Tally: p.tally(w)}`, `Tally: p.tally(w), Turn: p.siblings.Revision}`),
 		}, Finder{simulated, "TestStreams_UnownedPartitionsDoNotWaitForTurn"}},
 		{"A member whose handlers all fail is ready, so its rollout goes on", []build.Edit{
 			edit("balancer", "health.go", `	if m.status.handlerWorked.Load() {
@@ -17,20 +17,46 @@ func planning() []Defect {
 		return nil
 	}`),
 		}, Finder{simulated, "TestRollout_BadReleaseStopsAtFirstPod"}},
-		{"A partition's failures are forgotten although it still fails", []build.Edit{
-			edit("balancer", "statements.go", `if hasRecovered {`, `if hasRecovered || hasLasted {`),
-		}, Finder{"balancer", "TestPoisonPartition_MovesNoOtherPartition"}},
-		{"The first member that recovers from an outage gets all partitions", []build.Edit{
-			edit(planner, "failures.go", `standing.recovering && !in.job && !keeps`, `false`),
-		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
-		{"A member states its health only when a partition is due to move", []build.Edit{
-			edit("balancer", "statements.go", `move || failures >= failure.SuspectAfter`, `move`),
-		}, Finder{"balancer", "TestCommonOutage_MovesNoPartition"}},
-		{"A poison partition keeps healthy ones away from each member that tries it", []build.Edit{
-			edit("balancer", "statements.go", `len(st.known[s.id].On) == 0`, `true`),
-		}, Finder{"balancer", "TestPoisonPartition_IdlesNoMember"}},
-		{"A member is assigned a partition that it cannot claim", []build.Edit{
-			edit(planner, "input.go", `in.Barred = append(in.Barred, pair)`, `in.Excluded = append(in.Excluded, pair)`),
-		}, Finder{planner, "TestPlan_LeavesNoPartitionUnowned"}},
+		{"A member is assigned a partition that it does not list", []build.Edit{
+			edit(planner, "want.go", `range record.Lacks {
+			add(&barred,`, `range record.Lacks {
+			add(&excluded,`),
+		}, Finder{planner, "TestWant_LeavesNoPartitionUnowned"}},
+		{"A partition stays with a handler that hangs", []build.Edit{
+			edit("balancer", "slot.go", `s.phase == backoff && s.failures.Count > 0`, `false`),
+		}, Finder{"balancer", "TestStall_HungHandlerMovesPartition"}},
+		{"The order of a map decides which of two assignments has a partition", []build.Edit{
+			edit(planner, "state.go", `cmp.Or(cmp.Compare(s.members.standing(a), s.members.standing(b)), cmp.Compare(a, b))`,
+				`cmp.Compare(0, 0)`),
+		}, Finder{planner, "TestWant_EqualStatesHaveEqualResults"}},
+	}
+}
+
+// checks returns the defects in a member's check, and in the planner's comparison with the median.
+func checks() []Defect {
+	const planner = "balancer/internal/planner"
+	return []Defect{
+		{"A member joins before its first check", []build.Edit{
+			edit("balancer", "reconciler.go", `	checker.check(ctx)
+`, ``),
+		}, Finder{"balancer", "TestCheck_BrokenNewcomerGetsNothing"}},
+		{"One passed check makes a member healthy", []build.Edit{
+			edit("balancer", "check.go", `case c.passes >= passesToRecover:`, `case c.passes >= 1:`),
+		}, Finder{"balancer", "TestCheck_HealthChangesAtDocumentedTimes"}},
+		{"Calls of a check that hangs pile up", []build.Edit{
+			edit("balancer", "check.go", `c.running != nil && len(c.running) == 0`, `false`),
+		}, Finder{"balancer", "TestCheck_NeverRunsConcurrently"}},
+		{"A member whose check has never passed is ready", []build.Edit{
+			edit("balancer", "health.go", `!m.status.checkPassed.Load()`, `false`),
+		}, Finder{"balancer", "TestReady_OnlyAfterCheckHasPassed"}},
+		{"A failing member is drained even if most members fail", []build.Edit{
+			edit(planner, "want.go", `levels[(len(levels)-1)/2]`, `levels[0]`),
+		}, Finder{planner, "TestWant_HealthRestrictsAtMostHalf"}},
+		{"Members that accept no partitions count for the median", []build.Edit{
+			edit(planner, "want.go", `!isCordoned && !isDrained {`, `!isCordoned || !isDrained {`),
+		}, Finder{planner, "TestWant_ComparesHealthWithMedian"}},
+		{"The reason for a move quotes the check's error", []build.Edit{
+			edit(planner, "difference.go", `from + " fails"`, `from + " fails: " + m.CheckError`),
+		}, Finder{"balancer", "TestCheck_ErrorIsOnlyInMemberRecord"}},
 	}
 }
