@@ -68,16 +68,19 @@ func TestRetries_OutlastProcesses(t *testing.T) {
 	}
 }
 
-// The partition moves after five failures on its member, and the next member continues the count.
+// A member stops after five failures, and the next member continues the count.
 func TestRetries_ContinueOnNextMember(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		var calls [2]atomic.Int64
-		for i := range calls {
-			w.start(backlog(1), w.each(countFailures(&calls[i], errBroken, 0)), options{SkipAfter: 8})
-		}
+		first := w.start(backlog(1), w.each(countFailures(&calls[0], errBroken, 0)), options{SkipAfter: 8})
+		w.await("the event has failed", func() bool { return calls[0].Load() > 0 })
+		w.start(backlog(1), w.each(countFailures(&calls[1], errBroken, 0)), options{SkipAfter: 8})
+
+		w.await("it has failed five times", func() bool { return calls[0].Load() == 5 })
+		require.NoError(t, first.stop())
 		pass(5 * time.Minute)
 
-		require.ElementsMatch(t, []int64{5, 3}, []int64{calls[0].Load(), calls[1].Load()})
+		require.Equal(t, []int64{5, 3}, []int64{calls[0].Load(), calls[1].Load()})
 		require.Equal(t, []int64{0}, w.skipped())
 	})
 }

@@ -2,8 +2,8 @@ package defects
 
 import "github.com/tenure-go/tenure/integration/internal/build"
 
-// planning returns the defects in the planner's rules for multiple streams, rollouts and partitions that a member cannot
-// claim.
+// planning returns the defects in the planner's rules for multiple streams, rollouts and partitions that a member
+// cannot claim.
 func planning() []Defect {
 	const planner, simulated = "balancer/internal/planner", "integration/simulation"
 	return []Defect{

@@ -17,7 +17,7 @@ import (
 // restarts is the number of members that come and go. It is more than [Snapshot].Gone holds.
 const restarts = maxDepartures + 10
 
-// comeAndGo lets members with the owner IDs "0", "1" and so on join and leave in turn. It calls changed after each step.
+// comeAndGo lets members with the owner IDs "0", "1" and so on join and leave. It calls changed after each step.
 func comeAndGo(t *testing.T, client *clientv3.Client, s *stores, group tenure.Group, changed func()) {
 	t.Helper()
 	granted, err := client.Grant(t.Context(), 3600)
