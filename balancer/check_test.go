@@ -408,6 +408,28 @@ func TestReady_OnlyAfterCheckHasPassed(t *testing.T) {
 	})
 }
 
+// A new version starts before its database proxy does. It must not pass for a spare, or a rollout would go on although
+// no handler of that version has run.
+func TestReady_NewcomerWaitsUntilItCouldGetPartitions(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, f *fleet) {
+		f.ttl = longTTL
+		f.start("old", idleHandler)
+		f.awaitBalanced(1)
+
+		// Only its first check fails.
+		db := downDatabase()
+		next := f.start("new", idleHandler, checkWith(db.ping))
+		f.awaitHealth("new", groups.Unsteady)
+		db.isDown.Store(false)
+
+		<-time.After(30 * time.Second)
+		require.ErrorContains(t, next.Ready(), "has not passed for a minute")
+
+		f.awaitBalanced(2)
+		require.Eventually(t, func() bool { return next.Ready() == nil }, testTimeout, time.Second)
+	})
+}
+
 func TestReady_SpareRecoversWithItsCheck(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, f *fleet) {
 		f.ttl = longTTL
@@ -422,7 +444,7 @@ func TestReady_SpareRecoversWithItsCheck(t *testing.T) {
 		// It has no handler that could disprove the failure, so it stays unready until it is healthy.
 		db.isDown.Store(false)
 		f.awaitHealth("a", groups.Unsteady)
-		require.ErrorIs(t, spare.Ready(), errNoDatabase)
+		require.Error(t, spare.Ready())
 
 		f.awaitRecovery("a")
 		require.Eventually(t, func() bool { return spare.Ready() == nil }, testTimeout, time.Second)

@@ -23,7 +23,7 @@ func planning() []Defect {
 			add(&excluded,`),
 		}, Finder{planner, "TestWant_LeavesNoPartitionUnowned"}},
 		{"A partition stays with a handler that hangs", []build.Edit{
-			edit("balancer", "slot.go", `s.phase == backoff && s.failures.Count > 0`, `false`),
+			edit("balancer", "slot.go", `s.phase == backoff || !s.phase.isBusy()`, `!s.phase.isBusy()`),
 		}, Finder{"balancer", "TestStall_HungHandlerMovesPartition"}},
 		{"The order of a map decides which of two assignments has a partition", []build.Edit{
 			edit(planner, "state.go", `cmp.Or(cmp.Compare(s.members.standing(a), s.members.standing(b)), cmp.Compare(a, b))`,

@@ -218,7 +218,9 @@ func (s *state) reasonFor(id, from string) string {
 		}
 	}
 
-	if m := s.group.Members[from]; m.Health == groups.Failing && !m.Leaving {
+	// In a common outage, the member fails its check too, but the partition moves for another reason.
+	m := s.group.Members[from]
+	if m.Health == groups.Failing && !m.Leaving && s.medianHealth() == groups.Healthy.Level() {
 		return "the check of " + from + " fails"
 	}
 

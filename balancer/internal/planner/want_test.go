@@ -377,6 +377,8 @@ func TestDifference_HasOnlyChangedAssignments(t *testing.T) {
 			scene{job: true, members: "a"}, changes{"a": {Partitions: []string{}, Finished: true}}},
 		"a move names a failing check, but not its error": {
 			scene{members: "ab", owners: "ab", failing: "a"}, moved("the check of a fails")},
+		"but not if all checks fail": {
+			scene{members: "ab", owners: "ab", failing: "ab", lacks: on{"0": "a", "1": "a"}}, moved("the cause")},
 		"an operator's request comes first": {
 			scene{members: "ab", owners: "ab", failing: "a", drained: "a"}, moved("ann asked for it")},
 		"and so does a shutdown": {

@@ -57,6 +57,7 @@ func TestSuspect_AllPartitionsFailWhileOthersWork(t *testing.T) {
 	first := v.Findings(v, time.Now())[0]
 	require.Equal(t, "all partitions of member a are failing, while those of other members work", first.What)
 	require.Contains(t, first.Do, "tenure member drain 'local/orders/$default' a")
+	require.Equal(t, "all partitions failing", v.Members[0].StateWords())
 }
 
 func TestSuspect_NoneInCommonOutage(t *testing.T) {
@@ -65,6 +66,14 @@ func TestSuspect_NoneInCommonOutage(t *testing.T) {
 	// Partition 3 has no events, so it does not fail.
 	s := groupOwnedBy("a", "a", "b", "b")
 	failOnOwner(s, "0", "1", "2")
+	require.Empty(t, suspectsOf(s))
+}
+
+func TestSuspect_SDKClientIsNoProofThatOthersWork(t *testing.T) {
+	t.Parallel()
+
+	s := groupOwnedBy("a", "a", "b", "b", "sdk", "sdk")
+	failOnOwner(s, "0", "1", "2", "3")
 	require.Empty(t, suspectsOf(s))
 }
 
