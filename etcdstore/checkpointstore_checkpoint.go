@@ -320,8 +320,8 @@ func (cs *CheckpointStore) admit(r *reader, at tenure.Checkpoint) error {
 
 func errMovesBack(at tenure.Checkpoint, reached tenure.Position) error {
 	return fmt.Errorf("%w: sequence number %d is below %d, which partition %.128q has reached: close the reader, and "+
-		"claim the partition and list the checkpoints before opening another", tenure.ErrOwnershipLost, at.Position.SequenceNumber(),
-		reached.SequenceNumber(), at.PartitionID)
+		"claim the partition and list the checkpoints before opening another", tenure.ErrOwnershipLost,
+		at.Position.SequenceNumber(), reached.SequenceNumber(), at.PartitionID)
 }
 
 func errOwned(at tenure.Checkpoint) error {

@@ -95,7 +95,7 @@ func (r *simulation) breakMinority() {
 
 	r.sleep(drainedWithin)
 	for _, m := range broken {
-		r.check(checker.BrokenIsDrained, r.share(m) == 0, "at %v, %s has %d partitions", r.now(), m.name, r.share(m))
+		r.checkf(checker.BrokenIsDrained, r.share(m) == 0, "at %v, %s has %d partitions", r.now(), m.name, r.share(m))
 	}
 
 	r.repair()
@@ -110,7 +110,7 @@ func (r *simulation) breakAtRandom() {
 
 		shares := r.shares()
 		empty := len(slices.DeleteFunc(slices.Clone(shares), func(n int) bool { return n > 0 }))
-		r.check(checker.HalfRemain, empty <= len(members)/2, "at %v, the shares are %v", r.now(), shares)
+		r.checkf(checker.HalfRemain, empty <= len(members)/2, "at %v, the shares are %v", r.now(), shares)
 	}
 
 	r.repair()
@@ -126,7 +126,7 @@ func (r *simulation) repair() {
 // checkFair checks that the members' shares differ by at most one.
 func (r *simulation) checkFair() {
 	shares := r.shares()
-	r.check(checker.FairAgain, slices.Max(shares)-slices.Min(shares) <= 1, "at %v, the shares are %v", r.now(), shares)
+	r.checkf(checker.FairAgain, slices.Max(shares)-slices.Min(shares) <= 1, "at %v, the shares are %v", r.now(), shares)
 }
 
 // checkUnchanged checks that no assignment has been written after a revision.
@@ -134,7 +134,7 @@ func (r *simulation) checkUnchanged(name string, revision int64) {
 	written := slices.DeleteFunc(r.recorder.Since(revision), func(c checker.Change) bool {
 		return c.Kind != checker.Assignment
 	})
-	r.check(name, len(written) == 0, "%+v", written)
+	r.checkf(name, len(written) == 0, "%+v", written)
 }
 
 // shares returns how many partitions are assigned to each member.

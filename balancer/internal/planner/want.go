@@ -65,7 +65,7 @@ func (at memberIndex) of(ownerID string) int32 {
 
 // candidates returns all that take part in the plan, in the order in which they get partitions on a tie.
 func (s *state) candidates() []plan.Candidate {
-	var all []plan.Candidate
+	all := make([]plan.Candidate, 0, len(s.consumers)+len(s.members.absent)+len(s.members.present))
 
 	// Other consumers read no assignment, so they cannot be given partitions. A Processor may lose some, see isTaken.
 	// Any other consumer keeps what it has.

@@ -207,7 +207,7 @@ func TestCheckpoint_AfterHubIsRecreated(t *testing.T) {
 				recreate()
 				require.Equal(f, map[string]string{"0": "-1"}, p.starts())
 				test(f, p)
-				require.Equal(f, "second", f.position("0").Generation())
+				require.Equal(f, "second", f.position().Generation())
 			})
 		})
 	}
@@ -236,7 +236,7 @@ func TestCheckpoint_DuringListingOfNewHub(t *testing.T) {
 		require.Equal(f, map[string]string{"0": "-1"}, <-listed)
 
 		p.read(0, 2)
-		require.Equal(f, event(2).WithGeneration("second"), f.position("0"))
+		require.Equal(f, event(2).WithGeneration("second"), f.position())
 	})
 }
 

@@ -132,13 +132,13 @@ func (f *fleet) owners() map[string][]string {
 	return owners
 }
 
-// position returns a partition's checkpoint, as etcd has it.
-func (f *fleet) position(id string) tenure.Position {
+// position returns the checkpoint of partition 0, as etcd has it.
+func (f *fleet) position() tenure.Position {
 	f.Helper()
 	listed, err := f.tool.ListCheckpoints(f.ctx, testGroup)
 	require.NoError(f, err)
 	for _, c := range listed {
-		if c.PartitionID == id {
+		if c.PartitionID == "0" {
 			return c.Position
 		}
 	}
@@ -381,10 +381,9 @@ func (p *program) checkpoint(id string, n int64) error {
 // nothing.
 func (p *program) requireRejected(n int64) {
 	p.Helper()
-	const id = "0"
-	before := p.position(id)
-	failure, ok := errors.AsType[*azcore.ResponseError](p.checkpoint(id, n))
+	before := p.position()
+	failure, ok := errors.AsType[*azcore.ResponseError](p.checkpoint("0", n))
 	require.True(p, ok, "checkpoint %d was accepted", n)
 	require.Equal(p, http.StatusPreconditionFailed, failure.StatusCode)
-	require.Equal(p, before, p.position(id))
+	require.Equal(p, before, p.position())
 }

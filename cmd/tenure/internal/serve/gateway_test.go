@@ -68,7 +68,7 @@ func TestCheckpoint_IsFenced(t *testing.T) {
 	require.Equal(t, map[string]string{"0": "5000"}, ann.starts())
 	ann.requireRejected(14) // from the reader of the first ownership
 	require.NoError(t, ann.checkpoint("0", 51))
-	require.Equal(t, event(51), f.position("0"))
+	require.Equal(t, event(51), f.position())
 }
 
 // A sidecar restarts while its program keeps running. It does not know which readers the program still has.

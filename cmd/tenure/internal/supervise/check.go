@@ -70,7 +70,7 @@ func (s *Supervisor) runCheck(ctx context.Context, output *os.File) error {
 
 	process, err := s.checkGuard.Start(nil, [...]*os.File{output, output, null, null}, remaining)
 	if err != nil {
-		return err //nolint:wrapcheck // It names the guard.
+		return err
 	}
 
 	awaitCheck(ctx, process)
@@ -80,7 +80,7 @@ func (s *Supervisor) runCheck(ctx context.Context, output *os.File) error {
 		return errors.New("killed at its time limit")
 	}
 
-	return process.Err() //nolint:wrapcheck // The caller names the program.
+	return process.Err()
 }
 
 // awaitCheck waits until the process group of a check has exited, and kills it if ctx is canceled first.
