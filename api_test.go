@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Programs can neither name internal types nor see their documentation. Decision 87 explains the exceptions.
+// Programs can neither name internal types nor see their documentation. Decisions 87 and 92 explain the exceptions.
 func TestAPI_ExposesNoInternalTypes(t *testing.T) {
 	t.Parallel()
 
@@ -31,6 +31,8 @@ func TestAPI_ExposesNoInternalTypes(t *testing.T) {
 	require.ElementsMatch(t, []string{
 		"balancer/options.go: driver.Config",
 		"balancer/run.go: runstate.Run",
+		"etcdstore/checkpointstore_gateway.go: sdkstore.Options",
+		"etcdstore/checkpointstore_gateway.go: sdkstore.Store",
 		"etcdstore/store.go: session.Session",
 	}, found)
 }
