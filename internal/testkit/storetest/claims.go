@@ -21,7 +21,7 @@ var claims = []test{
 		won := t.winOne(t.a, tenure.Ownership{Group: t.group, PartitionID: "0", OwnerID: "ann"})
 		want := tenure.Ownership{
 			Group: t.group, PartitionID: "0", OwnerID: "ann", ETag: won.ETag, LastModifiedTime: won.LastModifiedTime,
-			Since: won.Since, Reason: won.Reason, Processor: won.Processor, // if the store has them
+			Since: won.Since, Reason: won.Reason, Processor: won.Processor, Host: won.Host, // if the store has them
 		}
 		require.Equal(t, want, won)
 		t.requireOwned(want)
