@@ -25,13 +25,18 @@ def report(kind, **fields):
 
 @contextlib.contextmanager
 def reporting(partition, event):
-    """Reports an event, and then the outcome of the block that writes its checkpoint."""
+    """Reports an event, and then the outcome of the block that writes its checkpoint.
+
+    Yields whether the block has to wait for HOLD. If the block looked for itself, it could find a file that was
+    created a moment later, and wait without having reported it.
+    """
     position = {"partition": partition.partition_id, "n": event.sequence_number}
     report("handled", **position)
-    if os.path.exists(HOLD):
+    holding = os.path.exists(HOLD)
+    if holding:
         report("holding", **position)
     try:
-        yield
+        yield holding
     except Exception as error:
         report("rejected", **position, status=getattr(error, "status_code", None))
         raise
@@ -43,8 +48,8 @@ def log_error(partition, error):
 
 
 def handle(partition, event):
-    with reporting(partition, event):
-        while os.path.exists(HOLD):
+    with reporting(partition, event) as holding:
+        while holding and os.path.exists(HOLD):
             time.sleep(0.02)
         partition.update_checkpoint(event)
 
@@ -75,8 +80,8 @@ def receive(store, client, on_event=handle, **options):
 
 async def handle_asyncio(partition, event):
     async def checkpoint():
-        with reporting(partition, event):
-            while os.path.exists(HOLD):
+        with reporting(partition, event) as holding:
+            while holding and os.path.exists(HOLD):
                 await asyncio.sleep(0.02)
             await partition.update_checkpoint(event)
 
