@@ -27,9 +27,9 @@ type layer struct {
 func layers() []layer {
 	return []layer{
 		{"The command", []string{"cmd/"}},
-		{"Event Hubs, Postgres, probes and tests", []string{
+		{"Event Hubs, Postgres, operators, probes and tests", []string{
 			"balancer/eventhubs", "balancer/exactlyonce", "balancer/health", "balancer/balancertest",
-			"internal/hubclient", "internal/hubclient/amqpcompat",
+			"internal/hubclient", "internal/hubclient/amqpcompat", "internal/edit",
 		}},
 		{"Events and jobs", []string{
 			"balancer/consumer", "balancer/consumer/internal/schedule", "balancer/job", "balancer/internal/admission",

@@ -22,6 +22,7 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/monitor"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/screen"
+	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
 )
 
@@ -316,19 +317,29 @@ func (a *app) rewritePartitions(
 
 		// The group may have changed while the stream was being read, so compare against a fresh snapshot.
 		since := s.mirror.Snapshot()
-		for i := range wanted {
-			// A position that does not name a generation of the hub refers to that of the checkpoint that it replaces.
-			if c := &wanted[i]; c.Position.Generation() == "" {
-				c.Position = c.Position.WithGeneration(since.Checkpoints[c.PartitionID].Position.Generation())
-			}
-		}
-
-		if err := f.requestForgetting(since, wanted); err != nil {
+		if err := f.completeResets(since, wanted); err != nil {
 			return err
 		}
 
 		return s.rewrite(f, since, wanted)
 	})
+}
+
+// completeResets adds to the checkpoints of a reset what they inherit, and what exactly-once handlers must forget.
+func (f *rewriteFlags) completeResets(since *groups.Snapshot, wanted []tenure.Checkpoint) (err error) {
+	if f.deletes {
+		return nil
+	}
+
+	for i, c := range wanted {
+		wanted[i], err = edit.Reset(since, c, f.reapply && !f.isUnread(c.PartitionID))
+		if err != nil {
+			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
+				"Use --to sequence:N or --to earliest.")
+		}
+	}
+
+	return nil
 }
 
 // rewrite makes the checkpoints in etcd equal to wanted. With --dry-run it only shows the changes.

@@ -1,9 +1,8 @@
 package main
 
 import (
+	"errors"
 	"fmt"
-	"math"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -11,9 +10,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/control"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/ledger"
-	"github.com/tenure-go/tenure/internal/seqset"
 )
 
 const truncateHelp = `Tell a group that a partition of its stream has lost its most recent events, and reuses their
@@ -59,34 +57,15 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 	}
 
 	group := inspect.Quoted(since.Group.String())
-	old := since.Checkpoints[partition]
-	if !old.Position.HasSequenceNumber() {
+	next, err := edit.Truncate(since, partition, last, operator())
+	switch {
+	case errors.Is(err, edit.ErrNoSequenceNumber):
 		return problem.Misuse(fmt.Sprintf("partition %s has no checkpoint with a sequence number", partition),
 			"To set one: tenure checkpoint reset "+group+" "+inspect.Quoted(partition)+" --to POSITION --reapply")
-	}
-
-	limit, err := strconv.ParseInt(since.Controls.Paused[partition].Survived, 10, 64)
-	if err == nil && last > limit {
-		return problem.Misuse(fmt.Sprintf("--after is %d, but the stream had gone back to %d or earlier", last, limit),
+	case err != nil:
+		return problem.Misuse(fmt.Sprintf("--after is %d, but %v", last, err),
 			"The later events are new, and would be missed. Look up the last event in the backup.")
 	}
-
-	// A checkpoint beyond the last surviving event moves back to it. If the group was lagging when the events were lost,
-	// its position stays, because it must still handle those that have survived.
-	next := tenure.Checkpoint{Group: since.Group, PartitionID: partition, OwnerID: operator(), Position: old.Position}
-	if number := old.Position.SequenceNumber(); number > last {
-		next.Position = tenure.At(last).WithGeneration(old.Position.Generation())
-	} else {
-		// New events will get the numbers of the lost ones. If those stayed listed as handled, the new ones would be
-		// skipped. Decode cannot fail, because the record was validated.
-		handled, _, _ := seqset.Decode(old.Ahead, &number)
-		lost := []seqset.Range{{From: last + 1, To: math.MaxInt64 - 1}}
-		next.Ahead = seqset.Encode(number, 0, seqset.Subtract(handled, lost))
-	}
-
-	request := ledger.NewForget(last)
-	request.Truncated = true
-	next.Ledger = request.Encode()
 
 	if err := s.rewrite(f, since, []tenure.Checkpoint{next}); err != nil {
 		return err
@@ -94,35 +73,6 @@ func (s *groupScope) truncate(f *rewriteFlags, partition string, last int64) err
 
 	if since.Controls.Has(partition, groups.Pause) && !f.dryRun {
 		return s.sayf("The partition is still paused. Next: tenure partition resume %s %s", group, inspect.Quoted(partition))
-	}
-
-	return nil
-}
-
-// requestForgetting adds to the checkpoints of a reset what exactly-once handlers must forget.
-func (f *rewriteFlags) requestForgetting(since *groups.Snapshot, wanted []tenure.Checkpoint) error {
-	for i, c := range wanted {
-		// If a truncation is followed by a reset before any owner has seen it, its numbers still belong to new events.
-		// An earlier --reapply is replaced, so that the operator can take it back.
-		pending := since.Checkpoints[c.PartitionID].Ledger
-		request, _ := ledger.DecodeForget(pending)
-		isPending := request.Truncated
-		if isPending && !f.deletes {
-			wanted[i].Ledger = pending
-		}
-
-		if !f.reapply || f.isUnread(c.PartitionID) {
-			continue
-		}
-
-		if !c.Position.HasSequenceNumber() {
-			return problem.Misuse("--reapply needs a position with a sequence number, but --to is "+f.to,
-				"Use --to sequence:N or --to earliest.")
-		}
-
-		if after := max(c.Position.SequenceNumber(), -1); !isPending || after < request.After {
-			wanted[i].Ledger = ledger.NewForget(after).Encode()
-		}
 	}
 
 	return nil

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -12,8 +11,8 @@ import (
 	"github.com/tenure-go/tenure/cmd/tenure/internal/inspect"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/lists"
 	"github.com/tenure-go/tenure/cmd/tenure/internal/problem"
+	"github.com/tenure-go/tenure/internal/edit"
 	"github.com/tenure-go/tenure/internal/groups"
-	"github.com/tenure-go/tenure/internal/record"
 )
 
 const retryHelp = `End the delays that handlers have asked for with RetryAfter, and retry the failed parts of a job. A
@@ -79,7 +78,7 @@ func (s *operation) retry(names []string) error {
 func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried []string, err error) {
 	var checkpoints []tenure.Checkpoint
 	for _, id := range ids {
-		if c, wasDelayed := withoutDelays(since.Checkpoints[id]); wasDelayed {
+		if c, wasDelayed := edit.Retry(since.Checkpoints[id]); wasDelayed {
 			c.OwnerID = operator()
 			checkpoints = append(checkpoints, c)
 			retried = append(retried, id)
@@ -89,20 +88,6 @@ func (s *operation) retryEvents(since *groups.Snapshot, ids []string) (retried [
 	// An owner keeps the delays in memory too, and reads them again only with its next claim.
 	err = s.store.RewriteCheckpoints(s.bounded, since, checkpoints, &groups.RewriteOptions{TakeAway: true})
 	return retried, explainRewrite(err, true)
-}
-
-// withoutDelays returns a checkpoint whose failed events are due, and reports whether any of them had a delay.
-func withoutDelays(c tenure.Checkpoint) (_ tenure.Checkpoint, wasDelayed bool) {
-	// This cannot fail, because the record was validated.
-	failed, _ := record.DecodeRetries(c.Retries)
-
-	for i := range failed {
-		wasDelayed = wasDelayed || !failed[i].Due.IsZero()
-		failed[i].Due = time.Time{}
-	}
-
-	c.Retries = record.EncodeRetries(failed)
-	return c, wasDelayed
 }
 
 // retryParts retries the parts of a job that have failed permanently or are delayed, and returns them.
