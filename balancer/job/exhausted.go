@@ -96,12 +96,17 @@ func (j *Job) recordFailed(ctx context.Context, parts []exhaustedPart) error {
 
 	recorded, err := parts[0].run.Records().RecordFailed(ctx, failed)
 
+	// A blocked log delays its caller, so the mutex must not be held.
+	for _, f := range recorded {
+		j.log.Error("part failed permanently", zap.String("partition", f.Ownership.PartitionID),
+			zap.String("error", f.Control.Error))
+	}
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
 	for _, f := range recorded {
 		id := f.Ownership.PartitionID
-		j.log.Error("part failed permanently", zap.String("partition", id), zap.String("error", f.Control.Error))
 
 		// If the part was released, claimed and exhausted again during the request, its entry is for another ownership, which
 		// is yet to be recorded.
