@@ -40,6 +40,13 @@ func (a *auditor) soon() {
 	a.alerts++
 }
 
+// alert is soon without the pause between two audits, because an operator has taken a partition whose handler must
+// stop. If a partition has been draining for a while, the frequent audits have made that pause last seconds.
+func (a *auditor) alert() {
+	a.soon()
+	a.task.resetBackoff()
+}
+
 // step starts an audit if one is due.
 func (a *auditor) step(ctx context.Context, now time.Time, all *slots) {
 	often := a.env.hasNonMembers.Load()

@@ -150,6 +150,12 @@ const (
 	maxTaskPause = 5 * time.Second
 )
 
+// resetBackoff ends the pause before the next request, and makes the following one as short as the first.
+func (t *task) resetBackoff() {
+	t.notBefore = time.Time{}
+	t.backoff = retry.NewBackoff(minTaskPause, maxTaskPause)
+}
+
 // isDue reports whether a request may be sent now. If not, it schedules a step for when it may.
 func (l *loop) isDue(t *task, now time.Time) bool {
 	// The response will wake the loop.
@@ -169,7 +175,7 @@ func (l *loop) isDue(t *task, now time.Time) bool {
 // with an error: both are delivered to the loop. name identifies the task in logs.
 func (l *loop) runTask(ctx context.Context, t *task, name string, request func(context.Context) (taskResult, error)) {
 	if t.backoff == nil || time.Since(t.notBefore) > maxTaskPause {
-		t.backoff = retry.NewBackoff(minTaskPause, maxTaskPause)
+		t.resetBackoff()
 	}
 
 	t.inFlight = true
