@@ -14,46 +14,45 @@ import (
 // oldest one of each partition in its failure record. It never interrupts them: the stall limit does that.
 
 // timeCall logs a call when it becomes slow, and again each time its duration doubles, until stop is called. Each time,
-// it also passes the duration to slow. stop waits for slow to return, and reports whether slow was ever called.
+// it also passes the duration to slow. stop must be called exactly once. It waits for slow to return, and reports
+// whether slow was ever called.
 func (e *env) timeCall(
 	call driver.Timed, partition string, slow func(took time.Duration),
 ) (stop func() (wasSlow bool)) {
-	var mu sync.Mutex
-	var timer *time.Timer
-	var stopped, isSlow bool
+	stopped, ended := make(chan struct{}), make(chan struct{})
 	took := driver.SlowAfter(e.options.DrainTimeout)
+	isSlow := false
 
-	// If the call is already slow, the function runs immediately, and must not read timer before it is assigned.
-	mu.Lock()
-	defer mu.Unlock()
+	// Most calls are fast, and need no goroutine.
+	timer := time.AfterFunc(took-time.Since(call.Began), func() {
+		defer close(ended)
 
-	timer = time.AfterFunc(took-time.Since(call.Began), func() {
-		mu.Lock()
-		defer mu.Unlock()
+		for e.lifetime.Err() == nil {
+			// If the timer is late, as after a suspend, report once instead of once for each doubling that was missed.
+			for took <= time.Since(call.Began)/2 {
+				took *= 2
+			}
 
-		if stopped || e.lifetime.Err() != nil {
-			return
-		}
+			e.logSlowCall(call, partition, took)
+			slow(took)
+			isSlow = true
 
-		// If the timer is late, as after a suspend, report once instead of once for each doubling that was missed.
-		for took <= time.Since(call.Began)/2 {
 			took *= 2
+			select {
+			case <-time.After(took - time.Since(call.Began)):
+			case <-e.lifetime.Done():
+			case <-stopped:
+				return
+			}
 		}
-
-		e.logSlowCall(call, partition, took)
-		slow(took)
-		isSlow = true
-
-		took *= 2
-		timer.Reset(took - time.Since(call.Began))
 	})
 
 	return func() bool {
-		mu.Lock()
-		defer mu.Unlock()
+		if !timer.Stop() {
+			close(stopped)
+			<-ended
+		}
 
-		stopped = true
-		timer.Stop()
 		return isSlow
 	}
 }
