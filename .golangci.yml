@@ -177,6 +177,8 @@ linters:
       - path: (_test\.go|^integration/|^internal/testkit/|/devetcd/)
         linters: [gosec]
         text: G(204|304|702|703) # starting processes and reading their files is what these do
+      - path: ^integration/simulation/
+        linters: [tagliatelle] # a scenario's file has the names of the fields that document it
       - path: ^(integration/|internal/testkit/etcdsim/)
         linters: [gosec]
         text: G115 # the numbers are small

@@ -6,10 +6,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
+	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,106 +22,95 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure/integration/internal/checker"
 	"github.com/tenure-go/tenure/integration/internal/detsched"
 	"github.com/tenure-go/tenure/internal/testkit"
 )
 
-// The behavior of a process depends on everything that ran in it before, for example through buffers that it reuses. So
-// each seed gets a new process, which simulates several groups one after another.
+// Each scenario runs in a process of its own. Only then is a run exactly repeatable, because the behavior of a process
+// depends on everything that ran in it before. A run can also end at its first violation, or crash.
+
 const (
-	resultEnv = "TENURE_SIMULATE_RESULT" // file for the results
-	seedEnv   = "TENURE_SIMULATE_SEED"
+	// childEnv is set in these processes, to the level of detail of the trace.
+	childEnv = "TENURE_SIMULATE_CHILD"
+
+	resultMarker = "RESULT "
+
+	// processTimeout is how long a process may run. After that it is considered hung, and must dump its goroutines.
+	processTimeout = time.Minute
+	dumpTimeout    = 10 * time.Second
+
+	// processesEndCleanly is the rule that a run violates if it panics, leaves a goroutine behind, or hangs.
+	processesEndCleanly = "processesEndCleanly"
 )
 
-// groupsPerProcess is the number of groups that a process simulates. Starting a process takes as long as a third of a
-// group.
-const groupsPerProcess = 10
-
-// processTimeout is how long a process may run. After that it is considered hung, and is signaled to dump its
-// goroutines.
-const processTimeout = time.Minute
-
-// dumpTimeout is how long printing the goroutines may take.
-const dumpTimeout = 10 * time.Second
-
-// TestChild_SimulatesSeed simulates the groups of a seed in a separate process.
-func TestChild_SimulatesSeed(t *testing.T) {
-	path := os.Getenv(resultEnv)
-	if path == "" {
-		t.Skip("TestSimulatedGroups runs this in separate processes")
+// TestChild_RunsScenario runs the scenario on its standard input.
+func TestChild_RunsScenario(t *testing.T) {
+	verbose, err := strconv.Atoi(os.Getenv(childEnv))
+	if err != nil {
+		t.Skip("the other tests run this in separate processes")
 	}
-	seed, err := strconv.ParseUint(os.Getenv(seedEnv), 10, 64)
+
+	// There is no garbage collection below this limit.
+	debug.SetMemoryLimit(1 << 30)
+
+	text, err := io.ReadAll(os.Stdin)
 	require.NoError(t, err)
-	cryptotest.SetGlobalRandom(t, seed)
-	var results []result
-	for random := rand.New(rand.NewPCG(seed, 0)); len(results) < groupsPerProcess; {
-		// One group of each process has incidents instead of faults.
-		run := simulate
-		if len(results) == 0 {
-			run = simulateIncidents
-		}
-		result := run(t, random.Uint64())
-		results = append(results, result)
-		if len(result.Violations) > 0 {
-			break
-		}
-	}
-	encoded, err := json.Marshal(results)
+	s, err := parseScenario(text)
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(path, encoded, 0o600))
+
+	report := func(r result) { fmt.Println(resultMarker + encode(r)) }
+	cryptotest.SetGlobalRandom(t, s.Seed)
+
+	var r result
+	synctest.Test(t, func(t *testing.T) {
+		r = simulate(t, s, verbose, func(r result) {
+			report(r)
+			os.Exit(0)
+		})
+	})
+	report(r)
 }
 
-// simulateInProcess simulates the groups of a seed in a new process, up to the first violation. A process that fails or
-// hangs also counts as a violation.
-func simulateInProcess(parent context.Context, folder string, seed uint64) (results []result, err error) {
-	if folder, err = os.MkdirTemp(folder, ""); err != nil {
-		return nil, fmt.Errorf("create a folder: %w", err)
-	}
+// runScenario runs a scenario in a new process. With a verbose of 1, the result has a trace, and with 2 also the logs.
+func runScenario(parent context.Context, s scenario, verbose int) (r result, _ error) {
 	ctx, cancel := context.WithTimeout(parent, processTimeout)
 	defer cancel()
-	run := command(ctx, folder, "TestChild_SimulatesSeed", seed)
-	var output bytes.Buffer
-	run.Stdout, run.Stderr = &output, &output
-	if log := os.Getenv(logEnv); log != "" {
-		run.Env = append(run.Env, logEnv+"="+log)
-		run.Stdout, run.Stderr = os.Stdout, os.Stderr
+
+	child := command(ctx, "TestChild_RunsScenario", s.Seed, verbose)
+	child.Stdin = strings.NewReader(encode(s))
+	output, err := child.CombinedOutput()
+
+	trace, encoded, _ := bytes.Cut(output, []byte(resultMarker))
+	r.trace = string(trace)
+
+	switch {
+	case parent.Err() != nil:
+		return r, context.Cause(parent)
+	case child.ProcessState == nil:
+		return r, err
+	case err == nil:
+		return r, json.NewDecoder(bytes.NewReader(encoded)).Decode(&r)
 	}
-	if err := run.Run(); err != nil {
-		if parent.Err() != nil {
-			return nil, context.Cause(parent)
-		}
-		text := output.String()
-		if ctx.Err() != nil {
-			err, text = context.Cause(ctx), blockingGoroutines(text)
-		}
-		const limit = 20_000
-		return []result{{Violations: checker.Violations{{
-			Check: checker.Ends, Text: fmt.Sprintf("%v\n%s", err, text[max(0, len(text)-limit):]),
-		}}}}, nil
+
+	text := r.trace
+	if ctx.Err() != nil {
+		text = "it hangs:\n" + blockingGoroutines(text)
 	}
-	encoded, err := os.ReadFile(filepath.Join(folder, resultFile))
-	if err == nil {
-		err = json.Unmarshal(encoded, &results)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read the results of seed %d: %w", seed, err)
-	}
-	return results, nil
+
+	r.Violation = &violation{Rule: processesEndCleanly, Text: fmt.Sprintf("%v\n%.20000s", err, text)}
+	return r, nil
 }
 
-const resultFile = "outcomes"
+// command returns a command that runs a test of this package. Its arguments and environment have the same length
+// wherever it runs; see package detsched.
+func command(ctx context.Context, test string, seed uint64, verbose int) *exec.Cmd {
+	child := testkit.CommandContext(ctx, binary)
+	child.Args = []string{"simulation", "-test.run", "^" + test + "$"}
+	child.Env = append(detsched.Environment(strconv.FormatUint(seed, 10)), fmt.Sprint(childEnv, "=", verbose))
+	child.Cancel = func() error { return child.Process.Signal(syscall.SIGQUIT) }
+	child.WaitDelay = dumpTimeout
 
-// command returns a command that runs a test of this package with a seed. Its arguments and environment have the same
-// length wherever it runs; see package detsched.
-func command(ctx context.Context, folder, test string, seed uint64) *exec.Cmd {
-	number := strconv.FormatUint(seed, 10)
-	run := testkit.CommandContext(ctx, binary)
-	run.Dir, run.Args = folder, []string{"simulation", "-test.run", "^" + test + "$", "-test.v"}
-	run.Env = append(detsched.Environment(number), resultEnv+"="+resultFile, seedEnv+"="+number, "TMPDIR=.")
-	run.Cancel = func() error { return run.Process.Signal(syscall.SIGQUIT) }
-	run.WaitDelay = dumpTimeout
-	return run
+	return child
 }
 
 // blockingGoroutines filters a goroutine dump, dropping the goroutines that do not keep virtual time from advancing.
@@ -134,40 +123,49 @@ func blockingGoroutines(printed string) string {
 	}), "\n\n")
 }
 
+const hangMessage = "this test hangs now"
+
 // TestChild_Hangs never returns.
 func TestChild_Hangs(t *testing.T) {
-	if os.Getenv(resultEnv) == "" {
+	if os.Getenv(childEnv) == "" {
 		t.Skip("TestChild_HangIsReported runs this in a separate process")
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		go func() { <-t.Context().Done() }()
 		synctest.Wait()
 		fmt.Println(hangMessage)
+
+		// Time does not advance while a goroutine waits for a mutex.
 		var mu sync.Mutex
 		mu.Lock()
-		mu.Lock() // Time does not advance while a goroutine waits for a mutex.
+		mu.Lock()
 	})
 }
-
-const hangMessage = "this test hangs now"
 
 // A process that hangs is stopped, and its output shows only the goroutines that block it.
 func TestChild_HangIsReported(t *testing.T) {
 	t.Parallel()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	run := command(ctx, t.TempDir(), "TestChild_Hangs", 1)
-	out, err := run.StdoutPipe()
+
+	child := command(ctx, "TestChild_Hangs", 1, 0)
+	out, err := child.StdoutPipe()
 	require.NoError(t, err)
+
 	var printed bytes.Buffer
-	run.Stderr = &printed
-	require.NoError(t, run.Start())
+	child.Stderr = &printed
+	require.NoError(t, child.Start())
+
+	// The time limit expires once the process hangs.
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if lines.Text() == hangMessage {
 			cancel()
 		}
 	}
-	require.Error(t, run.Wait())
+
+	require.Error(t, child.Wait())
 	require.Contains(t, printed.String(), "(durable")
 	require.Contains(t, blockingGoroutines(printed.String()), "simulation.TestChild_Hangs.func1(")
 	require.NotContains(t, blockingGoroutines(printed.String()), "(durable")

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"runtime/debug"
 	"testing"
 
 	"github.com/tenure-go/tenure/integration/internal/build"
@@ -12,41 +11,56 @@ import (
 	"github.com/tenure-go/tenure/internal/testkit"
 )
 
-// binary is the path of the program that simulates groups: this program with the edits of package detsched or, if they
-// do not match this version of Go, this program itself.
-var binary string
+var (
+	// binary is the path of the program that runs scenarios: this program with the edits of package detsched, or this
+	// program itself.
+	binary string
+
+	// isDeterministic is whether it has those edits, so that a scenario always has the same result.
+	isDeterministic bool
+)
 
 func TestMain(m *testing.M) {
-	if os.Getenv(resultEnv) != "" {
-		debug.SetMemoryLimit(1 << 30) // There is no garbage collection below this limit.
+	if os.Getenv(childEnv) != "" {
 		os.Exit(m.Run())
 	}
+
+	// Simulations keep all CPUs busy.
 	if flag.Parse(); testing.Short() {
-		return // Simulations keep all CPUs busy.
+		return
 	}
-	os.Exit(func() int {
-		folder, err := os.MkdirTemp("", "tenure-simulation-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(folder) //nolint:errcheck // The system deletes old temporary files.
-		if binary, err = buildBinary(folder); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
+
+	os.Exit(buildAndRun(m))
 }
 
-func buildBinary(folder string) (string, error) {
-	if !testkit.Integration {
-		return os.Executable() // Building it takes minutes, and only exact repetitions need it.
+func buildAndRun(m *testing.M) int {
+	folder, err := os.MkdirTemp("", "tenure-simulation-")
+	if err == nil {
+		defer os.RemoveAll(folder) //nolint:errcheck // The system deletes old temporary files.
+		binary, isDeterministic, err = buildBinary(folder)
 	}
-	if err := build.CheckEdits(detsched.Edits()...); err != nil && !detsched.Enabled {
+
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+
+	return m.Run()
+}
+
+func buildBinary(folder string) (path string, isDeterministic bool, err error) {
+	// The first build takes minutes, so the default tests do without it.
+	if detsched.Enabled || !testkit.Integration {
+		path, err = os.Executable()
+		return path, detsched.Enabled, err
+	}
+
+	if err := build.CheckEdits(detsched.Edits()...); err != nil {
 		fmt.Fprintln(os.Stderr, "runs cannot be repeated exactly with this version of Go:", err)
-	} else if !detsched.Enabled {
-		return build.Test(folder, "integration/simulation", detsched.Edits()...)
+		path, err = os.Executable()
+		return path, false, err
 	}
-	return os.Executable()
+
+	path, err = build.Test(folder, "integration/simulation", detsched.Edits()...)
+	return path, true, err
 }

@@ -26,20 +26,10 @@ const (
 	Handled      = "every partition is handled"                                  // G6
 	Recovered    = "all partitions have an owner soon after the last fault"      // G6
 	Idle         = "an idle group causes no load on etcd"                        // balancer rule 2
-	Ends         = "a run ends"
 	Leaks        = "memory and goroutines return to their initial level"
 	Linear       = "claims, checkpoints and reads are linearizable" // callers
 	LateCopy     = "no delayed copy of a checkpoint is applied"     // callers
 	Unclaimed    = "no ownership appears without a claim"           // callers
-)
-
-// The names of the checks of members' health. The simulation applies them while etcd and the network have no faults.
-const (
-	ErrorsMoveNothing  = "errors of handlers change no assignment"
-	OutageMovesNothing = "an outage that reaches all members within 15 s changes no assignment"
-	HalfRemain         = "checks take all partitions from at most half of the members"
-	BrokenIsDrained    = "a broken member is draining within 45 s if half of the members are healthy"
-	FairAgain          = "the plan is fair 70 s after the last failed check"
 )
 
 // partition is the part of a run about one partition.

@@ -25,8 +25,9 @@ func Edits() []build.Edit {
 		{Package: "integration/internal/detsched", File: "built.go", Old: "Enabled = false", New: "Enabled = true"},
 
 		// Disable preemption after 10 ms, and the retaking of a P from a slow system call. Both depend on real time.
+		// With more than one P nothing is repeatable anyway, and the program must be able to wait for other processes.
 		edit("runtime", "proc.go", "func retake(now int64) uint32 {\n", "func retake(now int64) uint32 {\n"+
-			"\tif now != 0 {\n\t\treturn 0\n\t}\n"),
+			"\tif gomaxprocs == 1 {\n\t\treturn 0\n\t}\n"),
 
 		// Disable the starvation mode of mutexes, which begins after a wait of 1 ms.
 		edit("internal/sync", "mutex.go", "starvationThresholdNs = 1e6", "starvationThresholdNs = 1e18"),

@@ -60,6 +60,9 @@ func (r *handlerRun) report(report Report) {
 // handle handles events until the handler must stop.
 func (r *handlerRun) handle(ctx context.Context) error {
 	for r.await(ctx) {
+		if r.Pause != nil {
+			r.Pause()
+		}
 		began, trusted := r.Now(), r.trustedUntil()
 		if ctx.Err() != nil {
 			break
@@ -110,10 +113,13 @@ var errFailed = errors.New("random failure of the test's handler")
 
 // maybeFail fails or panics at random, or as a command has requested.
 func (r *handlerRun) maybeFail() error {
+	if r.Fail != nil {
+		return r.Fail(r.p.ID(), r.next-r.first)
+	}
 	switch r.failureMode.Load() {
 	case NeverFail:
 		return nil
-	case FailAll, Break:
+	case FailAll:
 		return errFailed
 	case FailHalf:
 		if even := r.p.ID()[len(r.p.ID())-1]%2 == 0; even && r.next >= r.first+r.config.CheckpointEvery {

@@ -6,16 +6,16 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// blockableLog is a log that can be blocked, like a pipe that is not being read.
-type blockableLog struct {
+// BlockableLog is a log that can be blocked, like a pipe that is not being read.
+type BlockableLog struct {
 	zapcore.LevelEnabler
 
 	mu     sync.Mutex
 	unread chan struct{} // closed when the log is read again; nil while it is read
 }
 
-// block blocks or unblocks the log.
-func (l *blockableLog) block(unread bool) {
+// Block blocks or unblocks the log.
+func (l *BlockableLog) Block(unread bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -30,15 +30,15 @@ func (l *blockableLog) block(unread bool) {
 // With implements [zapcore.Core].
 //
 //nolint:ireturn // The interface demands it.
-func (l *blockableLog) With([]zapcore.Field) zapcore.Core { return l }
+func (l *BlockableLog) With([]zapcore.Field) zapcore.Core { return l }
 
 // Check implements [zapcore.Core].
-func (l *blockableLog) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (l *BlockableLog) Check(entry zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	return to.AddCore(entry, l)
 }
 
 // Write implements [zapcore.Core].
-func (l *blockableLog) Write(zapcore.Entry, []zapcore.Field) error {
+func (l *BlockableLog) Write(zapcore.Entry, []zapcore.Field) error {
 	l.mu.Lock()
 	unread := l.unread
 	l.mu.Unlock()
@@ -49,4 +49,4 @@ func (l *blockableLog) Write(zapcore.Entry, []zapcore.Field) error {
 }
 
 // Sync implements [zapcore.Core].
-func (l *blockableLog) Sync() error { return nil }
+func (l *BlockableLog) Sync() error { return nil }

@@ -82,9 +82,6 @@ const (
 	Recover   = "recover"
 	NeverFail = "never fail"
 
-	// Break makes all handlers and the member's check fail, as on a broken machine. Each of the four above ends it.
-	Break = "break"
-
 	// ReportResources requests a report of the process's memory and goroutines.
 	ReportResources = "report resources"
 

@@ -1,4 +1,4 @@
-package simulation
+package placement
 
 import (
 	"math/rand/v2"

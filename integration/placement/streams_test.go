@@ -1,14 +1,11 @@
-package simulation
+package placement
 
 import (
 	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,7 +14,6 @@ import (
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
 
 // Summed over all streams, the pods' partition counts differ by at most one.
@@ -117,92 +113,4 @@ func TestStreams_TallyExpiresWithPlanner(t *testing.T) {
 		f.wait(fleetTTL)
 		require.Zero(t, tallies())
 	})
-}
-
-// Random fleets settle after random joins, leaves, crashes, rollouts and faults, and end up balanced if their pods are
-// identical. "make soak" simulates one fleet after another.
-func TestSimulatedFleets(t *testing.T) {
-	seed := rand.Uint64()
-	duration := testkit.SoakDuration(t, 0)
-	if only := os.Getenv(seedEnv); only != "" {
-		var err error
-		seed, err = strconv.ParseUint(only, 10, 64)
-		require.NoError(t, err)
-		duration = 0
-	}
-	fleets, began := 0, time.Now()
-	for ; !t.Failed() && (fleets == 0 || time.Since(began) < duration); fleets, seed = fleets+1, seed+1 {
-		random := rand.New(rand.NewPCG(seed, 3))
-		streams := make([]int, 1+random.IntN(6))
-		for i := range streams {
-			streams[i] = 1 + random.IntN(12)
-		}
-		simulateFleet(t, seed, streams, func(t *testing.T, f *fleet) {
-			var story []string
-			defer func() {
-				if t.Failed() {
-					t.Logf("%s=%d, streams of %v: %s", seedEnv, seed, streams, strings.Join(story, ", "))
-				}
-			}()
-			equal := f.random.IntN(3) > 0
-			f.start(release{}) // Each stream has a member.
-			for range 1 + f.random.IntN(4) {
-				f.start(f.randomRelease(equal))
-			}
-			for range 2 + f.random.IntN(6) {
-				f.wait(time.Duration(f.random.ExpFloat64() * float64(20*time.Second)))
-				story = append(story, f.changeRandomly(equal))
-			}
-			f.start(release{})
-			f.wait(2*fleetTTL + settled) // The leases of crashed pods expire.
-			if f.requireHandled("in the end"); equal {
-				f.requireEven("in the end")
-			}
-			f.requireRest(settled)
-		})
-	}
-	t.Logf("%d fleets", fleets)
-}
-
-// randomRelease returns a program that may have a weight, and skip some streams.
-func (f *fleet) randomRelease(equal bool) (r release) {
-	if !equal {
-		skipped := f.random.IntN(2 * len(f.streams))
-		r.Weight, r.skips = 1+f.random.IntN(3), func(stream int) bool { return stream == skipped && stream > 0 }
-	}
-	return r
-}
-
-// changeRandomly changes the fleet or injects a fault, and returns a description.
-func (f *fleet) changeRandomly(equal bool) string {
-	p := f.anyPod()
-	switch n := f.random.IntN(8); {
-	case n == 0 && len(f.pods) > 1:
-		f.stop(p)
-		return "leave"
-	case n == 1 && len(f.pods) > 1:
-		f.kill(p)
-		return "crash"
-	case n == 2:
-		f.roll(f.randomRelease(equal))
-		return "rollout"
-	case n == 3:
-		f.etcd.MoveLeader(0)
-		f.etcd.Compact()
-		return "another leader"
-	case n == 4:
-		p.link.Refuse()
-		f.wait(time.Duration(f.random.Int64N(int64(2 * fleetTTL))))
-		p.link.Heal()
-		return "outage of a pod"
-	case n == 5:
-		p.link.SilenceWatches()
-		f.start(f.randomRelease(equal))
-		f.wait(settled)
-		p.link.Heal()
-		p.link.Reset()
-		return "join while watches are silent"
-	}
-	f.start(f.randomRelease(equal))
-	return "join"
 }

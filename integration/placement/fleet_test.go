@@ -1,4 +1,6 @@
-package simulation
+// Package placement tests who gets which partition in scripted situations, in virtual time: rollouts, several streams,
+// and planners that fail. Each test limits the moves or the time. Package simulation has the random scenarios.
+package placement
 
 import (
 	"context"
@@ -15,9 +17,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
+	"github.com/tenure-go/tenure/integration/internal/member"
 	"github.com/tenure-go/tenure/internal/driver"
 	"github.com/tenure-go/tenure/internal/identity"
 	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
@@ -52,6 +56,7 @@ type fleet struct {
 type pod struct {
 	name    string
 	link    *etcdsim.Link
+	log     *member.BlockableLog
 	members []*balancer.Member
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -62,8 +67,7 @@ type pod struct {
 type release struct {
 	balancer.Options
 
-	fails bool                  // all its handlers do
-	skips func(stream int) bool // may be nil
+	fails bool // all its handlers do
 }
 
 // simulateFleet runs a test with a fleet that has no pods yet.
@@ -78,6 +82,8 @@ func simulateFleet(t *testing.T, seed uint64, streams []int, test func(t *testin
 		defer f.running.Wait()
 		defer func() {
 			for _, p := range f.pods {
+				p.link.Heal()
+				p.log.Block(false)
 				p.cancel()
 			}
 		}()
@@ -95,18 +101,15 @@ func (f *fleet) start(r release) *pod {
 	f.started++
 	client, link := f.etcd.Client()
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &pod{name: r.OwnerID, link: link, cancel: cancel}
+	p := &pod{name: r.OwnerID, link: link, log: &member.BlockableLog{LevelEnabler: zap.DebugLevel}, cancel: cancel}
 	if p.name == "" {
 		p.name = fmt.Sprintf("pod-%04x-%d", f.random.IntN(1<<16), f.started)
 	}
-	r.OwnerID, r.Logger, r.OnEvent = p.name, logger().Named(p.name), f.recordEvent
+	r.OwnerID, r.Logger, r.OnEvent = p.name, zap.New(p.log), f.recordEvent
 	r.Driver = &driver.Config{Lock: new(identity.Lock), Clock: func() time.Duration { return time.Since(f.began) }}
 	for stream, partitions := range f.streams {
-		if r.skips != nil && r.skips(stream) {
-			continue
-		}
 		group := tenure.Group{Namespace: "local", Stream: fmt.Sprint("stream-", stream), Name: "billing"}
-		member, err := balancer.New(client, group, balancer.Fixed(harness.Partitions(partitions)...),
+		m, err := balancer.New(client, group, balancer.Fixed(harness.Partitions(partitions)...),
 			func(ctx context.Context, partition *balancer.Partition) error {
 				if r.fails {
 					return errors.New("a bad release")
@@ -115,8 +118,8 @@ func (f *fleet) start(r release) *pod {
 				return nil
 			}, &r.Options)
 		require.NoError(f.t, err)
-		p.members = append(p.members, member)
-		p.running.Go(func() { _ = member.Run(ctx) }) // A member that fails handles no partitions.
+		p.members = append(p.members, m)
+		p.running.Go(func() { _ = m.Run(ctx) }) // A member that fails handles no partitions.
 	}
 	f.running.Go(p.running.Wait)
 	f.pods = append(f.pods, p)

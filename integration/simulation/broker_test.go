@@ -1,0 +1,329 @@
+package simulation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/balancer/consumer"
+)
+
+// This file has a consumer's broker, what can happen to it, and the stream that reads it.
+
+type (
+	delivered = consumer.Event[*event]
+	page      = consumer.Page[*event]
+)
+
+// broker is a partition of a stream.
+type broker struct {
+	events     []*event
+	expired    int   // so many of them
+	next       int64 // the number of the next event
+	generation int
+	changed    chan struct{} // closed by the next event
+
+	holds       int   // steps that keep producers away
+	highestRead int64 // The group may take the numbers up to this one for handled.
+	survivor    int64 // the last number before a truncation that no operator has dealt with, or notTruncated
+}
+
+const notTruncated = math.MaxInt64
+
+func (b *broker) generationName() string { return fmt.Sprint("g", b.generation) }
+func (b *broker) isTruncated() bool      { return b.survivor != notTruncated }
+
+// isCurrent reports whether a position may be of the current generation.
+func (b *broker) isCurrent(at tenure.Position) bool {
+	return at.Generation() == "" || at.Generation() == b.generationName()
+}
+
+// indexAfter returns the index of the first event after a number.
+func (b *broker) indexAfter(number int64) int {
+	return sort.Search(len(b.events), func(i int) bool { return b.events[i].number > number })
+}
+
+// positionBefore returns the position of the event before an index.
+func (b *broker) positionBefore(index int) tenure.Position {
+	if index == 0 {
+		return tenure.Earliest()
+	}
+
+	return tenure.At(b.events[index-1].number)
+}
+
+// numbered returns the event with a number, or nil.
+func (b *broker) numbered(number int64) *event {
+	if i := b.indexAfter(number - 1); i < len(b.events) && b.events[i].number == number {
+		return b.events[i]
+	}
+
+	return nil
+}
+
+func (l *eventLog) publish() *event {
+	w, input := l.p.group.w, l.p.group.spec.Input
+	e := &event{log: l, index: len(l.events), number: l.next, publishedAt: w.now()}
+
+	// With five keys or more, one of them is the empty one.
+	if key := w.random.IntN(max(input.Keys, 1)); input.Keys > 0 && key != 4 {
+		e.key = fmt.Sprint("k", key)
+	}
+
+	// If the stream grows back before anyone notices a truncation, the events with reused numbers are missed.
+	if e.number <= l.highestRead {
+		e.fate = fateUnsure
+	}
+
+	l.events = append(l.events, e)
+	l.next++
+	if input.Gaps {
+		l.next += w.random.Int64N(3)
+	}
+
+	close(l.changed)
+	l.changed = make(chan struct{})
+
+	return e
+}
+
+func (l *eventLog) burst(s step) {
+	for range []int{10, 20, 40, 60, 80, 1200, 1200}[s.N] {
+		l.publish()
+	}
+}
+
+func (l *eventLog) publishLarge(step) { l.publish().size = 900 << 10 }
+
+// lose removes events from the stream. A process may still have them in its buffer.
+func (l *eventLog) lose(events []*event) {
+	for _, e := range events {
+		e.fate = fateGone
+
+		// An event that keeps failing would block its partition even now, until an operator restarts that.
+		if e.poison.isLasting() {
+			ending := *e.poison
+			ending.until = l.p.group.w.now()
+			e.poison = &ending
+		}
+	}
+}
+
+// compact deletes some recent events, as Kafka's compaction does.
+func (l *eventLog) compact(s step) {
+	recent := l.events[max(0, len(l.events)-20):]
+	l.lose(filter(recent, func(e *event) bool { return !e.isUndecodable() && l.p.group.w.random.IntN(s.N+2) == 0 }))
+}
+
+// mayLoseEvents reports whether the group can notice a change of the bounds. Nothing is promised otherwise.
+func (l *eventLog) mayLoseEvents() bool {
+	g := l.p.group
+	isBounded := g.spec.Program.Bounds || (l.program().Bounds && !g.w.deploying)
+
+	// An event that cannot be decoded blocks its partition for as long as it is buffered.
+	return isBounded && !slices.ContainsFunc(l.events, (*event).isUndecodable)
+}
+
+// expire drops all but the latest events.
+func (l *eventLog) expire(s step) {
+	if l.mayLoseEvents() {
+		l.expired = max(l.expired, len(l.events)-s.N)
+		l.lose(l.events[:l.expired])
+	}
+}
+
+// recreate deletes the partition, and creates it again.
+func (l *eventLog) recreate(step) {
+	if !l.mayLoseEvents() || l.checkpoint.Position.Generation() == "" {
+		return
+	}
+
+	l.lose(l.events)
+	l.broker = broker{
+		generation: l.generation + 1, changed: l.changed, holds: l.holds, highestRead: -1, survivor: notTruncated,
+	}
+	l.skipsInARow = 0
+}
+
+// truncate drops the latest events, as a failover to a replica that lags does. Producers stay away for a while.
+func (l *eventLog) truncate(s step) {
+	if s.How == "after outage" {
+		l.p.group.w.brokerOutage(step{For: 10 * second})
+	}
+
+	l.truncateTo(len(l.events)-1-s.N*s.N, s.For.get())
+}
+
+func (l *eventLog) truncateTo(length int, hold time.Duration) {
+	length = max(length, l.expired)
+	if !l.mayLoseEvents() || length >= len(l.events) {
+		return
+	}
+
+	l.lose(l.events[length:])
+	l.events = slices.Clip(l.events[:length])
+
+	last := l.positionBefore(length).SequenceNumber()
+	l.next = last + 1
+	l.survivor = min(l.survivor, last)
+	l.truncatedAt = l.p.group.w.now()
+
+	l.holds++
+	l.p.group.w.sleep(hold)
+	l.holds--
+}
+
+const pollInterval = 2 * time.Second
+
+// stream is a member's connection to the broker. boundedStream adds the bounds.
+type (
+	stream        struct{ m *member }
+	boundedStream struct{ stream }
+)
+
+func newStream(m *member) consumer.Stream[*event] {
+	if m.program.Bounds {
+		return boundedStream{stream{m}}
+	}
+
+	return stream{m}
+}
+
+func (s stream) Group() tenure.Group                              { return s.m.group.id }
+func (s stream) Partitions(ctx context.Context) ([]string, error) { return s.m.list(ctx) }
+func (s boundedStream) HasDenseNumbers() bool                     { return s.m.program.Dense }
+
+// connect takes a round trip, and fails if the broker is unreachable.
+func (s stream) connect(ctx context.Context, l *eventLog) error {
+	p, w := s.m.process, s.m.process.w
+	w.wait(ctx.Done(), time.Millisecond)
+	p.awaitResume()
+
+	if w.faultOn(p.machine, func(how failure) bool { return how == failUnreachable }) != nil {
+		w.tracef("%v cannot reach the broker of %v", s.m, l.p)
+		l.mayRestartAt = w.now()
+		return errFault
+	}
+
+	return ctx.Err()
+}
+
+func (s boundedStream) Bounds(ctx context.Context, id string) (consumer.Bounds, error) {
+	defer s.m.process.w.lock()()
+
+	l := s.m.group.partition(id).log
+	if err := s.connect(ctx, l); err != nil {
+		return consumer.Bounds{}, err
+	}
+
+	return consumer.Bounds{
+		Generation: l.generationName(), Earliest: l.positionBefore(l.expired), Latest: tenure.At(l.next - 1),
+	}, nil
+}
+
+func (s stream) Open(ctx context.Context, p *consumer.Partition, at tenure.Position) (consumer.Reader[*event], error) {
+	defer s.m.process.w.lock()()
+
+	l := s.m.group.partition(p.ID).log
+	l.streamsGetSequenceNumbers(at)
+
+	r := &reader{stream: s, log: l, run: l.runOf(p.FencingToken), after: at.SequenceNumber()}
+	r.run.reading = ctx.Done()
+	if s.m.program.Blocks {
+		return r, nil
+	}
+
+	fetch := func(ctx context.Context, _ string, after tenure.Position) (page, error) {
+		defer s.m.process.w.lock()()
+
+		r.after = after.SequenceNumber()
+		return r.fetch(ctx, 50)
+	}
+
+	return consumer.Poll(s.Group(), s.Partitions, pollInterval, fetch).Open(ctx, p, at)
+}
+
+// reader is a reader that waits for events.
+type reader struct {
+	stream stream
+	log    *eventLog
+	run    *run
+	after  int64
+}
+
+func (r *reader) Read(ctx context.Context, limit int) (page, error) {
+	w := r.stream.m.process.w
+	defer w.lock()()
+
+	for {
+		found, err := r.fetch(ctx, limit)
+		if err != nil || !found.End.IsZero() {
+			return found, err
+		}
+
+		changed := r.log.changed
+		w.unlocked(func() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		})
+	}
+}
+
+func (r *reader) Close() error { return nil }
+
+// fetch returns the next page, whose End is zero if there is nothing new.
+func (r *reader) fetch(ctx context.Context, limit int) (found page, _ error) {
+	l := r.log
+	if err := r.stream.connect(ctx, l); err != nil {
+		return page{}, err
+	}
+
+	from := l.indexAfter(r.after)
+	if from < l.expired {
+		return page{}, fmt.Errorf("%d has expired", r.after)
+	}
+
+	// A page also covers the gap before the next event.
+	end := l.next - 1
+	for _, e := range l.events[from:] {
+		if len(found.Events) == min(limit, l.pageSize()) {
+			end = e.number - 1
+			break
+		}
+
+		if e.fate != fateGone {
+			found.Events = append(found.Events, r.deliver(e))
+		}
+	}
+
+	if end > r.after {
+		r.after = end
+		found.End = tenure.At(end)
+		r.run.highestRead = end
+		r.run.generation = l.generation
+		l.highestRead = max(l.highestRead, end)
+	}
+
+	return found, nil
+}
+
+func (l *eventLog) pageSize() int { return cmp.Or(l.p.group.spec.Input.PageSize, 50) }
+
+func (r *reader) deliver(e *event) delivered {
+	one := delivered{Value: e, Key: e.key, Position: tenure.At(e.number), Size: e.size}
+	if e.isUndecodable() {
+		one.Err = errFault
+		if e.isRejected {
+			one.Err = tenure.Permanent(errFault)
+		}
+	}
+
+	return one
+}

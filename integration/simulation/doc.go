@@ -1,0 +1,34 @@
+// Package simulation checks Tenure's features together. It runs fleets of consumers, jobs, plain handlers and callers
+// of the store on a simulated etcd, in the virtual time of a synctest bubble. docs/simulation.md says how to run it and
+// what to do with a failure.
+//
+// # What Tenure promises
+//
+// Each rule is a function, and a violation has the name of the function that found it.
+//
+//	rules_group_test.go      ownership, placement, health and shutdown, for all kinds of groups
+//	rules_consumer_test.go   events, checkpoints, failures, skips and ledgers
+//	rules_job_test.go        parts, steps and attempts
+//	rules_plain_test.go      trust, fences and linearizability
+//	known_test.go            the cases in which Tenure does not keep a rule yet
+//
+// # How it works
+//
+// A seed generates a scenario, which is plain data: options, and steps that each undo themselves or last forever. Each
+// scenario enables only a few features and kinds of faults. That is swarm testing: a fault that is always present hides
+// others, as frequent restarts repair every stuck member.
+//
+// The handlers are the oracle. Each call is compared with a model of what was published and what has become of it. The
+// first violation ends the run.
+//
+//	scenario_test.go, generate_test.go   what a run consists of, and how a seed chooses it
+//	world_test.go                        a run from its start to its end
+//	process_test.go, group_test.go       the fleet, and its records in etcd
+//	steps_test.go, fault_test.go         what happens to it
+//	operator_test.go                     what operators do, through the functions that the command calls
+//	consumer_test.go, job_test.go,
+//	plain_test.go                        the programs, and their models
+//	broker_test.go, ledger_test.go       a consumer's source and its database
+//	child_test.go, shrink_test.go,
+//	simulation_test.go                   running, shrinking and replaying scenarios
+package simulation

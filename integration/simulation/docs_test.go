@@ -1,0 +1,70 @@
+package simulation
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// docs/design.md names each rule, and no other. A known failure can only excuse a rule that exists.
+func TestRules_MatchDesign(t *testing.T) {
+	t.Parallel()
+
+	design, err := os.ReadFile(fromRoot("docs/design.md"))
+	require.NoError(t, err)
+
+	_, section, _ := strings.Cut(string(design), "### Rules")
+	section, _, _ = strings.Cut(section, "###")
+
+	named := make(map[string]bool)
+	for _, match := range regexp.MustCompile("`([a-z]+[A-Z]\\w*)`").FindAllStringSubmatch(section, -1) {
+		named[match[1]] = true
+	}
+
+	rules := append(parseRules(t), processesEndCleanly)
+	require.ElementsMatch(t, rules, slices.Collect(maps.Keys(named)))
+
+	for _, known := range knownFailures() {
+		require.Subset(t, rules, known.rules, known.name)
+	}
+}
+
+// parseRules returns the functions that can report a violation.
+func parseRules(t *testing.T) (rules []string) {
+	t.Helper()
+
+	paths, err := filepath.Glob("rules_*_test.go")
+	require.NoError(t, err)
+
+	for _, path := range paths {
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
+		require.NoError(t, err)
+
+		for _, declaration := range file.Decls {
+			if f, ok := declaration.(*ast.FuncDecl); ok && mentions(f, "violatedf") {
+				rules = append(rules, f.Name.Name)
+			}
+		}
+	}
+
+	return rules
+}
+
+func mentions(f *ast.FuncDecl, name string) bool {
+	for node := range ast.Preorder(f) {
+		if identifier, ok := node.(*ast.Ident); ok && identifier.Name == name {
+			return true
+		}
+	}
+
+	return false
+}

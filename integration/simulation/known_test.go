@@ -1,0 +1,218 @@
+package simulation
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// knownFailure is a case in which Tenure does not keep a rule yet.
+type knownFailure struct {
+	// name is also that of its scenario in testdata/known, which must still fail. When that passes, delete the entry,
+	// and move the scenario to testdata/fixed.
+	name string
+
+	rules   []string
+	applies func(*partition) bool // at the time of the violation
+}
+
+// knownFailures returns all known failures.
+func knownFailures() []knownFailure {
+	return []knownFailure{
+		{
+			// "tenure checkpoint truncate" replaces the summary from which the next owner would have seen a restore.
+			name:    "truncate-hides-restore",
+			rules:   []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
+			applies: owesEvent(hiddenByTruncate),
+		},
+		{
+			// It also replaces an earlier "tenure checkpoint reset --reapply" that no owner has seen yet.
+			name:    "truncate-drops-reapply",
+			rules:   []string{"keysStayInOrder", "groupsCatchUp", "checkpointsCoverOnlySettledEvents"},
+			applies: owesEvent(hiddenByDroppedReapply),
+		},
+		{
+			// A deploy that adds a generation starts a second record. A restore of the first one then goes unnoticed.
+			name:  "restore-before-generation",
+			rules: []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				isLost := func(e *event) bool { return e.isOwed() && e.wasLost }
+				return l.hasGainedGeneration() && slices.ContainsFunc(l.events, isLost)
+			}),
+		},
+		{
+			// After a rollback of that deploy, events go to the first record again, which lacks those of the second.
+			name:  "rollback-applies-twice",
+			rules: []string{"repeatsHaveExcuse", "effectsHappenOnce"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.hasGainedGeneration() && l.p.lastOwner != nil && !l.p.lastOwner.program.Bounds
+			}),
+		},
+		{
+			// After five failed reads, no bounds are checked until the buffered events are handled.
+			name:    "outage-hides-truncation",
+			rules:   []string{"truncationsPause"},
+			applies: ofConsumer((*eventLog).hasLostReader),
+		},
+		{
+			// Nor is anything read, which can be forever if some retry is always running.
+			name:  "retries-keep-reader-closed",
+			rules: []string{"healthyKeysAreNotDelayed", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.hasLostReader() && len(l.currentRun().failing) > 0 && l.program().concurrency() > 1
+			}),
+		},
+		{
+			// An event that is retried forever counts as an outage, in which no younger event is skipped.
+			name:  "poison-blocks-skips",
+			rules: []string{"permanentErrorsSkip", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.hasFailed(func(c *eventCall) bool { return c.wasBehindOlder && c.fault.how == failPermanent })
+			}),
+		},
+		{
+			// The count of consecutive skips is read from the last one's record, if that has the checkpoint's generation.
+			name:  "generation-resets-skip-count",
+			rules: []string{"consecutiveSkipsSurviveMoves"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return !l.p.group.spec.Program.Bounds && l.checkpoint.Position.Generation() != ""
+			}),
+		},
+		{
+			// A transient error never splits a batch, so one that is too large for the dependency fails forever.
+			name:  "large-batch-never-splits",
+			rules: []string{"reportedEventIsToBlame", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.hasFailed(func(c *eventCall) bool {
+					limit := l.p.group.spec.Dependency.MaxEvents
+					return limit > 0 && len(c.events) > limit
+				})
+			}),
+		},
+		{
+			// For the same reason, a bad event holds back the good ones before it, and the first of those is blamed.
+			name:  "batch-blames-first-event",
+			rules: []string{"reportedEventIsToBlame", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.hasFailed(func(c *eventCall) bool {
+					return slices.ContainsFunc(c.events[1:], func(e *event) bool { return e.poison == c.fault })
+				})
+			}),
+		},
+		{
+			// A call that stalls restarts its partition, whose backoff then delays all other keys.
+			name:  "stall-delays-other-keys",
+			rules: []string{"healthyKeysAreNotDelayed", "retriesAreTimely", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				return l.program().concurrency() > 1 && l.stalledAt > 0 && l.world().now()-l.stalledAt < 2*maxBackoff
+			}),
+		},
+		{
+			// After one large event, all are assumed to be as large. Behind a failing key, no further one is read.
+			name:  "large-event-stops-reading",
+			rules: []string{"healthyKeysAreNotDelayed", "groupsCatchUp"},
+			applies: ofConsumer(func(l *eventLog) bool {
+				hasRead := func(e *event) bool { return e.size > 0 && e.number <= l.currentRun().highestRead }
+				return l.p.condition().Limit == groups.LimitBufferBytes && slices.ContainsFunc(l.events, hasRead)
+			}),
+		},
+		{
+			// A checkpoint does not remember a database without events. So if that comes back, it counts as a new one, and
+			// the events that were applied to another in the meantime stay lost.
+			name:    "empty-database-is-forgotten",
+			rules:   []string{"keysStayInOrder", "groupsCatchUp", "healthyKeysAreNotDelayed"},
+			applies: owesEvent(hiddenByEmptyRecord),
+		},
+		{
+			// The next owner reads the ownership, and then watches it from that revision. If anything was written in
+			// between, etcd serves the watch only with its next round of slow watchers, up to 100 ms later.
+			name:  "early-release-is-seen-late",
+			rules: []string{"handoversAreFast"},
+			applies: func(p *partition) bool {
+				return p.handover.releasedAt-p.assignedAt < 10*time.Millisecond && p.handover.took < 105*time.Millisecond
+			},
+		},
+		{
+			// A member that loses its partitions after a failure and before its first success has nothing to make up for it.
+			name:  "spare-stays-unready",
+			rules: []string{"membersBecomeReady"},
+			applies: func(p *partition) bool {
+				m := p.group.unready
+				return len(m.owned()) == 0 && strings.Contains(m.runner.Ready().Error(), "the last one has failed")
+			},
+		},
+		{
+			// A run reports only its oldest failing event. While that waits for a delay from an earlier run, the member does
+			// not learn that the calls for other events fail, and becomes ready after 5 s.
+			name:  "inherited-delay-hides-failures",
+			rules: []string{"failingMembersAreNotReady"},
+			applies: func(p *partition) bool {
+				inheritsDelay := ofConsumer(func(l *eventLog) bool { return l.currentRun().inheritsDelay })
+				return slices.ContainsFunc(p.owner.owned(), inheritsDelay)
+			},
+		},
+		{
+			// Only a success makes up for a failure, even if all events are skipped and no more arrive.
+			name:  "unready-after-skips",
+			rules: []string{"membersBecomeReady"},
+			applies: func(p *partition) bool {
+				hasSkipped := func(own *partition) bool { return own.log != nil && own.log.skips > 0 }
+				return !p.group.unready.hasSucceeded && slices.ContainsFunc(p.group.unready.owned(), hasSkipped)
+			},
+		},
+	}
+}
+
+func ofConsumer(applies func(*eventLog) bool) func(*partition) bool {
+	return func(p *partition) bool { return p.log != nil && applies(p.log) }
+}
+
+// hiding is a known reason why the group cannot know that it owes an event.
+type hiding int
+
+const (
+	hiddenByTruncate hiding = iota + 1
+	hiddenByDroppedReapply
+	hiddenByEmptyRecord
+)
+
+func owesEvent(by hiding) func(*partition) bool {
+	return ofConsumer(func(l *eventLog) bool {
+		return slices.ContainsFunc(l.events, func(e *event) bool { return e.isOwed() && e.hiddenBy == by })
+	})
+}
+
+// hasGainedGeneration reports whether a deploy has given a generation to the stream of a ledger.
+func (l *eventLog) hasGainedGeneration() bool {
+	base := l.p.group.spec.Program
+	return base.hasLedger() && !base.Bounds && l.checkpoint.Position.Generation() != ""
+}
+
+// hasLostReader reports whether the owner's reader has ended in an outage of the broker, and no other has followed.
+func (l *eventLog) hasLostReader() bool {
+	return l.mayRestartAt > l.p.claimedAt && isClosed(l.currentRun().reading)
+}
+
+// hasFailed reports whether an event waits for a retry because of such a call.
+func (l *eventLog) hasFailed(matches func(*eventCall) bool) bool {
+	for _, c := range l.currentRun().failing {
+		if matches(c) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// knownCause returns the name of the known failure that explains a violation, or "".
+func knownCause(rule string, p *partition) string {
+	for _, known := range knownFailures() {
+		if slices.Contains(known.rules, rule) && known.applies(p) {
+			return known.name
+		}
+	}
+
+	return ""
+}

@@ -1,0 +1,326 @@
+package simulation
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tenure-go/tenure/balancer/consumer"
+	"github.com/tenure-go/tenure/internal/ledger"
+	"github.com/tenure-go/tenure/internal/seqset"
+)
+
+// This file has a consumer's database, what can happen to it, and a ledger that behaves as package exactlyonce does.
+
+// database has the effects of a partition's events, together with their record. A backup is a copy of it.
+type database struct {
+	id        string
+	commits   []commit // never changed in place
+	forgotten []string // the requests that it has carried out
+	takenAt   time.Duration
+}
+
+// commit is the effect of an event, and the numbers that were recorded with it.
+type commit struct {
+	event      *event // nil if it was forgotten
+	generation string
+	numbers    seqset.Range
+}
+
+const (
+	mainDatabase  = "main"
+	emptyDatabase = "empty"
+)
+
+func (d *database) has(e *event) bool {
+	return slices.ContainsFunc(d.commits, func(c commit) bool { return c.event == e })
+}
+
+// applied returns the record of a generation.
+func (d *database) applied(generation string) (all []seqset.Range) {
+	for _, c := range d.commits {
+		if c.generation == generation {
+			all = withRange(all, c.numbers)
+		}
+	}
+
+	return all
+}
+
+// generations returns the generations that have a record, with the most recently written one last.
+func (d *database) generations() (all []string) {
+	for _, c := range slices.Backward(d.commits) {
+		if !slices.Contains(all, c.generation) {
+			all = append(all, c.generation)
+		}
+	}
+
+	slices.Reverse(all)
+	return all
+}
+
+func withRange(all []seqset.Range, r seqset.Range) []seqset.Range {
+	for n := r.From; n <= r.To; n++ {
+		if !seqset.Has(all, n) {
+			all = seqset.Add(all, n)
+		}
+	}
+
+	return all
+}
+
+func (l *eventLog) backUp() {
+	if l.database.id == mainDatabase {
+		backup := l.database
+		backup.takenAt = l.p.group.w.now()
+		l.backups = append(l.backups, backup)
+	}
+}
+
+// restore restores the oldest backup that is younger than age, which may be from before an earlier restore.
+func (l *eventLog) restore(age time.Duration) (backup database, ok bool) {
+	w := l.p.group.w
+	at := slices.IndexFunc(l.backups, func(d database) bool { return d.takenAt >= w.now()-age })
+	if at < 0 || l.database.id != mainDatabase {
+		return database{}, false
+	}
+
+	l.replaceDatabase(l.backups[at])
+	return l.backups[at], true
+}
+
+// replaceDatabase replaces the database. The events that it lacks are owed again.
+func (l *eventLog) replaceDatabase(with database) {
+	l.database = with
+	l.database.commits = slices.Clip(with.commits)
+	l.database.forgotten = slices.Clip(with.forgotten)
+	l.databaseChanges++
+	l.restoredAt = l.p.group.w.now()
+
+	// A reset clears the summary, so a restore before the next start is never detected.
+	_, isDetectable := ledger.Decode(l.checkpoint.Ledger)
+
+	for _, e := range l.events {
+		switch isApplied := l.database.has(e); {
+		case e.fate == fateGone:
+		case isApplied && e.state != stateHandled:
+			// An earlier restore has lost the event, and this one brings it back. No owner may ever know of it.
+			e.state = stateHandled
+			e.fate = fateUnsure
+		case !isApplied && e.state == stateHandled:
+			e.history = history{wasLost: true}
+			if !isDetectable && l.covers(e) {
+				e.fate = fateUnsure
+			}
+		}
+	}
+}
+
+// restoreWithStream restores a database that also has the stream, as an outbox does.
+func (l *eventLog) restoreWithStream(s step) {
+	if !l.program().hasLedger() || !l.mayLoseEvents() {
+		return
+	}
+
+	if backup, ok := l.restore(s.For.get()); ok {
+		l.truncateTo(count(l.events, func(e *event) bool { return e.publishedAt <= backup.takenAt }), s.For.get())
+	}
+}
+
+// useEmptyDatabase runs the group against a new database for a while, and then restores the backup into it.
+func (l *eventLog) useEmptyDatabase(s step) {
+	// The documentation says not to reset in between, which each of these can call for.
+	w := l.p.group.w
+	mayReset := w.scenario.has("reset", "truncate", "recreate", "restore both") || !l.p.group.spec.Program.Bounds
+	if !l.program().hasLedger() || l.database.id != mainDatabase || mayReset || w.now()-l.restoredAt < time.Minute {
+		return
+	}
+
+	backup := l.database
+	l.database = database{id: emptyDatabase}
+	l.databaseChanges++
+
+	w.sleep(s.For.get())
+	l.replaceDatabase(backup)
+
+	for _, e := range l.events {
+		if e.wasLost && len(backup.commits) == 0 {
+			e.hiddenBy = hiddenByEmptyRecord
+		}
+	}
+}
+
+// connection is a consumer.Ledger.
+type connection struct {
+	m     *member
+	log   *eventLog
+	token int64
+
+	changes int // of the database, up to the latest check
+
+	// Record must not block, so it does not use the world's mutex. Writers hold both.
+	mu             sync.Mutex
+	id, generation string
+	known          []seqset.Range
+}
+
+func (m *member) openLedger(ctx context.Context, p *consumer.Partition) (consumer.Ledger[*event], error) {
+	w := m.process.w
+	defer w.lock()()
+
+	w.wait(ctx.Done(), time.Millisecond)
+	m.process.awaitResume()
+
+	l := m.group.partition(p.ID).log
+	if w.faultOn(m.process.machine, func(how failure) bool { return how == failNoLedger }) != nil {
+		l.mayRestartAt = w.now()
+		return nil, errFault
+	}
+
+	// Each ledger begins a delivery, which knows only what the checkpoint has.
+	delete(l.runs, p.FencingToken)
+
+	return &connection{m: m, log: l, token: p.FencingToken}, nil
+}
+
+// read reads the record of a generation.
+func (c *connection) read(generation string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.id = c.log.database.id
+	c.generation = generation
+	c.known = c.log.database.applied(generation)
+	c.changes = c.log.databaseChanges
+}
+
+func (c *connection) Forget(_ context.Context, request string, after int64) error {
+	defer c.m.process.w.lock()()
+
+	l := c.log
+	if l.p.isFenced(c.m, c.token) {
+		return errFault
+	}
+
+	if slices.Contains(l.database.forgotten, request) {
+		return nil
+	}
+
+	var kept []commit
+	for _, one := range l.database.commits {
+		if one.event != nil && one.event.number > after {
+			one.event.history = history{}
+			one.event = nil
+		}
+
+		// The gap before a forgotten event may stay in the record.
+		one.numbers.To = min(one.numbers.To, after)
+		if one.numbers.From <= after {
+			kept = append(kept, one)
+		}
+	}
+
+	l.database.commits = kept
+	l.database.forgotten = append(l.database.forgotten, request)
+
+	// The documentation asks for a new backup now, because older ones still have the numbers.
+	l.backups = nil
+	return nil
+}
+
+func (c *connection) Resume(_ context.Context, generation string) error {
+	defer c.m.process.w.lock()()
+
+	if c.log.p.isFenced(c.m, c.token) {
+		return errFault
+	}
+
+	if all := c.log.database.generations(); len(all) > 0 && !slices.Contains(all, generation) {
+		generation = all[len(all)-1]
+	}
+
+	c.read(generation)
+	return nil
+}
+
+func (c *connection) Records(context.Context) (all []consumer.Record, _ error) {
+	defer c.m.process.w.lock()()
+
+	d := &c.log.database
+	for _, generation := range d.generations() {
+		all = append(all, recordOf(d.id, generation, d.applied(generation)))
+	}
+
+	return all, nil
+}
+
+func (c *connection) Record() consumer.Record {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return recordOf(c.id, c.generation, c.known)
+}
+
+func recordOf(id, generation string, applied []seqset.Range) consumer.Record {
+	r := consumer.Record{ID: id, Generation: generation}
+	for _, one := range applied {
+		r.Applied = append(r.Applied, consumer.Range(one))
+	}
+
+	return r
+}
+
+func (c *connection) Verify(context.Context) error {
+	defer c.m.process.w.lock()()
+	return c.verify()
+}
+
+func (c *connection) verify() error {
+	d := &c.log.database
+	if c.changes != c.log.databaseChanges && (c.id != d.id || !slices.Equal(c.known, d.applied(c.generation))) {
+		return consumer.ErrLedgerChanged
+	}
+
+	c.changes = c.log.databaseChanges
+	return nil
+}
+
+func (c *connection) Apply(ctx context.Context, events []delivered) error {
+	defer c.m.process.w.lock()()
+
+	if err := c.verify(); err != nil {
+		return err
+	}
+
+	// An event is filed under its own generation.
+	if generation := events[0].Position.Generation(); generation != c.generation {
+		c.read(generation)
+	}
+
+	fresh := filter(events, func(e delivered) bool { return !seqset.Has(c.known, e.Value.number) })
+
+	return c.log.handle(ctx, c.m, events, fresh, func() error {
+		if err := c.verify(); err != nil {
+			return err
+		}
+
+		c.commit(fresh)
+		return nil
+	})
+}
+
+func (c *connection) commit(events []delivered) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, e := range events {
+		e.Value.effectsHappenOnce()
+
+		numbers := seqset.Range{From: e.Value.number - e.Gap, To: e.Value.number}
+		c.log.database.commits = append(c.log.database.commits, commit{e.Value, c.generation, numbers})
+		c.known = withRange(c.known, numbers)
+	}
+}
+
+func (c *connection) Close() error { return nil }

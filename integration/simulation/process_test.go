@@ -1,0 +1,411 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/tenure-go/tenure/balancer"
+	testmember "github.com/tenure-go/tenure/integration/internal/member"
+	"github.com/tenure-go/tenure/internal/driver"
+	"github.com/tenure-go/tenure/internal/identity"
+	"github.com/tenure-go/tenure/internal/testkit/etcdsim"
+)
+
+// release is a version of the fleet's programs: what deploys have changed.
+type release []string
+
+// with returns the program of a release.
+func (p program) with(r release) program {
+	for _, change := range r {
+		switch change {
+		case "concurrency":
+			p.Concurrency = toggle(p.Concurrency, 4)
+		case "batch":
+			p.BatchSize = toggle(p.BatchSize, 8)
+		case "skip":
+			p.SkipAfter = toggle(p.SkipAfter, 3)
+		case "bounds":
+			p.Bounds = true
+		}
+	}
+
+	return p
+}
+
+func toggle(value, on int) int {
+	if value > 0 {
+		return 0
+	}
+
+	return on
+}
+
+// process is a pod with one etcd client, and a member of each group.
+type process struct {
+	w       *world
+	id      string // unique
+	name    string // the owner ID
+	machine int
+	members []*member
+
+	client *clientv3.Client
+	link   *etcdsim.Link
+	clock  *clock
+	log    *testmember.BlockableLog
+	cancel context.CancelFunc
+	ended  chan struct{}
+
+	hasBlockedLog bool // at some time
+
+	state     processState
+	stoppedAt time.Duration
+
+	faults  spans         // while its writes may not reach etcd
+	cuts    int           // steps that affect its link
+	resumed chan struct{} // nil unless it is suspended
+
+	suspended spans
+	revoked   spans // when another client has taken its partitions
+	unaware   spans // until it must have noticed that
+}
+
+type processState int
+
+const (
+	processRunning processState = iota
+	processStopping
+	processEnded
+	processCrashed // Its goroutines run on, but nothing that they do has an effect.
+)
+
+func (p *process) isLive() bool { return p.state == processRunning }
+func (p *process) isDead() bool { return p.state == processCrashed }
+
+// member is a process's part in a group.
+type member struct {
+	process *process
+	group   *group
+	program program
+	options balancer.Options
+	runner  runner
+
+	joinedAt    time.Duration
+	hasReturned bool
+
+	// For the rules about readiness.
+	hasFailed     bool // a call has
+	hasSucceeded  bool // a consumer's call has
+	mayHaveWorked bool // a call has succeeded, or a partition has gone for some seconds without a failure
+
+	// Its check.
+	checks, checksRunning int
+	checkHasPassed        bool
+	checkFailedAt         time.Duration // 0 if it never has
+}
+
+type runner interface {
+	Run(ctx context.Context) error
+	Ready() error
+}
+
+func (m *member) String() string { return m.process.id }
+func (m *member) isLive() bool   { return m.process.isLive() && !m.hasReturned }
+
+func (w *world) liveProcesses() []*process { return filter(w.processes, (*process).isLive) }
+
+// start starts a process of the current release on a machine, unless one runs there.
+func (w *world) start(machine int) {
+	if old := w.machines[machine]; w.phase == phaseClosed || (old != nil && old.isLive()) {
+		return
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &process{
+		w: w, id: fmt.Sprintf("m%d-%d", machine, len(w.processes)), machine: machine, cancel: cancel,
+		ended: make(chan struct{}), log: &testmember.BlockableLog{LevelEnabler: zap.InfoLevel},
+		clock: &clock{began: w.began, rate: ofMachine(w.options.ClockRates, machine, 1)},
+	}
+
+	p.name = p.id
+	if w.hasStableNames() {
+		p.name = fmt.Sprint("m", machine)
+	}
+
+	p.client, p.link = w.etcd.Client()
+	p.link.Delay(w.options.Latency.get())
+
+	w.tracef("%s starts", p.id)
+	w.processes = append(w.processes, p)
+	w.machines[machine] = p
+	w.fleetChanged()
+
+	for _, g := range w.groups {
+		if g.index == 0 || !slices.Contains(g.spec.Without, machine) {
+			p.members = append(p.members, p.newMember(g))
+		}
+	}
+
+	go p.run(ctx)
+}
+
+// addMachine starts a process on a new machine, which no step can name.
+func (w *world) addMachine() {
+	w.machines = append(w.machines, nil)
+	w.start(len(w.machines) - 1)
+}
+
+func (w *world) hasStableNames() bool { return w.options.StableNames || w.options.Grace > 0 }
+
+func (w *world) fleetChanged() {
+	w.changedAt = max(w.changedAt, w.now())
+	w.unsettle(0)
+}
+
+func ofMachine[T any](all []T, machine int, fallback T) T {
+	if machine < len(all) {
+		return all[machine]
+	}
+
+	return fallback
+}
+
+func (p *process) newMember(g *group) *member {
+	w := p.w
+	m := &member{process: p, group: g, program: g.spec.Program.with(w.release)}
+	m.options = balancer.Options{
+		OwnerID:            p.name,
+		ProgramVersion:     p.id, // It tells processes with the same name apart.
+		LeaseTTL:           w.leaseTTL(),
+		Weight:             ofMachine(w.options.Weights, p.machine, 1),
+		Capacity:           ofMachine(w.options.Capacities, p.machine, 0),
+		DrainTimeout:       w.options.DrainTimeout.get(),
+		CheckpointInterval: w.options.CheckpointInterval.get(),
+		Grace:              w.options.Grace.get(),
+		StallLimit:         w.options.StallLimit.get(),
+		Logger:             p.logger(),
+
+		// This is the only internal API that a member uses. Its clock and its lock would be the kernel's.
+		Driver: &driver.Config{Clock: p.clock.read, Lock: new(identity.Lock)},
+	}
+
+	if w.options.MixedGrace && p.machine%2 == 1 {
+		m.options.Grace = 0
+	}
+
+	if w.options.Check {
+		m.options.Check = m.check
+	}
+
+	var err error
+	m.runner, err = g.work.newRunner(m)
+	require.NoError(w.t, err)
+
+	g.members = append(g.members, m)
+	return m
+}
+
+func (p *process) logger() *zap.Logger {
+	// The lines are encoded even if they are not printed, or printing them would change the course of the run.
+	out := io.Discard
+	if p.w.verbose > 1 {
+		out = os.Stdout
+	}
+
+	format := zapcore.EncoderConfig{MessageKey: "msg", EncodeDuration: zapcore.StringDurationEncoder}
+	printed := zapcore.NewCore(zapcore.NewJSONEncoder(format), zapcore.AddSync(out), zap.InfoLevel)
+	return zap.New(zapcore.NewTee(p.log, printed)).With(zap.String("process", p.id))
+}
+
+// run runs the process's members until all have returned.
+func (p *process) run(ctx context.Context) {
+	var members sync.WaitGroup
+	for _, m := range p.members {
+		members.Go(func() {
+			err := m.runner.Run(ctx)
+
+			defer p.w.lock()()
+			m.returned(err)
+		})
+	}
+
+	members.Wait()
+	p.log.Block(false)
+	p.cancel()
+	_ = p.client.Close()
+
+	defer p.w.lock()()
+	defer close(p.ended)
+
+	if !p.isDead() {
+		p.state = processEnded
+	}
+}
+
+// returned checks the result of Run.
+func (m *member) returned(err error) {
+	p, w := m.process, m.process.w
+	m.hasReturned = true
+	if p.isDead() {
+		return
+	}
+
+	w.tracef("%v leaves %s: %v", m, m.group.id.Stream, err)
+	w.fleetChanged()
+	m.shutdownsAreTimely()
+
+	switch {
+	case !p.isLive():
+		m.group.work.isResult(m, err)
+		m.shutdownsSucceed(err)
+	case m.group.work.isResult(m, err):
+		m.shutdownsSucceed(err)
+	case errors.Is(err, balancer.ErrOwnerInUse):
+		// Its predecessor has not left yet.
+		p.stop()
+		w.restartSoon(p.machine)
+	default:
+		m.membersKeepRunning(err)
+	}
+}
+
+// restartSoon starts another process on a machine, as an orchestrator would.
+func (w *world) restartSoon(machine int) {
+	w.unsettle(3 * time.Second)
+	w.after(3*time.Second, func() { w.start(machine) })
+}
+
+// stop is SIGTERM.
+func (p *process) stop() {
+	if !p.isLive() {
+		return
+	}
+
+	p.w.tracef("%s stops", p.id)
+	p.state = processStopping
+	p.stoppedAt = p.w.now()
+	p.w.fleetChanged()
+	p.cancel()
+}
+
+// crash is SIGKILL.
+func (p *process) crash() {
+	if p.isDead() || p.state == processEnded {
+		return
+	}
+
+	p.w.tracef("%s crashes", p.id)
+	p.state = processCrashed
+	p.stoppedAt = p.w.now()
+	p.w.fleetChanged()
+
+	p.link.Cut(etcdsim.ToServer)
+	p.link.Cut(etcdsim.ToClient)
+	p.cancel()
+}
+
+// disturb records that the process's writes may not reach etcd for some time.
+func (p *process) disturb(length time.Duration) {
+	p.faults.add(p.w.now(), length+aftermath)
+	p.w.unsettle(length + aftermath)
+}
+
+// awaitResume blocks while the process is suspended. Each callback calls it.
+func (p *process) awaitResume() {
+	for p.resumed != nil {
+		p.w.wait(p.resumed, never)
+	}
+}
+
+// reachesEtcd reports whether no process has had a fault of etcd or its network since a time.
+func (w *world) reachesEtcd(since time.Duration) bool {
+	return !w.etcdFaults.overlap(since, w.now()) && !slices.ContainsFunc(w.processes, func(p *process) bool {
+		return p.faults.overlap(since, w.now())
+	})
+}
+
+// errCheck is the error of Options.Check. It is confidential.
+var errCheck = errors.New("the secret database is unreachable")
+
+// check is Options.Check.
+func (m *member) check(ctx context.Context) error {
+	w := m.process.w
+	defer w.lock()()
+
+	m.checksDoNotOverlap()
+	m.checks++
+	m.checksRunning++
+	defer func() { m.checksRunning-- }()
+
+	m.process.awaitResume()
+
+	// If a hang ends in time, the check passes, unless the machine has another fault.
+	isAny := func(failure) bool { return true }
+	f := w.faultOn(m.process.machine, isAny)
+	for f.is(failHang) && !w.wait(ctx.Done(), f.until-w.now()) {
+		f = w.faultOn(m.process.machine, isAny)
+	}
+
+	if f == nil {
+		m.checkHasPassed = m.checkHasPassed || ctx.Err() == nil
+		return nil
+	}
+
+	m.checkFailedAt = w.now()
+	switch f.how {
+	case failDeaf:
+		w.sleep(f.until - w.now())
+	case failPanic:
+		panic(errCheck)
+	default:
+	}
+
+	return errCheck
+}
+
+// clock measures a process's trust in its lease.
+type clock struct {
+	began time.Time
+	rate  float64
+
+	mu        sync.Mutex
+	offset    time.Duration
+	stoppedAt time.Time // zero while it runs
+}
+
+func (c *clock) read() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	now := time.Now()
+	if !c.stoppedAt.IsZero() {
+		now = c.stoppedAt
+	}
+
+	return time.Duration(float64(now.Sub(c.began))*c.rate) + c.offset
+}
+
+// stopAt makes the clock stand still, until it is called with the zero time.
+func (c *clock) stopAt(at time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.stoppedAt = at
+}
+
+func (c *clock) jump(by time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.offset += by
+}

@@ -1,0 +1,419 @@
+package simulation
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tenure-go/tenure"
+	"github.com/tenure-go/tenure/internal/edit"
+	"github.com/tenure-go/tenure/internal/groups"
+)
+
+// The rules for consumers. That no event is lost follows from checkpointsCoverOnlySettledEvents and groupsCatchUp.
+
+// checkStart checks the start of a call. A ledger has omitted the events that are not fresh.
+func (c *eventCall) checkStart(all, fresh []delivered) {
+	c.callsAreLimited()
+	c.retriesLeaveCallsToOthers()
+	c.outagesSpaceRetries()
+
+	for _, one := range all {
+		if e := one.Value; e.fate == fateOwed || e.fate == fatePassed {
+			c.coveredEventsAreNotDelivered(e)
+			c.gapsAreExact(one)
+		}
+	}
+
+	for _, one := range fresh {
+		if e := one.Value; e.fate == fateOwed || e.fate == fatePassed {
+			c.resetsAreObeyed(e)
+			c.repeatsHaveExcuse(e)
+			c.crashesRepeatLittle(e)
+			c.keysStayInOrder(e)
+			c.delaysAreKept(e)
+			c.retriesBackOff(e)
+			c.attemptsAreLimited(e)
+		}
+	}
+}
+
+// checkCheckpoint checks a checkpoint that a member has stored.
+func (l *eventLog) checkCheckpoint() {
+	for _, e := range l.events {
+		if e.fate == fateOwed && l.covers(e) {
+			e.checkpointsCoverOnlySettledEvents()
+			e.skipsAreRecorded()
+		}
+	}
+}
+
+func (c *consumers) checkPeriodically() {
+	for _, p := range c.g.partitions {
+		l := p.log
+		if l.program().hasLedger() {
+			l.backUp()
+		}
+
+		if p.isUndisturbed() && l.isMisplaced == 0 {
+			l.healthyKeysAreNotDelayed()
+			l.retriesAreTimely()
+			l.permanentErrorsSkip()
+			l.failuresAreReported()
+			l.reportedEventIsToBlame()
+			l.truncationsPause()
+			l.idlePollsCheckBounds()
+		}
+	}
+}
+
+// Delivery.
+
+// A checkpoint covers an event only after it was handled or skipped. A restore may have undone that since.
+func (e *event) checkpointsCoverOnlySettledEvents() {
+	if l := e.log; e.state == statePending && !e.wasLost {
+		l.world().violatedf(l.p, "the checkpoint at %v %v covers %v", l.checkpoint.Position, l.ahead, e)
+	}
+}
+
+// No owner delivers an event that the stored checkpoint covers. So a rewind is stored before its first call.
+func (c *eventCall) coveredEventsAreNotDelivered(e *event) {
+	if l := e.log; c.token == c.p.token && l.covers(e) {
+		c.world().violatedf(c.p, "%v gets %v, but the checkpoint is at %v %v", c.by, e, l.checkpoint.Position, l.ahead)
+	}
+}
+
+// An event is repeated only if a crash, a fault of etcd or an operator came within a CheckpointInterval of its call. So
+// joins, leaves and deploys repeat nothing.
+func (c *eventCall) repeatsHaveExcuse(e *event) {
+	if e.state != statePending && (e.settled.by == nil || !c.p.mayForgetMark(e.settled)) {
+		c.world().violatedf(c.p, "%v gets %v, which was settled at %v", c.by, e, e.settled.at)
+	}
+}
+
+// A crash repeats at most CheckpointCount events.
+func (c *eventCall) crashesRepeatLittle(e *event) {
+	limit := c.by.program.CheckpointCount
+	if e.state != stateHandled || limit == 0 || len(c.p.takenAway) > 0 || c.by.program.hasLedger() {
+		return
+	}
+
+	repeats := count(e.log.events, func(other *event) bool {
+		return other.state == stateHandled && other.fate == fateOwed && other.settled.by == e.settled.by &&
+			!e.log.covers(other) && other.settled.at >= e.settled.at && other.token == e.token
+	})
+	if repeats > limit {
+		c.world().violatedf(c.p, "%d events are repeated, beginning with %v", repeats, e)
+	}
+}
+
+// An event starts only after all earlier ones of its key are settled. Without Concurrency, a partition is one key.
+func (c *eventCall) keysStayInOrder(e *event) {
+	for _, older := range e.log.events[:e.index] {
+		if older.isOwed() && older.mustPrecede(e, c.by.program) && !slices.Contains(c.events, older) {
+			c.world().violatedf(c.p, "%v gets %v before %v", c.by, e, older)
+		}
+	}
+}
+
+// A partition has at most Concurrency calls, and none exceeds the batch size.
+func (c *eventCall) callsAreLimited() {
+	if in := c.by.program; len(c.run.calls) >= in.concurrency() || len(c.events) > in.batchSize() {
+		c.world().violatedf(c.p, "%v gets %v during %d other calls", c.by, c.events, len(c.run.calls))
+	}
+}
+
+// A ledger is told of the whole gap before an event, even across a move, so that its record has no holes.
+func (c *eventCall) gapsAreExact(one delivered) {
+	e := one.Value
+	isPlain := c.by.program.hasLedger() && len(c.p.takenAway) == 0 && e.log.databaseChanges == 0 && e.index > 0 &&
+		e.log.truncatedAt == 0 && e.log.events[e.index-1].fate == fateOwed
+	if isPlain && one.Gap != e.number-e.log.events[e.index-1].number-1 {
+		c.world().violatedf(c.p, "%v has a gap of %d after %v", e, one.Gap, e.log.events[e.index-1])
+	}
+}
+
+// With a ledger, no event has two effects, unless an operator has asked for that.
+func (e *event) effectsHappenOnce() {
+	if e.log.database.has(e) {
+		e.log.world().violatedf(e.log.p, "%v is applied again", e)
+	}
+}
+
+// Failures.
+
+// No retry comes before the time of a RetryAfter, even in another process.
+func (c *eventCall) delaysAreKept(e *event) {
+	isKnown := e.delayedIn == nil || e.delayedIn == c.run
+	if early := e.due - c.began; early > time.Millisecond && isKnown && !c.p.mayForgetMark(e.delayed) {
+		c.world().violatedf(c.p, "%v gets %v %v early", c.by, e, early)
+	}
+}
+
+// Within an ownership, retries wait for the RetryDelay, which doubles up to a minute.
+func (c *eventCall) retriesBackOff(e *event) {
+	if _, hasFailed := c.run.failing[e]; hasFailed && c.began < e.retryAt {
+		c.world().violatedf(c.p, "%v gets %v %v early", c.by, e, e.retryAt-c.began)
+	}
+}
+
+// An event is retried within a minute, or when its RetryAfter is over, unless calls are busy.
+func (l *eventLog) retriesAreTimely() {
+	w, r := l.world(), l.currentRun()
+	isLate := slices.ContainsFunc(l.events, func(e *event) bool {
+		_, isFailing := r.failing[e]
+		return isFailing && e.isOwed() && w.now() > max(e.due, e.failedAt+maxBackoff)
+	})
+
+	if w.persists(l, 10*time.Second, isLate && len(r.calls) == 0 && r.calledAt < w.now()-tick && !l.mayBeRestarting()) {
+		w.violatedf(l.p, "%v retries nothing", l.p.owner)
+	}
+}
+
+// Retries use at most half of the calls.
+func (c *eventCall) retriesLeaveCallsToOthers() {
+	retries := count(c.run.calls, func(other *eventCall) bool { return other.isRetry })
+	if c.isRetry && retries >= max(1, c.by.program.concurrency()/2) {
+		c.world().violatedf(c.p, "%v retries %v during %d other retries", c.by, c.events, retries)
+	}
+}
+
+// isInOutage reports whether so many calls have failed in a row that a dependency is assumed to be down.
+func (r *run) isInOutage(in program) bool { return r.failuresInARow >= max(5, in.concurrency()) }
+
+// In an outage, the failing keys share one retry per RetryDelay.
+func (c *eventCall) outagesSpaceRetries() {
+	r, in := c.run, c.by.program
+	waitingKeys := len(r.failing) - len(r.calls)
+	mustTakeTurn := c.isRetry && r.isInOutage(in) && waitingKeys > 2 && in.batchSize() == 1
+	if mustTakeTurn && r.retriedAt > 0 && c.began < r.retriedAt+in.retryDelay() {
+		c.world().violatedf(c.p, "%v retries %v only %v after the last retry", c.by, c.events, c.began-r.retriedAt)
+	}
+}
+
+// A failing key does not delay the first call for an event of another key, unless a documented limit is reached or
+// first calls are busy. Nor does a delay that is over, or that an operator has ended.
+func (l *eventLog) healthyKeysAreNotDelayed() {
+	w, r := l.world(), l.currentRun()
+	isBusy := r.firstCallAt > w.now()-tick || slices.ContainsFunc(r.calls, func(c *eventCall) bool {
+		return !c.isRetry || c.by.program.CheckpointCount > 0
+	})
+	if isBusy || l.mayBeRestarting() || l.isTruncated() || l.isBlockedByLostEvent() {
+		return
+	}
+
+	due, _ := l.due(l.p.owner.program, (*event).awaitsRetry)
+	if w.persists(r, 20*time.Second+w.checkpointInterval(), len(due) > 0) {
+		w.violatedf(l.p, "%v does not get %v", l.p.owner, due[0])
+	}
+}
+
+// mayBeRestarting reports whether the partition may be waiting for a restart, or for a hung call before that.
+func (l *eventLog) mayBeRestarting() bool {
+	w, p := l.world(), l.p
+	if owned := l.currentRun().owned; owned != nil && !isClosed(owned) {
+		return false
+	}
+
+	since := w.now() - maxBackoff - 5*time.Second
+	isRecent := func(at time.Duration) bool { return at > 0 && at > since }
+
+	// With Concurrency, one event that stalls is no reason to delay the others.
+	stallsAlone := p.owner.program.concurrency() > 1 && !w.hasFaultSince(p.owner.process.machine, since-time.Minute)
+	hasHungCall := p.owner.hasCallIn(p)
+
+	return isRecent(l.mayRestartAt) || (isRecent(l.stalledAt) && !stallsAlone) || hasHungCall || !w.reachesEtcd(since)
+}
+
+// isBlockedByLostEvent reports whether the owner still has events that the broker has lost, or has yet to notice that.
+func (l *eventLog) isBlockedByLostEvent() bool {
+	r := l.currentRun()
+	for e := range r.failing {
+		if e.fate == fateGone {
+			return true
+		}
+	}
+
+	return r.generation != l.generation
+}
+
+// A partition that keeps failing says so, which "tenure partition list" shows.
+func (l *eventLog) failuresAreReported() {
+	w, r := l.world(), l.currentRun()
+	isFailing := len(r.failing) > 0 && r.failuresInARow > 0
+	if w.persists(r, time.Minute, isFailing && l.p.group.records["condition/"+l.p.id] == "") {
+		w.violatedf(l.p, "%v reports nothing", l.p.owner)
+	}
+}
+
+// While its machine and the dependency work, a partition names only an event that fails by itself. An operator may skip
+// that event.
+func (l *eventLog) reportedEventIsToBlame() {
+	w, e := l.world(), l.reportedEvent()
+	isGood := e != nil && e.isOwed() && e.poison == nil && l.p.group.spec.Dependency.RateLimit == 0
+
+	// The report of an outage stays until the next retry, which can take as long as the longest RetryAfter.
+	if w.persists(e, 2*time.Minute, isGood) {
+		w.violatedf(l.p, "%v is reported as failing, but is a good event", e)
+	}
+}
+
+// reportedEvent returns the event that the partition reports as failing, or nil if that is none of the stream's.
+func (l *eventLog) reportedEvent() *event {
+	report := l.p.condition()
+	if report.Count == 0 || report.SequenceNumber == nil || l.isTruncated() || l.isBlockedByLostEvent() {
+		return nil
+	}
+
+	return l.numbered(*report.SequenceNumber)
+}
+
+// Skips.
+
+// An event is skipped only after a permanent error, or after SkipAfter failures of its own that were not transient.
+func (e *event) goodEventsAreNotSkipped(by *member) {
+	limit := by.program.SkipAfter
+	isBad := e.isPermanent || e.isUndecodable() || (limit > 0 && len(e.failures) >= limit)
+	if !isBad && e.fate == fateOwed {
+		e.log.world().violatedf(e.log.p, "%v skips %v after %d failures", by, e, len(e.failures))
+	}
+}
+
+// An event gets no more than SkipAfter attempts in the whole group, unless the limit on skips is reached.
+func (c *eventCall) attemptsAreLimited(e *event) {
+	in := c.by.program
+	e.attempts = slices.DeleteFunc(e.attempts, c.p.mayForgetMark)
+	if in.SkipAfter > 0 && len(e.attempts) >= in.SkipAfter && e.log.skips < in.maxSkips() {
+		c.world().violatedf(c.p, "%v gets %v after %d attempts", c.by, e, len(e.attempts))
+	}
+}
+
+// In an outage, an unmarked error uses an attempt only if no older event fails in the same way.
+func (e *event) outagesSkipOnlyOldest(by *member, r *run) {
+	if c := r.failing[e]; c != nil && c.wasBehindOlder && c.fault.how != failPermanent {
+		e.log.world().violatedf(e.log.p, "%v skips %v although an older event fails", by, e)
+	}
+}
+
+// An event with a permanent error of its own is skipped, whatever other keys do, unless the limit on skips is reached.
+func (l *eventLog) permanentErrorsSkip() {
+	w, r := l.world(), l.currentRun()
+	for e, c := range r.failing {
+		isRejected := c.fault == e.poison && c.fault.how == failPermanent && e.isOwed()
+		if w.persists(e, 30*time.Second, isRejected && l.skips < l.program().maxSkips() && !l.mayBeRestarting()) {
+			w.violatedf(l.p, "%v is not skipped", e)
+		}
+	}
+}
+
+// No ownership skips more than MaxConsecutiveSkips events in a row.
+func (l *eventLog) consecutiveSkipsAreLimited(r *run) {
+	if r.skipsInARow > l.program().maxSkips() {
+		l.world().violatedf(l.p, "%d events are skipped in a row", r.skipsInARow)
+	}
+}
+
+// The count survives restarts and moves, unless Concurrency is above 1 or the checkpoint has passed a gap.
+func (l *eventLog) consecutiveSkipsSurviveMoves() {
+	g := l.p.group
+	isStored := !g.spec.Input.Gaps && l.databaseChanges == 0 && len(l.p.takenAway) == 0 &&
+		!slices.ContainsFunc(l.events, func(e *event) bool { return e.fate != fateOwed }) &&
+		!slices.ContainsFunc(g.members, func(m *member) bool { return m.program.concurrency() > 1 })
+	if isStored && l.skipsInARow > l.program().maxSkips() {
+		g.w.violatedf(l.p, "%d events are skipped in a row", l.skipsInARow)
+	}
+}
+
+// A checkpoint that covers a skipped event comes with its record. If the event is handled after all, that is deleted.
+func (e *event) skipsAreRecorded() {
+	isRecorded := e.log.hasSkipRecord(e)
+	if (e.state == stateSkipped && !isRecorded) || (e.state == stateHandled && e.hadSkipRecord && isRecorded) {
+		e.log.world().violatedf(e.log.p, "%v is skipped: %v, and has a record: %v", e, e.state == stateSkipped, isRecorded)
+	}
+}
+
+// Only a success of the same event deletes the record of a skip, and not one of another generation with its number.
+func (l *eventLog) skipRecordsStay(key string, skip groups.SkippedEvent) {
+	number, _ := strconv.ParseInt(key[strings.LastIndex(key, "/")+1:], 10, 64)
+	at := tenure.At(number)
+	if skip.Stream != "" && !l.succeeded[at.WithGeneration(skip.Stream)] && !l.succeeded[at] {
+		l.world().violatedf(l.p, "the record of %d in generation %s is deleted", number, skip.Stream)
+	}
+}
+
+// Positions.
+
+// The events that a reset has moved past are not delivered, not even by a rewind.
+func (c *eventCall) resetsAreObeyed(e *event) {
+	if e.fate == fatePassed {
+		c.world().violatedf(c.p, "%v gets %v", c.by, e)
+	}
+}
+
+// An operator can skip the event that is reported as failing, and truncate at the last event that has survived.
+func (l *eventLog) commandsAreAccepted(err error) {
+	if err != nil && !errors.Is(err, edit.ErrNoSequenceNumber) {
+		l.world().violatedf(l.p, "the operator gets: %v", err)
+	}
+}
+
+// A stream that has not asked for offsets never gets a position without a sequence number.
+func (l *eventLog) streamsGetSequenceNumbers(at tenure.Position) {
+	if !at.IsZero() && !at.HasSequenceNumber() {
+		l.world().violatedf(l.p, "the stream is opened at %v", at)
+	}
+}
+
+// A partition pauses within 30 s if its bounds end before what its owner has read, checkpointed or applied.
+func (l *eventLog) truncationsPause() {
+	if w := l.world(); w.persists(l.currentRun(), 35*time.Second, l.isTruncationVisible()) {
+		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
+	}
+}
+
+// An idle owner that polls notices that sooner, because it checks the bounds after each poll that finds nothing.
+func (l *eventLog) idlePollsCheckBounds() {
+	w, r := l.world(), l.currentRun()
+	isIdle := !l.p.owner.program.Blocks && len(r.calls)+len(r.failing) == 0 && r.calledAt < w.now()-tick
+	if w.persists(r, 5*pollInterval, isIdle && l.isTruncationVisible() && count(l.events, (*event).isOwed) == 0) {
+		w.violatedf(l.p, "the stream ends at %d, and %v is at %d", l.next-1, l.p.owner, l.highestKnown())
+	}
+}
+
+func (l *eventLog) isTruncationVisible() bool {
+	return l.truncatedAt > 0 && l.p.owner.program.Bounds && l.highestKnown() >= l.next && !l.mayBeRestarting()
+}
+
+// highestKnown returns the highest number of the current generation that the owner has read, or finds stored.
+func (l *eventLog) highestKnown() int64 {
+	highest := int64(-1)
+	if r := l.currentRun(); r.generation == l.generation {
+		highest = r.highestRead
+	}
+
+	if !l.isCurrent(l.checkpoint.Position) {
+		return highest
+	}
+
+	for _, c := range l.database.commits {
+		if c.generation == l.generationName() {
+			highest = max(highest, c.numbers.To)
+		}
+	}
+
+	return max(highest, l.checkpoint.Position.SequenceNumber())
+}
+
+// A consumer pauses a partition only if its stream was truncated, or its ledger has a record of another generation.
+func (l *eventLog) pausesHaveCause(pause groups.Control) {
+	hasCause := l.truncatedAt > 0
+	if pause.Survived == "" {
+		hasCause = l.program().hasLedger() && (l.generation > 0 || !l.p.group.spec.Program.Bounds)
+	}
+
+	if !hasCause {
+		l.world().violatedf(l.p, "it is paused: %s", pause.Reason)
+	}
+}

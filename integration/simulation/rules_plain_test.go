@@ -1,0 +1,30 @@
+package simulation
+
+import (
+	"time"
+
+	"github.com/tenure-go/tenure/integration/internal/checker"
+)
+
+// The rules for plain handlers and for the store. The tests with real processes apply the same checks.
+
+// G1 to G5 hold for plain handlers, and their transactions are linearizable. Package checker names each part of that.
+func (r *recorded) handlersKeepGuarantees(recording checker.Recording) {
+	if _, found := checker.Check(recording); len(found) > 0 {
+		r.g.w.violatedf(nil, "%v", found)
+	}
+}
+
+// Claims, checkpoints, releases and listings are linearizable, and no delayed copy of a checkpoint is applied.
+func (r *recorded) storeIsLinearizable(recording checker.Recording) {
+	if _, found := checker.CheckCalls(recording); len(found) > 0 {
+		r.g.w.violatedf(nil, "%v", found)
+	}
+}
+
+// Once callers have released what they know of, no ownership remains, not even of a claim with an unknown outcome.
+func (r *recorded) callersLeaveNoOwnership() {
+	if g := r.g; !g.w.eventually(20*time.Second, func() bool { return len(g.keys("ownership/")) == 0 }) {
+		g.w.violatedf(nil, "%v remain", g.keys("ownership/"))
+	}
+}
