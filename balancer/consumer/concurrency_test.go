@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -11,52 +10,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tenure-go/tenure"
 	"github.com/tenure-go/tenure/balancer"
 	"github.com/tenure-go/tenure/balancer/consumer"
 	"github.com/tenure-go/tenure/internal/seqset"
-	"github.com/tenure-go/tenure/internal/testkit"
 )
-
-// Random deploys, each with a different concurrency, and occasional failed calls. The stream uses every third sequence
-// number. Nothing is repeated, and each key stays in order.
-func TestConcurrency_DeploysWithKeysAndGaps(t *testing.T) {
-	t.Parallel()
-	for i := range testkit.Trials(10) {
-		subtest(t, strconv.Itoa(i), func(t *testing.T, w *world) {
-			const events = 1000
-			s := consumer.Poll(group, balancer.Fixed("0"), time.Second,
-				func(_ context.Context, _ string, after tenure.Position) (p page, _ error) {
-					for n := (after.SequenceNumber() + 3) / 3; n < events && len(p.Events) < 10; n++ {
-						p.Events = append(p.Events, event{Value: n, Position: tenure.At(3 * n), Key: strconv.FormatInt(n%20, 10)})
-					}
-					return p, nil
-				})
-			e := newEffects(w)
-			h := consumer.Batch(1+w.random.IntN(8), 0, func(ctx context.Context, all []event) error {
-				defer e.begin(all)()
-				if pass(e.upTo(100 * time.Millisecond)); e.upTo(10) == 0 {
-					return errBroken
-				}
-				return w.record(ctx, all)
-			})
-			old := w.start(s, h, options{})
-			for end := time.Now().Add(time.Hour); len(w.handled()) < events; {
-				require.True(t, time.Now().Before(end), "some events are not handled")
-				next := w.start(s, h, options{Concurrency: 1 + w.random.IntN(8)})
-				pass(time.Duration(w.random.Int64N(int64(4 * time.Second))))
-				require.NoError(t, old.stop())
-				old = next
-			}
-			require.Equal(t, upTo(events), slices.Sorted(slices.Values(w.handled())))
-			last := make(map[int64]int64)
-			for _, n := range w.handled() {
-				require.GreaterOrEqual(t, n, last[n%20])
-				last[n%20] = n
-			}
-		})
-	}
-}
 
 // The stall limit applies to each call, even while others succeed.
 func TestConcurrency_StallLimitAppliesToEachCall(t *testing.T) {

@@ -70,9 +70,9 @@ func (db *database) effects() []int64 {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(db.applied)), func(n int64) bool { return !db.applied[n] })
 }
 
-func (db *database) awaitAll(events int64, but ...int64) time.Duration {
+func (db *database) awaitAll(events int64) time.Duration {
 	db.t.Helper()
-	want := upTo(events, but...)
+	want := upTo(events)
 	return db.await("all events are applied", func() bool { return slices.Equal(want, db.effects()) })
 }
 

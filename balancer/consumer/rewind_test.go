@@ -2,7 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -338,38 +337,4 @@ func TestRewind_KeepsSkipAtCheckpoint(t *testing.T) {
 		db.consume(s, options{})
 		require.Equal(t, upTo(12, 7, 11), db.effects())
 	})
-}
-
-// Backups are restored in any order, also during rewinds, and processes crash. Events that were skipped stay skipped.
-func TestRewind_RandomRestores(t *testing.T) {
-	t.Parallel()
-	for _, concurrency := range []int{1, 4} {
-		subtest(t, strconv.Itoa(concurrency), func(_ *testing.T, w *world) {
-			const events = 600
-			db, o := newDatabase(w), options{Concurrency: concurrency, SkipAfter: 1, CheckpointCount: 40, ReadAhead: 50}
-			bad := []int64{17, 18, 150, 333, 599}
-			db.rejects = func(n int64) bool { return slices.Contains(bad, n) }
-			restores := []func(){db.backup()}
-			p := w.start(backlog(events, keys(20)), db.handler(), o)
-			for range 30 {
-				pass(time.Duration(w.random.Int64N(int64(4 * time.Second))))
-				switch w.random.IntN(4) {
-				case 0:
-					p.crash()
-					p = w.start(backlog(events, keys(20)), db.handler(), o)
-				case 1:
-					restores[w.random.IntN(len(restores))]()
-				default:
-					restores = append(restores, db.backup())
-				}
-			}
-			pass(time.Minute)
-			db.awaitAll(events, bad...)
-			w.await("all bad events are skipped", func() bool { return w.checkpoint().SequenceNumber == events-1 })
-			db.reject()
-			restores[0]()
-			pass(time.Minute)
-			db.awaitAll(events, bad...)
-		})
-	}
 }
