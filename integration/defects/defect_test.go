@@ -16,7 +16,7 @@ type Defect struct {
 // Finder is a test that finds a defect.
 type Finder struct{ Package, Test string }
 
-var simulation = Finder{"integration/simulation", "TestSimulatedGroups"}
+var simulation = Finder{"integration/simulation", "TestSimulation"}
 
 func edit(of, file, before, after string) build.Edit {
 	return build.Edit{Package: of, File: file, Old: before, New: after}
@@ -189,7 +189,7 @@ func All() []Defect {
 		{"The planner relies on its watch alone to learn of changes", []build.Edit{
 			edit("balancer/internal/planner", "planner.go", `	planEvery    = time.Second`,
 				`	planEvery    = time.Hour`),
-		}, Finder{"integration/simulation", "TestPlanner_IsReplacedQuickly"}},
+		}, Finder{"integration/placement", "TestPlanner_IsReplacedQuickly"}},
 		{"A member relies on its watch alone to learn of its assignment", []build.Edit{
 			edit("internal/groups", "assignment.go", `		if found != nil {
 			s.Go(`, `		if found != nil && found.ModRevision < 0 {

@@ -32,32 +32,78 @@ func TestDefects_MatchSource(t *testing.T) {
 	}
 }
 
-// budgetEnv is the environment variable that enables TestDefects_AreDetected. It sets how long a test may look for a
-// defect.
+// budgetEnv is the environment variable that enables the tests that look for defects. It sets how long a test may look
+// for one.
 const budgetEnv = "TENURE_DEFECTS"
+
+func budgetOf(t *testing.T) time.Duration {
+	t.Helper()
+	if os.Getenv(budgetEnv) == "" {
+		t.Skip("run make defects: this builds a test for each defect")
+	}
+
+	budget, err := time.ParseDuration(os.Getenv(budgetEnv))
+	require.NoError(t, err)
+
+	return budget
+}
 
 // The named test finds each defect. The output says which check found it, and how fast.
 func TestDefects_AreDetected(t *testing.T) {
 	t.Parallel()
-	if os.Getenv(budgetEnv) == "" {
-		t.Skip("run make defects: this builds a test for each defect")
-	}
-	budget, err := time.ParseDuration(os.Getenv(budgetEnv))
-	require.NoError(t, err)
+	budget := budgetOf(t)
+
 	for _, defect := range All() {
 		t.Run(strings.ReplaceAll(defect.Name, " ", "-"), func(t *testing.T) {
 			t.Parallel()
-			edits := defect.Edits
-			if defect.By == simulation {
-				edits = slices.Concat(edits, detsched.Edits())
-			}
-			binary, err := build.Test(t.TempDir(), defect.By.Package, edits...)
-			require.NoError(t, err)
-			found, took := runTest(t, binary, defect.By, budget)
-			require.NotEmpty(t, found, "the test passed in %v", took)
-			fmt.Printf("%s\n\tfound by %s in %.1f s: %s\n", defect.Name, defect.By.Test, took.Seconds(), found)
+			require.True(t, look(t, defect, defect.By, budget), "the test has passed")
 		})
 	}
+}
+
+// The simulation alone finds three quarters of the defects in members, consumers and jobs. None of its scenarios is
+// written for them.
+func TestDefects_MostAreFoundBySimulation(t *testing.T) {
+	budget := budgetOf(t)
+	defects := slices.DeleteFunc(All(), func(d Defect) bool { return !simulated.MatchString(d.Edits[0].Package) })
+
+	// One at a time, because the simulation uses all CPUs.
+	var missed []string
+	for _, defect := range defects {
+		t.Run(strings.ReplaceAll(defect.Name, " ", "-"), func(t *testing.T) {
+			if !look(t, defect, simulation, budget) {
+				missed = append(missed, defect.Name)
+			}
+		})
+	}
+
+	t.Logf("%d of %d are missed:\n%s", len(missed), len(defects), strings.Join(missed, "\n"))
+	require.LessOrEqual(t, len(missed), len(defects)/4)
+}
+
+// simulated matches the packages of members, consumers and jobs.
+var simulated = regexp.MustCompile(`^balancer(/(consumer|job|internal)|$)`)
+
+// look builds a test with a defect, and reports whether it fails.
+func look(t *testing.T, defect Defect, by Finder, budget time.Duration) bool {
+	t.Helper()
+
+	edits := defect.Edits
+	if by == simulation {
+		edits = slices.Concat(edits, detsched.Edits())
+	}
+
+	binary, err := build.Test(t.TempDir(), by.Package, edits...)
+	require.NoError(t, err)
+
+	found, took := runTest(t, binary, by, budget)
+	if found == "" {
+		fmt.Printf("%s\n\tmissed by %s in %.1f s\n", defect.Name, by.Test, took.Seconds())
+		return false
+	}
+
+	fmt.Printf("%s\n\tfound by %s in %.1f s: %s\n", defect.Name, by.Test, took.Seconds(), found)
+	return true
 }
 
 // runTest runs a test and returns its finding, or "" if the test passed.
@@ -67,12 +113,15 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 	ctx, cancel := context.WithTimeout(t.Context(), budget+90*time.Second) // Some tests fail by a timeout of 2 min.
 	defer cancel()
 	run := testkit.CommandContext(ctx, binary, "-test.run", "^"+by.Test+"$", "-test.v")
-	if by.Package == "balancer" {
+	switch {
+	case by == simulation:
+		run.Args = append(run.Args, "-scenarios", "100000", "-for", budget.String(), "-shrink", "0")
+	case by.Package == "balancer":
 		run.Args = append(run.Args, "-test.short") // selects virtual time, in which a test that hangs fails immediately
 	}
 
 	// A failing property test would otherwise leave its input in the source tree.
-	run.Env = append(os.Environ(), "TENURE_SIMULATE="+budget.String(), "RAPID_NOFAILFILE=true")
+	run.Env = append(os.Environ(), "RAPID_NOFAILFILE=true")
 	run.Dir = "../../" + by.Package
 	out, err := run.CombinedOutput()
 	took = time.Since(began)
@@ -86,17 +135,15 @@ func runTest(t *testing.T, binary string, by Finder, budget time.Duration) (foun
 }
 
 var (
-	check = regexp.MustCompile(
-		`(?m)^ {8}(a|acknowledged|all|an|checkpoints|claims,|etcd's|every|handlers|memory|no|only|trust) [^\n]*: `)
+	violated = regexp.MustCompile(`(?m)^seed \d+ violates \w+`)
 	failure  = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
 	panicked = regexp.MustCompile(`(?m)^panic: .*`)
 )
 
-// findingOf returns the violated check of a simulation, the panic, or the name of the failed test.
+// findingOf returns the violated rule of a simulation, the panic, or the name of the failed test.
 func findingOf(out string) string {
-	if match := check.FindString(out); match != "" {
-		name, _, _ := strings.Cut(strings.TrimSpace(match), ":")
-		return name
+	if match := violated.FindString(out); match != "" {
+		return match
 	}
 	if match := panicked.FindString(out); match != "" {
 		return match

@@ -5,7 +5,7 @@ import "github.com/tenure-go/tenure/integration/internal/build"
 // planning returns the defects in the planner's rules for multiple streams, rollouts and partitions that a member
 // cannot claim.
 func planning() []Defect {
-	const planner, simulated = "balancer/internal/planner", "integration/simulation"
+	const planner, simulated = "balancer/internal/planner", "integration/placement"
 	return []Defect{
 		{"Unowned partitions wait for the planner's turn", []build.Edit{
 			edit(planner, "planner.go", `Tally: p.tally(w)}`, `Tally: p.tally(w), Turn: p.siblings.Revision}`),
