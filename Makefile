@@ -7,8 +7,10 @@ GOLANGCI_LINT         := $(shell go env GOPATH)/bin/golangci-lint
 FUZZTIME ?= 10s
 # How many trials "make soak" runs.
 TRIALS ?= 200
-# How long chaos, the simulation and "make soak" run.
+# How long chaos and "make soak" run.
 DURATION ?= 10m
+# How many scenarios "make simulate" runs.
+SCENARIOS ?= 5000
 # How long a simulation may look for one defect.
 BUDGET ?= 60s
 
@@ -27,7 +29,7 @@ MAKEFLAGS += --no-print-directory
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## Build the command as bin/tenure
@@ -51,30 +53,36 @@ test: ## Run the tests that need only Go (a few minutes)
 INTEGRATION_TEST := go test -tags integration -vet=off -count 1 -timeout 20m
 
 # The race detector would only slow down docs, plan and schedule, which compute for seconds and start no goroutines.
+# The examples and the test tools are left out to save time.
 .PHONY: test-race
 test-race: export GORACE := atexit_sleep_ms=100
 test-race: ## Run the short tests under the race detector; needs a C compiler and the programs of test-integration
-	$(INTEGRATION_TEST) -race -short $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$')
+	$(INTEGRATION_TEST) -race -short $$(go list -tags integration ./... | grep -vE '/(docs|plan|schedule)$$|/(examples|integration|testkit)/')
 
 # The packages in which the tag makes a difference. "make test" has already run all tests of the others.
 TAGGED = $(call packages,^//go:build .*integration|testkit\.(SkipUnless)?Integration)
 
-# ./balancer and ./integration run alone, because their tests use short leases on a real etcd.
+# ./balancer and ./integration run alone, because their tests use short leases on a real etcd. So does the simulation,
+# which keeps all CPUs busy. Tests build the programs that they need, but a first build would starve the others, so
+# "go list -export" compiles them beforehand.
 .PHONY: test-integration
-test-integration: test-servers ## Run the tests with the tag "integration"; needs Node 20, Python 3, Postgres, PgBouncer and Chromium
-	$(INTEGRATION_TEST) -parallel 16 ./balancer
-	$(INTEGRATION_TEST) -parallel 5 ./integration
-	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/,$(TAGGED))
-	cd integration/compare && $(INTEGRATION_TEST) ./...
-	cd integration/deploy && $(INTEGRATION_TEST) ./...
-
-# Tests build these servers themselves, but the first build takes minutes and would starve the tests that are running.
-# "go list -export" compiles without linking.
-.PHONY: test-servers
-test-servers: build
-	for module in etcd35 etcd36 kine; do go list -C integration/servers/$$module -export . >/dev/null || exit 1; done
+test-integration: build ## Run the tests with the tag "integration"; needs Node 20, Python 3, Postgres, PgBouncer and Chromium
 	go list -C integration/servers/etcdutl -export go.etcd.io/etcd/etcdutl/v3 >/dev/null
-	go list -C integration/deploy -export go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdctl/v3 >/dev/null
+	$(INTEGRATION_TEST) -parallel 16 ./balancer
+	$(INTEGRATION_TEST) -parallel 5 -skip '^TestOtherEtcd' ./integration
+	$(INTEGRATION_TEST) -parallel 4 $(filter-out ./balancer/ ./integration/ ./integration/simulation/,$(TAGGED))
+	$(INTEGRATION_TEST) ./integration/simulation
+	cd integration/compare && $(INTEGRATION_TEST) ./...
+
+# This runs go vet too. In "make lint", that would compile much of Kubernetes and Prometheus.
+.PHONY: test-deploy
+test-deploy: build ## Test the chart, the manifests, the dashboard and the alerts in deploy/ (7 min the first time)
+	cd integration/deploy && go vet -tags integration ./... && $(INTEGRATION_TEST) ./...
+
+.PHONY: test-servers
+test-servers: build ## Test with etcd 3.5 and 3.6, and check that kine is rejected (5 min the first time)
+	for module in etcd35 etcd36 kine; do go list -C integration/servers/$$module -export . >/dev/null || exit 1; done
+	$(INTEGRATION_TEST) -parallel 5 -run '^TestOtherEtcd' ./integration
 
 .PHONY: test-azure
 test-azure: ## Run the Event Hubs scenarios against the new, empty hub in TENURE_TEST_EVENTHUB (see docs/testing.md)
@@ -94,7 +102,7 @@ test-kafka: ## Test examples/kafka on Apache Kafka, which Maven installs in bin/
 check: lint vulnerabilities build-others ## Run the static checks
 
 .PHONY: ci
-ci: check test-race test-integration ## Run what CI runs after `go test ./...` (about 35 min on two slow cores)
+ci: check test-race test-integration test-servers test-deploy ## Run what CI runs after `go test ./...` (about 45 min on two slow cores)
 
 .PHONY: cluster
 cluster: ## Test deploy/ in a real Kubernetes (10 min); needs root on Debian. IPV6=1 uses only IPv6. With NEWEST=1 or without micromamba, Kubernetes is built from source (an hour)
@@ -107,7 +115,8 @@ lint test-servers: export GOGC := 300
 lint: tools ## Check the format, and run golangci-lint, which includes go vet; other modules get only go vet
 	@files=$$(git ls-files '*.go') && unformatted=$$(gofmt -l $$files) || exit 1; \
 		if [ -n "$$unformatted" ]; then echo "gofmt is needed on:"; echo "$$unformatted"; exit 1; fi
-	@set -e; for module in $(NESTED); do echo "go vet in $$module"; (cd $$module && go vet -tags integration,sdks,kafka ./...); done
+	@set -e; for module in $(filter-out integration/deploy integration/servers/%,$(NESTED)); do \
+		echo "go vet in $$module"; (cd $$module && go vet -tags integration,sdks,kafka ./...); done
 	$(GOLANGCI_LINT) run ./...
 
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
@@ -197,7 +206,7 @@ SOAKED = $(if $(TEST),$(sort $(dir $(shell git grep --untracked -l '^func $(TEST
 soak: ## Run the tests whose names begin with TEST at full size, for TRIALS (200) or DURATION (10m); see docs/testing.md
 	@test -n "$(SOAKED)" || { echo 'TEST is "$(TEST)", want the name of a test: see docs/testing.md#soak-tests' >&2; exit 2; }
 	for directory in $(SOAKED); do \
-		TENURE_SOAK_TRIALS=$(TRIALS) TENURE_SOAK_DURATION=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
+		TENURE_SOAK_TRIALS=$(TRIALS) TENURE_SOAK_DURATION=$(DURATION) \
 			go test -C $$directory -tags integration -v -count 1 -timeout 12h -run '^$(TEST)' . || exit 1; \
 	done
 
@@ -211,12 +220,20 @@ chaos: ## Inject random faults for DURATION (10m), optionally from SEED, and che
 		go test -tags integration -v -count 1 -timeout 12h -run '^(TestChaos|TestKeyOrder_HoldsUnderChaos)$$' ./integration
 
 .PHONY: simulate
-simulate: SHELL = bash
-simulate: .SHELLFLAGS = -o pipefail -c
-simulate: ## Run simulated groups for DURATION (10m), or the one with SEED
-	TENURE_SIMULATE=$(DURATION) TENURE_SIMULATE_SEED=$(SEED) \
-		go test -tags integration -count 1 -timeout 12h -v -run '^TestSimulatedGroups$$' ./integration/simulation | grep -v '^ *\(---\|===\) '
+simulate: ## Simulate SCENARIOS (5000) scenarios from a random seed, or from SEED (12 min); see docs/simulation.md
+	cd integration/simulation && go test -tags integration -count 1 -timeout 12h -v -run '^TestSimulation$$' \
+		-scenarios $(SCENARIOS) -seed $(or $(SEED),random)
+
+.PHONY: replay
+replay: ## Print the trace of SCENARIO, which is a file or a seed. LOGS=1 adds the members' logs
+	@test -n "$(SCENARIO)" || { echo 'SCENARIO is missing, want a file or a seed: see docs/simulation.md' >&2; exit 2; }
+	cd integration/simulation && go test -tags integration -count 1 -timeout 1h -run '^TestReplay$$' \
+		-scenario '$(SCENARIO)' $(if $(LOGS),-logs)
 
 .PHONY: defects
 defects: ## Insert each seeded defect, and check that a test finds it (20 min on two cores); needs Postgres and PgBouncer
-	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 2h -parallel 2 ./integration/defects
+	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 2h -parallel 2 -skip FoundBySimulation ./integration/defects
+
+.PHONY: defects-simulated
+defects-simulated: ## Check that the simulation alone finds three quarters of those in members, consumers and jobs (35 min)
+	TENURE_DEFECTS=$(BUDGET) go test -tags integration -v -count 1 -timeout 4h -run FoundBySimulation ./integration/defects

@@ -30,3 +30,4 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make actionlint
       - run: .ci/run
+      - run: make test-servers test-deploy
