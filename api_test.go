@@ -15,7 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Programs can neither name internal types nor see their documentation. Decisions 87 and 92 explain the exceptions.
+// Programs can neither name internal types nor see their documentation. Decision 87 and the comment of
+// Store.ForGateway explain the exceptions.
 func TestAPI_ExposesNoInternalTypes(t *testing.T) {
 	t.Parallel()
 
