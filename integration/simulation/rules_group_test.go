@@ -292,6 +292,9 @@ func (m *member) failingMembersAreNotReady() {
 		m.mayHaveWorked = m.mayHaveWorked || quietUntil-p.claimedAt >= 3*time.Second
 	}
 
+	// If another client has taken a partition, its handler may still be running, which the model does not see.
+	m.mayHaveWorked = m.mayHaveWorked || m.process.unaware.overlap(w.now(), w.now())
+
 	isFailing := m.hasFailed && !m.mayHaveWorked && len(m.owned()) > 0
 	if w.persists(m, 2*time.Second, isFailing && m.runner.Ready() == nil) {
 		w.violatedf(m.owned()[0], "%v is ready", m)

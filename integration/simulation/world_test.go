@@ -47,7 +47,7 @@ type world struct {
 	steps      sync.WaitGroup // steps that are not undone yet
 	over       chan struct{}  // closed at the end of the run
 
-	// mu guards everything else, including all processes, groups, partitions and events. Whoever waits releases it.
+	// mu guards everything else, including all processes, groups, partitions and events. It is released for each wait.
 	mu     sync.Mutex
 	random *rand.Rand
 	phase  phase
