@@ -372,7 +372,11 @@ func (c *eventCall) succeeded(all, fresh []delivered) {
 
 		// A ledger may have omitted an event because it has the number of a lost one.
 		if slices.ContainsFunc(fresh, func(one delivered) bool { return one.Value == e.Value }) {
-			e.Value.history = history{state: stateHandled, settled: c.outcome(), token: c.token, hadSkipRecord: hadSkipRecord}
+			// If this success is never stored, the earlier failures still count.
+			e.Value.history = history{
+				state: stateHandled, settled: c.outcome(), token: c.token, hadSkipRecord: hadSkipRecord,
+				failures: filter(e.Value.failures, func(other *eventCall) bool { return other != c }),
+			}
 		}
 	}
 

@@ -422,7 +422,9 @@ func (g *generator) vary(s step) step {
 		// Large ones take too long, unless the program is fast.
 		spec := g.s.Groups[s.Group]
 		isFast := spec.Dependency == dependency{} && spec.Program.CheckpointCount == 0 && spec.Program.BufferBytes == 0
-		if !isFast || g.s.has("burst") {
+
+		// Without keys, they could all fail at the same time. That is too many for a map of pointers, see detsched.
+		if !isFast || spec.Input.Keys == 0 || g.s.has("burst") {
 			s.N %= 5
 		}
 	}

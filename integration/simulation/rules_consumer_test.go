@@ -204,7 +204,12 @@ func (l *eventLog) healthyKeysAreNotDelayed() {
 		return
 	}
 
-	due, _ := l.due(l.p.owner.program, (*event).awaitsRetry)
+	// In an outage, an event that has failed in an earlier run waits for its turn like any other retry.
+	waits := func(e *event) bool {
+		return e.awaitsRetry() || (e.isOwed() && e.failedAt > 0 && r.isInOutage(l.p.owner.program))
+	}
+
+	due, _ := l.due(l.p.owner.program, waits)
 	if w.persists(r, 20*time.Second+w.checkpointInterval(), len(due) > 0) {
 		w.violatedf(l.p, "%v does not get %v", l.p.owner, due[0])
 	}
