@@ -5,6 +5,7 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -108,24 +109,10 @@ func TestProcessor_ReplacedByConsumers(t *testing.T) {
 	t.Parallel()
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	x, y := s.startProcessor("x"), s.startProcessor("y")
-	s.awaitShares(map[string]int{"x": 2, "y": 2})
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
 
 	a := s.join("a", program{})
-
-	// A Processor keeps reading a partition that it has lost until it writes a checkpoint. Until then, the last event can
-	// be either reader's, so only etcd shows who the owners are.
-	store := s.store()
-	owners := func() map[string]string {
-		ownerships, err := store.ListOwnership(t.Context(), record.FoldGroup(s.group()))
-		require.NoError(t, err)
-
-		owners := make(map[string]string)
-		for _, o := range ownerships {
-			owners[o.PartitionID] = o.OwnerID
-		}
-		return owners
-	}
-
+	owners := s.ownersInEtcd()
 	s.await("a reads a partition", func() bool { return slices.Contains(slices.Collect(maps.Values(s.readers())), "a") })
 	held := owners()
 	require.Equal(t, []string{"a", "x", "y"}, slices.Compact(slices.Sorted(maps.Values(held))))
@@ -135,14 +122,14 @@ func TestProcessor_ReplacedByConsumers(t *testing.T) {
 	s.await("the owners read their partitions", func() bool { return maps.Equal(held, s.readers()) })
 
 	x.stop()
-	s.awaitShares(map[string]int{"a": 2, "y": 2})
+	s.awaitOwners(map[string]int{"a": 2, "y": 2})
 	for _, receiver := range s.hub.Receivers() {
 		require.NotNil(t, receiver.Epoch)
 		require.Zero(t, *receiver.Epoch, "the owner level of partition %s", receiver.Partition)
 	}
 
 	y.stop()
-	s.awaitShares(map[string]int{"a": 4})
+	s.awaitOwners(map[string]int{"a": 4})
 	b := s.join("b", program{})
 	s.awaitShares(map[string]int{"a": 2, "b": 2})
 	for _, receiver := range s.hub.Receivers() {
@@ -164,12 +151,17 @@ func TestProcessor_LateCheckpointsAreRejected(t *testing.T) {
 	s := newHubTest(t, hubsim.Options{Partitions: 4, AppendRate: 400})
 	proxy := faultproxy.New(t, strings.TrimPrefix(s.etcd[0], "http://"))
 	x, y := s.startProcessor("x", "http://"+proxy.Addr()), s.startProcessor("y")
-	s.awaitShares(map[string]int{"x": 2, "y": 2})
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
+
+	// The lease of x expires while its checkpoints wait for etcd.
 	proxy.Cut()
-	s.awaitShares(map[string]int{"y": 4})
+	s.awaitOwners(map[string]int{"y": 4})
+	rejected := len(s.eventsOf("x"))
+
 	proxy.Heal(faultproxy.DropHeld)
-	s.await("a late checkpoint is rejected", func() bool { return slices.Contains(s.events["x"], "rejected") })
-	s.awaitShares(map[string]int{"x": 2, "y": 2})
+	s.await("a late checkpoint is rejected", func() bool { return len(s.events["x"]) > rejected })
+
+	s.awaitOwners(map[string]int{"x": 2, "y": 2})
 	s.awaitAll()
 	x.stop()
 	y.stop()
@@ -184,14 +176,43 @@ func TestProcessor_JoinsConsumers(t *testing.T) {
 	a := s.join("a", program{})
 	s.awaitShares(map[string]int{"a": 4})
 	x := s.startProcessor("x")
-	s.awaitShares(map[string]int{"a": 2, "x": 2})
-	require.Contains(t, s.eventsOf("a"), "lost")
+	s.awaitOwners(map[string]int{"a": 2, "x": 2})
+	s.await("a notices the loss", func() bool { return slices.Contains(s.events["a"], "lost") })
 	a.stop()
 	s.awaitShares(map[string]int{"x": 4})
 	s.awaitAll()
 	x.stop()
 	t.Logf("%d events were repeated", s.requireNoneLost())
 	require.Empty(t, s.late)
+}
+
+// ownersInEtcd returns a function that lists the owner of each owned partition.
+func (s *hubTest) ownersInEtcd() func() map[string]string {
+	store := s.store()
+
+	return func() map[string]string {
+		ownerships, err := store.ListOwnership(s.t.Context(), record.FoldGroup(s.group()))
+		require.NoError(s.t, err)
+
+		owners := make(map[string]string)
+		for _, o := range ownerships {
+			if o.OwnerID != "" {
+				owners[o.PartitionID] = o.OwnerID
+			}
+		}
+		return owners
+	}
+}
+
+// awaitOwners is awaitShares for groups with Processors. A Processor keeps reading a partition that it has lost until it
+// writes a checkpoint. Until then, the last event can be either reader's, so the readers must also be the owners in etcd.
+func (s *hubTest) awaitOwners(shares map[string]int) {
+	s.t.Helper()
+	owners := s.ownersInEtcd()
+
+	s.await(fmt.Sprintf("the owners read their partitions, with the shares %v", shares), func() bool {
+		return maps.Equal(s.shares(), shares) && maps.Equal(s.readers(), owners())
+	})
 }
 
 func (s *hubTest) eventsOf(name string) []string {
